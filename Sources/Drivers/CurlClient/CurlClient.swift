@@ -1,7 +1,7 @@
 /// # CurlClient
 ///
 /// An HTTP/1.1 client for handlers that call external services: libcurl's multi interface with `async`/`await`. It does not
-/// retry. The caller sets limits for time and size, and rules for addresses and protocols. The server cannot bypass them.
+/// retry. The caller sets limits for time and size, and rules for addresses. The server cannot bypass them.
 ///
 /// ```
 ///  tasks                                 one thread per CurlMulti, owner of every curl handle
@@ -29,7 +29,7 @@
 /// of transfers mostly wait. With epoll and the socket interface, only the sockets that are ready cost time.
 ///
 /// Guarantees:
-/// - Only `http` and `https`. Credentials in a URL are refused unless allowed. No proxy, `.netrc` or cookies from the
+/// - Only `http` and `https`. Credentials in a URL are refused. No proxy, `.netrc` or cookies from the
 ///   environment.
 /// - Names are resolved on other threads (libcurl's threaded resolver). The guard checks the resolved address, not the name. So a
 ///   name that resolves to a private address is detected, on every hop.
@@ -40,7 +40,4 @@
 /// - Errors never contain URL paths, queries, header values or bodies, because these may contain secrets.
 ///
 /// Start with ``CurlMulti/perform(_:)``, ``CurlMulti/perform(_:receiving:)``, ``CurlRequest`` and ``CurlError``.
-package enum CurlClient {
-    /// The version of libcurl at run time, such as `7.88.1`. It can differ from the one at build time.
-    package static var libraryVersion: String { CurlLibrary.version }
-}
+package enum CurlClient {}

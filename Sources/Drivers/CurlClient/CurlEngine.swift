@@ -111,7 +111,7 @@ final class CurlEngine {
             let transfer = Transfer(submission)
             transfers[transfer.id] = transfer
             deadlines.insert(transfer)
-            admission.arrive(transfer.id, host: transfer.hop.url.origin, needsLookup: transfer.hop.needsLookup)
+            admission.arrive(transfer.id, host: transfer.hop.url.origin, needsLookup: transfer.hop.url.needsLookup)
         }
         let now = monotonicNow()
         for id in messages.resumes {
@@ -191,7 +191,7 @@ final class CurlEngine {
             {
                 leave(transfer)
                 transfer.redirected(to: next)
-                admission.arrive(transfer.id, host: next.url.origin, needsLookup: next.needsLookup)
+                admission.arrive(transfer.id, host: next.url.origin, needsLookup: next.url.needsLookup)
             } else if let missing = easy.missing {
                 throw missing
             } else {

@@ -13,9 +13,9 @@ package struct CurlError: Error, Sendable, Hashable, CustomStringConvertible {
         case tls
         /// The body or the headers exceed their limit.
         case tooLarge
-        /// The URL, or that of a redirect, has a protocol that the request does not allow.
+        /// The URL, or that of a redirect, has a protocol other than `http` and `https`.
         case protocolNotAllowed
-        /// The URL, or that of a redirect, is invalid or contains credentials that the request does not allow.
+        /// The URL, or that of a redirect, is invalid or contains credentials.
         case badURL
         /// The method or the headers are invalid.
         case badRequest

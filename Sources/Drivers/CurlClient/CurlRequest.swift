@@ -26,17 +26,10 @@ package struct CurlRequest: Sendable {
     package var followRedirects: Int
     /// Changes the `Location` of each redirect before it is followed. It runs on the client's thread, so it must not block.
     package var locationFilter: (@Sendable (String) -> String)?
-    /// The protocols that the URL and its redirects can use. Only `http` and `https` are supported.
-    package var allowedProtocols: CurlProtocols
     /// Offers gzip and deflate, and decodes them. Other encodings are refused, since those with large windows need memory that no
     /// limit here covers.
     package var acceptEncoding: Bool
-    /// Whether `https://user:password@host/` is accepted, here and in redirects.
-    package var allowCredentialsInURL: Bool
     package var tls: CurlTLSOptions
-    /// An IP address to connect to, if the caller has already resolved the host. It applies to hops to the URL's own host and
-    /// port. The guard checks it like any other address.
-    package var connectAddress: String?
 
     package init(
         method: String = "GET", url: String, headers: [(name: String, value: String)] = [], body: [UInt8]? = nil,
@@ -44,9 +37,7 @@ package struct CurlRequest: Sendable {
         idleTimeout: Duration? = nil,
         maxResponseBytes: Int = CurlRequest.defaultMaxResponseBytes,
         receiveWindow: Int = CurlRequest.defaultReceiveWindow, followRedirects: Int = 0,
-        allowedProtocols: CurlProtocols = [.http, .https], acceptEncoding: Bool = true,
-        allowCredentialsInURL: Bool = false,
-        tls: CurlTLSOptions = CurlTLSOptions(), connectAddress: String? = nil
+        acceptEncoding: Bool = true, tls: CurlTLSOptions = CurlTLSOptions()
     ) {
         self.method = method
         self.url = url
@@ -58,11 +49,8 @@ package struct CurlRequest: Sendable {
         self.maxResponseBytes = maxResponseBytes
         self.receiveWindow = receiveWindow
         self.followRedirects = followRedirects
-        self.allowedProtocols = allowedProtocols
         self.acceptEncoding = acceptEncoding
-        self.allowCredentialsInURL = allowCredentialsInURL
         self.tls = tls
-        self.connectAddress = connectAddress
     }
 
     package static let defaultTimeout: Duration = .seconds(30)
@@ -84,15 +72,6 @@ package struct CurlRequest: Sendable {
     /// A pooled connection may be closed by the server just as a request is sent on it. It is then unknown whether the server has
     /// read the request. Only repeatable requests are sent again; others fail with ``CurlError/Kind/interrupted``.
     package var isRepeatable: Bool { HeaderRules.isRepeatable(method: method, headers: headers) }
-}
-
-/// The protocols that a request and its redirects can use.
-package struct CurlProtocols: OptionSet, Sendable, Hashable {
-    package let rawValue: UInt8
-    package init(rawValue: UInt8) { self.rawValue = rawValue }
-
-    package static let http = CurlProtocols(rawValue: 1)
-    package static let https = CurlProtocols(rawValue: 2)
 }
 
 /// How to verify the server of an `https` connection. The minimum version is TLS 1.2.

@@ -9,20 +9,18 @@ package struct CurlResponse: Sendable {
     package var headers: [(String, String)]
     /// Decoded.
     package var body: [UInt8]
-    /// The URL of this response, without credentials. After redirects it is the last URL.
+    /// The URL of this response. After redirects it is the last URL.
     package var finalURL: String
     package var timing: CurlTiming
     /// Whether the last hop reused a connection.
     package var connectionReused: Bool
-    /// Address and port of the last hop's server, such as `192.0.2.1:443` or `[2001:db8::1]:443`.
-    package var remoteAddress: String
     /// Number of followed redirects.
     package var redirects: Int
 
     package init(
         status: Int, headers: [(String, String)] = [], body: [UInt8] = [], finalURL: String = "",
         timing: CurlTiming = CurlTiming(),
-        connectionReused: Bool = false, remoteAddress: String = "", redirects: Int = 0
+        connectionReused: Bool = false, redirects: Int = 0
     ) {
         self.status = status
         self.headers = headers
@@ -30,7 +28,6 @@ package struct CurlResponse: Sendable {
         self.finalURL = finalURL
         self.timing = timing
         self.connectionReused = connectionReused
-        self.remoteAddress = remoteAddress
         self.redirects = redirects
     }
 
@@ -85,7 +82,6 @@ package struct CurlResponse: Sendable {
 package struct CurlTiming: Sendable, Hashable {
     /// From `perform` to the start of the first hop: the time in the queue.
     package var queued: Duration = .zero
-    package var nameLookup: Duration = .zero
     package var connect: Duration = .zero
     package var tls: Duration = .zero
     package var firstByte: Duration = .zero

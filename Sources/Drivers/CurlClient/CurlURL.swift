@@ -4,10 +4,8 @@ internal import Glibc
 /// A checked URL. It is parsed by libcurl's own parser. Two different parsers always disagree on some string, so a check with
 /// another parser could be bypassed.
 package struct CurlURL: Sendable, Equatable {
-    /// Normalised. Contains credentials if they were allowed.
+    /// Normalised. It never contains credentials.
     package let text: String
-    /// The same without credentials, for logs and results.
-    package let publicText: String
     /// `https://host:443`, in lower case and always with a port. Limits and redirect rules compare it.
     package let origin: String
     /// Lower case and ASCII (`xn--`), without the brackets of an IPv6 address.
@@ -19,26 +17,16 @@ package struct CurlURL: Sendable, Equatable {
     /// Whether the host needs a DNS lookup. libcurl resolves IP addresses and `localhost` itself.
     package let needsLookup: Bool
 
-    package struct Rules: Sendable {
-        package var protocols: CurlProtocols
-        package var credentials: Bool
-
-        package init(protocols: CurlProtocols, credentials: Bool) {
-            self.protocols = protocols
-            self.credentials = credentials
-        }
-    }
-
-    package init(_ text: String, rules: Rules) throws(CurlError) {
-        try self.init(text, relativeTo: nil, rules: rules, what: "the URL")
+    package init(_ text: String) throws(CurlError) {
+        try self.init(text, relativeTo: nil, what: "the URL")
     }
 
     /// The URL that a `Location` header refers to.
-    package func redirected(to location: String, rules: Rules) throws(CurlError) -> CurlURL {
-        try CurlURL(location, relativeTo: self.text, rules: rules, what: "the redirect's URL")
+    package func redirected(to location: String) throws(CurlError) -> CurlURL {
+        try CurlURL(location, relativeTo: self.text, what: "the redirect's URL")
     }
 
-    private init(_ text: String, relativeTo base: String?, rules: Rules, what: String) throws(CurlError) {
+    private init(_ text: String, relativeTo base: String?, what: String) throws(CurlError) {
         guard text.utf8.count <= CurlRequest.maxURLBytes else {
             throw CurlError(.badURL, "\(what) is longer than \(CurlRequest.maxURLBytes) bytes")
         }
@@ -55,11 +43,9 @@ package struct CurlURL: Sendable, Equatable {
         try handle.set(text, flags: flags, what: what)
 
         let scheme = handle.part(CURLUPART_SCHEME) ?? ""
-        let used: CurlProtocols = scheme == "https" ? .https : scheme == "http" ? .http : []
-        guard !used.isEmpty, rules.protocols.contains(used) else {
+        guard scheme == "http" || scheme == "https" else {
             let known = [
-                "http", "https", "file", "ftp", "ftps", "gopher", "dict", "ldap", "smb", "data", "javascript", "ws",
-                "wss",
+                "file", "ftp", "ftps", "gopher", "dict", "ldap", "smb", "data", "javascript", "ws", "wss",
             ]
             throw CurlError(
                 .protocolNotAllowed,
@@ -70,7 +56,7 @@ package struct CurlURL: Sendable, Equatable {
         guard let host = handle.part(CURLUPART_HOST), !host.isEmpty else {
             throw CurlError(.badURL, "\(what) has no host")
         }
-        guard rules.credentials || (handle.part(CURLUPART_USER) == nil && handle.part(CURLUPART_PASSWORD) == nil) else {
+        guard handle.part(CURLUPART_USER) == nil, handle.part(CURLUPART_PASSWORD) == nil else {
             throw CurlError(.badURL, "\(what) contains credentials, which this request does not allow")
         }
         guard let port = handle.part(CURLUPART_PORT, flags: UInt32(CURLU_DEFAULT_PORT)), let number = UInt16(port),
@@ -83,11 +69,8 @@ package struct CurlURL: Sendable, Equatable {
         }
 
         self.text = normal
-        publicText =
-            handle.part(CURLUPART_USER) == nil && handle.part(CURLUPART_PASSWORD) == nil
-            ? normal : try handle.withoutCredentials()
         self.port = number
-        isHTTPS = used == .https
+        isHTTPS = scheme == "https"
         let lower = host.lowercased()
         origin = "\(scheme)://\(lower):\(number)"
         self.host = lower.hasPrefix("[") ? String(lower.dropFirst().dropLast()) : lower
@@ -130,14 +113,6 @@ private struct URLHandle: ~Copyable {
         guard let host = part(CURLUPART_HOST, flags: UInt32(CURLU_PUNYCODE)), !host.contains("%"),
             curl_url_set(raw, CURLUPART_HOST, host, 0) == CURLUE_OK
         else { throw CurlError(.badURL, "\(what) has an invalid international host name") }
-    }
-
-    /// Removes the credentials from the handle, so call it last.
-    func withoutCredentials() throws(CurlError) -> String {
-        curl_url_set(raw, CURLUPART_USER, nil, 0)
-        curl_url_set(raw, CURLUPART_PASSWORD, nil, 0)
-        guard let text = part(CURLUPART_URL) else { throw CurlError(.badURL, "the URL cannot be normalised") }
-        return text
     }
 
     func part(_ part: CURLUPart, flags: UInt32 = 0) -> String? {

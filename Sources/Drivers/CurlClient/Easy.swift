@@ -46,7 +46,6 @@ final class Easy {
     private var isHTTPS = false
     /// Set if the response is an error page of the proxy.
     private var proxyFailure: ProxyFailure?
-    private var connectTo: UnsafeMutablePointer<curl_slist>?
     /// Whether libcurl holds back received data because we were not ready for it.
     private(set) var hasHeldBackData = false
     private var watchesIdleness = false
@@ -67,7 +66,6 @@ final class Easy {
         curl_easy_reset(handle.raw)
         curl_slist_free_all(headerList)
         curl_slist_free_all(proxyHeaderList)
-        curl_slist_free_all(connectTo)
         errorText.deallocate()
     }
 
@@ -89,13 +87,12 @@ final class Easy {
         let me = Unmanaged.passUnretained(self).toOpaque()
         try handle.set(CURLOPT_PRIVATE, pointer: me)
         try handle.set(CURLOPT_ERRORBUFFER, pointer: errorText)
-        try setRules(hop, request)
+        try setRules(hop)
         try setCallbacks(me)
         try handle.set(CURLOPT_URL, hop.url.text)
         try handle.set(CURLOPT_USERAGENT, settings.userAgent)
         // At least 1 ms: 0 would mean libcurl's own default of five minutes.
         try handle.set(CURLOPT_CONNECTTIMEOUT_MS, max(1, Int(connectTimeout / 1_000_000)))
-        if let pin = hop.pin { try setConnectTo(pin.origin, pin.address) }
         if hop.url.isHTTPS { try setTLS(request.tls) }
         try setMethod(hop, me)
         try setHeaders(hop, offersCodings: request.acceptEncoding)
@@ -123,12 +120,12 @@ final class Easy {
         try handle.check(CURLOPT_PROXYHEADER, ccurl_easy_set_list(handle.raw, CURLOPT_PROXYHEADER, proxyHeaderList))
     }
 
-    private func setRules(_ hop: Hop, _ request: CurlRequest) throws(CurlError) {
+    private func setRules(_ hop: Hop) throws(CurlError) {
         // libcurl must not use signals. They are blocked on this thread.
         try handle.set(CURLOPT_NOSIGNAL, 1)
         try handle.set(CURLOPT_PROTOCOLS_STR, hop.url.isHTTPS ? "https" : "http")
         try handle.set(CURLOPT_FOLLOWLOCATION, 0)
-        if !request.allowCredentialsInURL { try handle.set(CURLOPT_DISALLOW_USERNAME_IN_URL, 1) }
+        try handle.set(CURLOPT_DISALLOW_USERNAME_IN_URL, 1)
         // An empty string, unlike nil, makes libcurl ignore http_proxy and similar environment variables.
         try handle.set(CURLOPT_PROXY, "")
         // In libcurl 7.88 a truncated HTTP/2 transfer can look complete.
@@ -137,13 +134,6 @@ final class Easy {
         try handle.set(CURLOPT_QUICK_EXIT, 1)
         try handle.set(CURLOPT_TCP_KEEPALIVE, 1)
         try handle.set(CURLOPT_MAXAGE_CONN, settings.idleConnectionSeconds)
-    }
-
-    private func setConnectTo(_ origin: String, _ address: IPAddress) throws(CurlError) {
-        let host = origin.drop { $0 != "/" }.drop { $0 == "/" }
-        connectTo = curl_slist_append(nil, "\(host):\(address.isIPv6 ? "[\(address)]" : "\(address)"):")
-        guard connectTo != nil else { throw CurlError(.system, "out of memory for an address") }
-        try handle.check(CURLOPT_CONNECT_TO, ccurl_easy_set_list(handle.raw, CURLOPT_CONNECT_TO, connectTo))
     }
 
     private func setTLS(_ tls: CurlTLSOptions) throws(CurlError) {

@@ -47,10 +47,4 @@ struct EasyHandle: ~Copyable {
     }
 
     func microseconds(_ info: CURLINFO) -> Duration { .microseconds(offset(info)) }
-
-    func string(_ info: CURLINFO) -> String? {
-        var value: UnsafeMutablePointer<CChar>?
-        ccurl_easy_get_string(raw, info, &value)
-        return value.map { String(cString: $0) }
-    }
 }

@@ -29,7 +29,6 @@ package struct RedirectChain: Sendable {
         step.headers = hop.headers
         step.body = hop.body
         step.followRedirects = 0
-        if hop.url.origin != hop.pin?.origin { step.connectAddress = nil }
         return step
     }
 

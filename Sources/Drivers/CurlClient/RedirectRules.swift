@@ -1,5 +1,3 @@
-internal import AddressPolicy
-
 /// The rules for redirects (RFC 9110, 15.4). Pure, so every rule is tested without a server.
 enum RedirectRules {
     /// The next hop; `nil` if this is the final response, because it is not a redirect or has no `Location`.
@@ -10,7 +8,7 @@ enum RedirectRules {
             guard hop.redirects > 0 else { return nil }
             throw CurlError(.tooManyRedirects, "more than \(hop.redirects) redirects")
         }
-        let url = try hop.url.redirected(to: hop.locationFilter?(location) ?? location, rules: hop.rules)
+        let url = try hop.url.redirected(to: hop.locationFilter?(location) ?? location)
         var next = hop
         next.url = url
         next.redirects += 1
@@ -46,12 +44,6 @@ struct Hop: Sendable {
     var redirects: Int
     var redirectsLeft: Int
     let locationFilter: (@Sendable (String) -> String)?
-    let rules: CurlURL.Rules
-    /// The IP address to use for this origin.
-    let pin: (origin: String, address: IPAddress)?
-
-    /// Whether the host needs a DNS lookup.
-    var needsLookup: Bool { url.needsLookup && url.origin != pin?.origin }
 
     var isRepeatable: Bool { HeaderRules.isRepeatable(method: method, headers: headers) }
 
@@ -71,16 +63,7 @@ struct Hop: Sendable {
         guard request.receiveWindow > 0, request.maxResponseBytes >= 0, request.followRedirects >= 0 else {
             throw CurlError(.badRequest, "limits must not be negative")
         }
-        rules = CurlURL.Rules(protocols: request.allowedProtocols, credentials: request.allowCredentialsInURL)
-        url = try CurlURL(request.url, rules: rules)
-        if let text = request.connectAddress {
-            guard let address = IPAddress(text) else {
-                throw CurlError(.badRequest, "connectAddress must be an IP address")
-            }
-            pin = (url.origin, address)
-        } else {
-            pin = nil
-        }
+        url = try CurlURL(request.url)
         method = request.method
         headers = request.headers
         body = request.body

@@ -107,19 +107,16 @@ final class Transfer: DeadlineHeapElement {
     func response(from easy: Easy, now: Nanoseconds) -> CurlResponse {
         var timing = CurlTiming()
         timing.queued = .nanoseconds((firstStart ?? now) - acceptedAt)
-        timing.nameLookup = easy.handle.microseconds(CURLINFO_NAMELOOKUP_TIME_T)
         timing.connect = easy.handle.microseconds(CURLINFO_CONNECT_TIME_T)
         timing.tls = easy.handle.microseconds(CURLINFO_APPCONNECT_TIME_T)
         timing.firstByte = easy.handle.microseconds(CURLINFO_STARTTRANSFER_TIME_T)
         timing.total = .nanoseconds(now - acceptedAt)
-        let host = easy.handle.string(CURLINFO_PRIMARY_IP) ?? ""
-        let port = easy.handle.long(CURLINFO_PRIMARY_PORT)
         return CurlResponse(
             status: easy.sink.status, headers: easy.sink.headers, body: answer.stream == nil ? easy.takeBody() : [],
-            finalURL: hop.url.publicText,
+            finalURL: hop.url.text,
             timing: timing,
             connectionReused: easy.handle.long(CURLINFO_NUM_CONNECTS) == 0,
-            remoteAddress: host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)", redirects: hop.redirects)
+            redirects: hop.redirects)
     }
 
     /// Passes received data of the last hop to the receiver. The body of a redirect is dropped.
@@ -137,7 +134,7 @@ final class Transfer: DeadlineHeapElement {
             }
             isHandedOver = true
             stream.begin(
-                CurlHead(status: easy.sink.status, headers: easy.sink.headers, finalURL: hop.url.publicText))
+                CurlHead(status: easy.sink.status, headers: easy.sink.headers, finalURL: hop.url.text))
         }
         let bytes = easy.takeBody()
         return bytes.isEmpty ? false : stream.append(bytes)

@@ -1,5 +1,3 @@
-import CPostgres
-
 /// A PostgreSQL client on top of libpq, for programs that run many tasks over few connections.
 ///
 /// Every wait has a deadline, every queue has a limit, and every error says whether the work may have been applied.
@@ -30,7 +28,4 @@ import CPostgres
 /// ``PostgresError/Kind`` says what a lost connection means. If the server does not answer at all (stopped, or cut off from the
 /// network), the connection is closed. That happens when a unit has had no answer for the statement timeout plus
 /// ``PostgresConfiguration/answerMargin``.
-package enum PostgresClient {
-    /// The version of the libpq in use, such as 150020 for 15.20.
-    package static var libraryVersion: Int { Int(PQlibVersion()) }
-}
+package enum PostgresClient {}

@@ -14,8 +14,6 @@ package struct Poller: ~Copyable, @unchecked Sendable {
         package static let write = Events(rawValue: EPOLLOUT.rawValue)
         /// An error or a hang-up. It is always reported.
         package static let failure = Events(rawValue: EPOLLERR.rawValue | EPOLLHUP.rawValue)
-        /// The descriptor is reported once and then ignored until it is watched again.
-        package static let once = Events(rawValue: EPOLLONESHOT.rawValue)
     }
 
     /// Maximum number of events per call. The next call returns the rest.

@@ -236,7 +236,7 @@ struct APICaller: Sendable {
             "http.request.method": .string(request.method), "server.address": .string(trail.url.host),
             "server.port": trail.url.authority.split(separator: ":").last.flatMap { Int64($0) }.map { .int64($0) },
             // The query can contain secrets.
-            "url.full": .string(String(trail.url.publicText.prefix { $0 != "?" && $0 != "#" })),
+            "url.full": .string(String(trail.url.text.prefix { $0 != "?" && $0 != "#" })),
             "http.request.resend_count": trail.redirects > 0 ? .int(Int64(trail.redirects)) : nil,
         ])
         if let text = tracer.traceparent(of: span.context),

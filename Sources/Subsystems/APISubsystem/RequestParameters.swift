@@ -152,6 +152,6 @@ package struct RequestParameters: JobParameters {
 
     /// Parses the URL with the same parser that the call uses.
     func parsedURL() throws(CurlError) -> CurlURL {
-        try CurlURL(url, rules: CurlURL.Rules(protocols: [.http, .https], credentials: false))
+        try CurlURL(url)
     }
 }

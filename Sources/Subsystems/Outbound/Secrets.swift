@@ -70,7 +70,7 @@ package struct Secrets: Sendable {
     }
 
     private static func origin(of url: String) -> String? {
-        try? CurlURL(url, rules: CurlURL.Rules(protocols: [.http, .https], credentials: false)).origin
+        try? CurlURL(url).origin
     }
 
     // MARK: The member `secrets` of a job

@@ -112,7 +112,6 @@ extension ServerTests {
                     for number in 0..<20 {
                         let response = try await client.perform(CurlRequest(url: server.url("/echo")))
                         #expect(response.connectionReused == (number > 0))
-                        #expect(response.remoteAddress == "127.0.0.1:\(server.port)")
                         #expect(response.finalURL == server.url("/echo"))
                     }
                     #expect(try await server.stats().accepted == 1)
@@ -170,38 +169,6 @@ extension ServerTests {
                         try await client.perform(CurlRequest(method: "POST", url: server.url("/stale"))).text == "first"
                     )
                     #expect(try await server.stats().byPath["/stale"] == 2)
-                }
-            }
-        }
-
-        @Test("With connectAddress the request goes to that address and still names the URL's host")
-        func connectAddress() async throws {
-            try await TestServer.with { server async throws in
-                try await withClient { client async throws in
-                    var request = CurlRequest(url: server.url("/echo", host: "no-such-name.invalid"))
-                    request.connectAddress = "127.0.0.2"
-                    let response = try await client.perform(request)
-                    #expect(response.remoteAddress == "127.0.0.2:\(server.port)")
-                    #expect(try Echo(response).values("host") == ["no-such-name.invalid:\(server.port)"])
-
-                    // A redirect to another host is looked up as usual.
-                    request.url = server.url("/redirect?to=\(server.url("/echo"))", host: "no-such-name.invalid")
-                    request.followRedirects = 1
-                    #expect(try await client.perform(request).remoteAddress == "127.0.0.1:\(server.port)")
-
-                    // The pooled connection belongs to the address, not to the name.
-                    request.url = server.url("/echo", host: "no-such-name.invalid")
-                    request.connectAddress = nil
-                    #expect(try await failure(client, request).kind == .resolve)
-
-                    request.connectAddress = "0177.1"
-                    #expect(try await failure(client, request).kind == .badRequest)
-                }
-                try await withClient(CurlConfiguration(resolveGuard: { "\($0.ip)" != "127.0.0.2" })) {
-                    client async throws in
-                    var request = CurlRequest(url: server.url("/echo", host: "no-such-name.invalid"))
-                    request.connectAddress = "127.0.0.2"
-                    #expect(try await failure(client, request).kind == .addressRefused)
                 }
             }
         }

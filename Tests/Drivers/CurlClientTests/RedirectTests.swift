@@ -95,14 +95,13 @@ extension ServerTests {
             arguments: [
                 ("file:///etc/passwd", CurlError.Kind.protocolNotAllowed), ("ftp://127.0.0.1/", .protocolNotAllowed),
                 ("gopher://127.0.0.1/", .protocolNotAllowed),
-                ("https://127.0.0.1/", .protocolNotAllowed), ("http://user:pass@127.0.0.1/", .badURL),
+                ("http://user:pass@127.0.0.1/", .badURL),
                 ("http://", .badURL), ("http://127.0.0.1:0/", .badURL),
             ])
         func refused(target: String, kind: CurlError.Kind) async throws {
             try await TestServer.with { server async throws in
                 try await withClient { client async throws in
-                    var request = CurlRequest(url: server.url("/redirect?to=\(target)"), followRedirects: 5)
-                    request.allowedProtocols = .http
+                    let request = CurlRequest(url: server.url("/redirect?to=\(target)"), followRedirects: 5)
                     let error = try await failure(client, request)
                     #expect(error.kind == kind)
                     #expect(!error.description.contains("pass"))

@@ -100,38 +100,6 @@ extension ServerTests {
             }
         }
 
-        @Test("A name that now resolves to a refused address is refused, even with a pooled connection")
-        func rebinding() async throws {
-            try await TestServer.with { server async throws in
-                let policy = try AddressPolicy(allowing: ["127.0.0.2"])
-                try await withClient(CurlConfiguration(resolveGuard: CurlConfiguration.guarding(by: policy))) {
-                    client async throws in
-                    // The request contains the resolver's answer here, so that the test can change it.
-                    var request = CurlRequest(url: server.url("/echo", host: "rebinding.invalid"))
-                    for _ in 0..<2 {
-                        request.connectAddress = "127.0.0.2"
-                        #expect(try await client.perform(request).status == 200)
-                        request.connectAddress = "127.0.0.1"
-                        #expect(try await failure(client, request).kind == .addressRefused)
-                    }
-                    #expect(try await server.stats().accepted == 1)
-                }
-            }
-        }
-
-        @Test("Credentials in a URL are sent as a header if they are allowed")
-        func credentials() async throws {
-            try await TestServer.with { server async throws in
-                try await withClient { client async throws in
-                    let request = CurlRequest(
-                        url: server.url("/echo", host: "user:pass@127.0.0.1"), allowCredentialsInURL: true)
-                    let response = try await client.perform(request)
-                    #expect(try Echo(response).values("Authorization") == ["Basic dXNlcjpwYXNz"])
-                    #expect(response.finalURL == server.url("/echo"))
-                }
-            }
-        }
-
         @Test("Proxy settings in the environment are ignored")
         func proxy() async throws {
             // In a separate process, so that the programs of other tests do not inherit the setting.

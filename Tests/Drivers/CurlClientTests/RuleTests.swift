@@ -182,26 +182,23 @@ struct RetryAfterTests {
 
 @Suite("URLs")
 struct URLTests {
-    private static let rules = CurlURL.Rules(protocols: [.http, .https], credentials: true)
-
     @Test(
         "The origin of a URL always has a port",
         arguments: [
             ("http://Example.COM", "http://example.com:80", false, true),
             ("https://example.com/a?b#c", "https://example.com:443", true, true),
             ("https://example.com:8443", "https://example.com:8443", true, true),
-            ("http://user:pass@example.com:80/", "http://example.com:80", false, true),
+            ("http://example.com:80/", "http://example.com:80", false, true),
             ("https://Bücher.example/", "https://xn--bcher-kva.example:443", true, true),
             ("http://127.1/", "http://127.0.0.1:80", false, false),
             ("http://[::1]:81/", "http://[::1]:81", false, false),
             ("HTTP://localhost/", "http://localhost:80", false, false),
         ])
     func origin(text: String, origin: String, isHTTPS: Bool, needsLookup: Bool) throws {
-        let url = try CurlURL(text, rules: Self.rules)
+        let url = try CurlURL(text)
         #expect(url.origin == origin)
         #expect(url.isHTTPS == isHTTPS)
         #expect(url.needsLookup == needsLookup)
-        #expect(!url.publicText.contains("pass"))
     }
 
     @Test(
@@ -212,8 +209,8 @@ struct URLTests {
             ("/with space", "http://h/with%20space"),
         ])
     func redirected(location: String, expected: String) throws {
-        let base = try CurlURL("http://h/a/b?old=1", rules: Self.rules)
-        #expect(try base.redirected(to: location, rules: Self.rules).text == expected)
+        let base = try CurlURL("http://h/a/b?old=1")
+        #expect(try base.redirected(to: location).text == expected)
     }
 }
 

@@ -122,7 +122,7 @@ package struct DownloadParameters: JobParameters {
     func host() throws(InvalidParameters) -> String {
         do throws(CurlError) {
             // The same parser that the request uses.
-            let origin = try CurlURL(url, rules: CurlURL.Rules(protocols: [.http, .https], credentials: false)).origin
+            let origin = try CurlURL(url).origin
             // `https://host:443`
             return origin.split(separator: "/").last.map {
                 String($0.prefix(upTo: $0.lastIndex(of: ":") ?? $0.endIndex))

@@ -176,7 +176,7 @@ package final class JWTKeys: Sendable {
 
     /// Checks an address of an identity provider. Whoever can change its answers can sign any token.
     static func trusted(_ text: String) throws -> String {
-        let url = try CurlURL(text, rules: .init(protocols: [.http, .https], credentials: false))
+        let url = try CurlURL(text)
         guard url.isHTTPS || ["localhost", "127.0.0.1", "::1", "[::1]"].contains(url.host) else {
             throw InvalidSetting("it must begin with https://, unless the server is on this machine")
         }
