@@ -392,6 +392,40 @@ struct DependencyTests {
         }
     }
 
+    @Test("A job can repeat its fan-out after a failover has lost it, if the next job has come back from its message")
+    func lostFanOut() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            func arrive(_ key: String, publishedAgo age: Duration) async throws {
+                let plain = Ledger.request(key)
+                let request = ClaimRequest(
+                    job: plain.job, payload: plain.payload, attemptsMax: 5,
+                    publishedAt: WallClock.milliseconds - age.milliseconds)
+                _ = try await ledger.claim(request, by: worker)
+            }
+            try await ledger.store.checkTimeline()
+            try await ledger.pool.script(
+                """
+                update gaia.timeline set database_oid = 1, noticed_at = now() - interval '1 hour';
+                update gaia.leader set renewed_at = now() - interval '1 hour'
+                """)
+            try await arrive("report", publishedAgo: .seconds(60))
+            try await arrive("plain", publishedAgo: .seconds(7_200))
+            let parent = ledger.context("parent", try await ledger.own("parent", by: worker))
+            // Before the leader has noticed the failover, and afterwards.
+            for _ in 0..<2 {
+                try await parent.enqueue([Self.job("report")], after: ["test/parent"])
+                try await parent.enqueue([Self.job("child")], before: "test/report")
+                await #expect(throws: (any Error).self) {
+                    try await parent.enqueue([Self.job("child")], before: "test/plain")
+                }
+                try await ledger.store.checkTimeline()
+            }
+            // It ran before the report was released.
+            #expect(try await ledger.lines("select key from gaia.job where key = 'child'") == [])
+        }
+    }
+
     @Test("A fan-out that commits after its job has ended elsewhere still keeps the next job waiting")
     func slowFanOut() async throws {
         try await Ledger.with { ledger in

@@ -66,6 +66,17 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $$
             where (known.wal_timeline, known.database_oid, known.table_oid) <> (s.wal_timeline, s.database_oid, s.table_oid))
 $$;
 
+-- Whether commits from this moment can have been lost in a failover or a restore. Until the leader has noticed the change, that is
+-- true since its last renewal. The moment can come from the clock of another machine, which may be a second behind.
+create or replace function gaia.may_have_lost(moment timestamptz) returns boolean
+language sql stable security definer set search_path = pg_catalog, pg_temp as $$
+    select exists (
+            select from gaia.timeline
+            where cause in ('failover', 'restore') and moment between lost_since - interval '1 second' and noticed_at)
+        or gaia.may_have_ended(~(1::bigint << 63))
+            and moment >= (select greatest(max(noticed_at), (select renewed_at from gaia.leader)) from gaia.timeline) - interval '1 second'
+$$;
+
 -- Records a change of gaia.server, and returns the new row. The leader calls it before each renewal of its term. So the last
 -- renewal is the last time at which the ledger was certainly complete.
 create or replace function gaia.check_timeline() returns setof gaia.timeline
@@ -103,4 +114,4 @@ begin
     returning *;
 end $$;
 
-revoke execute on function gaia.token_floor, gaia.next_number, gaia.may_have_ended, gaia.check_timeline from public;
+revoke execute on function gaia.token_floor, gaia.next_number, gaia.may_have_ended, gaia.may_have_lost, gaia.check_timeline from public;

@@ -109,6 +109,9 @@ begin
 end $$;
 
 -- Whether a job has all of these dependencies. A handler may have added others.
+--
+-- A failover can lose a job that was released, while its message is still in a queue. The job then comes back from the message,
+-- without dependencies. It had them and they were met, so whoever repeats its enqueue or a fan-out before it gets no error.
 create or replace function gaia.has_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
 language sql stable as $$
     select not exists (
@@ -118,6 +121,10 @@ language sql stable as $$
             where d.subsystem = the_subsystem and d.key = the_key and d.upstream_subsystem = u.subsystem
               and d.upstream_key = u.key and d.always = u.always and d.on_failure = u.on_failure and not d.is_call
             offset 0))
+        or not exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and not is_call)
+            and exists (
+                select from gaia.job
+                where subsystem = the_subsystem and key = the_key and queued_at < created_at and gaia.may_have_lost(queued_at))
 $$;
 
 -- Turns a job that this transaction has just scheduled into a waiting job. Until its release, due_at keeps the end of its delay.
