@@ -3,7 +3,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// `./gaia test` builds docs/examples/greeter as a package of its own, runs its tests, and sets `GAIA_TEST_GREETER`.
+/// `./gaia test examples` builds docs/examples/greeter as a package of its own, runs its tests, and sets `GAIA_TEST_GREETER`.
 @Suite("The guide to Swift", .timeLimit(.minutes(30)))
 struct SwiftGuideTests {
     private static let programs = ProcessInfo.processInfo.environment["GAIA_TEST_GREETER"]

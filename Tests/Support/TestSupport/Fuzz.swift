@@ -3,7 +3,7 @@ import Glibc
 
 /// Checks generated cases: a fixed number in a normal test run, or as many as possible in a given time.
 ///
-///     GAIA_FUZZ_SECONDS=600 ./gaia test --filter Fuzz
+///     GAIA_FUZZ_SECONDS=600 ./gaia test fuzzing
 ///
 /// The same number always generates the same case. A failure names the number, and `GAIA_FUZZ_CASE=4711` starts with it.
 package enum Fuzz {
