@@ -562,13 +562,12 @@ let package = Package(
     ] + featureTargets
 )
 
-// The simulation runs these targets for minutes, so `./gaia test` optimizes them, although it builds for debugging. Other builds
-// keep them easy to debug.
+// A debug build optimizes only the loop that reads JSON. The targets that the simulation runs take four times as long to compile
+// with optimization, which pays off only for many thousands of worlds.
+var optimized = ["JSONText"]
 if Context.environment["GAIA_OPTIMIZE_SIMULATION"] != nil {
-    let simulated = [
-        "JSONText", "FleetModel", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetSimulationTests",
-    ]
-    for target in package.targets where simulated.contains(target.name) {
-        target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
-    }
+    optimized += ["FleetModel", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetSimulationTests"]
+}
+for target in package.targets where optimized.contains(target.name) {
+    target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
 }

@@ -28,3 +28,6 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
       - run: ./gaia test --long
+        env:
+          GAIA_OPTIMIZE_SIMULATION: '1'
+          GAIA_SIMULATION_WORLDS: '50000'
