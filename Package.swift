@@ -426,7 +426,7 @@ let package = Package(
             texts: ["Assets"]),
 
         web.tests("FleetHTTPTests", ["FleetTestKit"]),
-        web.tests("FleetWebTests", ["FleetChaos", "FleetWeb", "WebTestKit"], exclude: ["Resources"]),
+        web.tests("FleetWebTests", ["FleetChaos", "FleetWeb", "GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
         web.tests("FleetPagesTests", ["FleetPages", "FleetModel"]),
 
         // MARK: API: what users import.

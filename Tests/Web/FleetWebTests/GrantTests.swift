@@ -5,6 +5,7 @@ import FleetStore
 import FleetTestKit
 import FleetWeb
 import Foundation
+import GatewayFeature
 import TestSupport
 import Testing
 import WebTestKit
@@ -91,14 +92,56 @@ struct GrantTests {
         }
     }
 
-    @Test("Grants for another scope change nothing")
+    /// Valid requests that change something, each with the grant that a token for the scope `other` lacks. The job `test/k` exists.
+    private static let changes: [(route: String, path: String, body: String?, grant: String)] = [
+        ("POST /v1/jobs", "/v1/jobs", workJSON("new"), "enqueue:test.work.v1"),
+        ("DELETE /v1/jobs/{subsystem}/{key}", "/v1/jobs/test/k", nil, "cancel:test"),
+        ("POST /v1/jobs/{subsystem}/{job}/signals", "/v1/jobs/test/k/signals", #"{"name": "go"}"#, "signal:test"),
+        ("POST /v1/runs/{name}/cancel", "/v1/runs/r/cancel", "{}", "cancel:*"),
+        ("POST /v1/events", "/v1/events?topic=news", "{}", "publish:news"),
+        ("POST /v1/workers", "/v1/workers", #"{"name": "w", "host": "h", "subsystems": ["demo"]}"#, "work:demo@w"),
+        (
+            "PUT /v1/services/{service}/{instance}", "/v1/services/chat/a", #"{"address": "10.0.0.1", "port": 80}"#,
+            "service:chat"
+        ),
+        ("DELETE /v1/services/{service}/{instance}", "/v1/services/chat/a", nil, "service:chat"),
+        ("POST /gateway/run/{type}", "/gateway/run/test.work.v1", #"{"text": "a"}"#, "route:/run"),
+    ]
+
+    @Test("Grants for another scope change nothing, and the answer names the grant that is missing")
     func otherScope() async throws {
         try await use { server in
-            let grants = Self.kinds.all.filter { $0.scope != nil }.map { "\($0.name):other" }
-            let token = try await server.store.addTestToken("other", grants)
-            for route in server.routes where route.method != "GET" {
-                let answer = try await server.send(route, token)
-                #expect((400..<500).contains(answer.status), "\(route.method) \(route.path): \(answer)")
+            let scoped = Self.kinds.all.filter { $0.scope != nil }.map(\.name)
+            // The routes of a registered pull worker are open only to its principal. `PullTests.grants` checks that.
+            let changing = server.routes.filter { route in
+                route.method != "GET" && !route.path.hasPrefix("/v1/workers/")
+                    && Self.needed(by: route)?.contains(where: scoped.contains) == true
+            }
+            #expect(Set(changing.map { "\($0.method) \($0.path)" }) == Set(Self.changes.map(\.route)))
+
+            try await server.store.remember(subsystems: ["test"])
+            try await server.store.serveByPull("demo")
+            try await server.store.putRoute(GatewayRoute(prefix: "/run", target: .job("test.work.v1")))
+            try await server.store.pool.script("select gaia.enqueue('test.work.v1', '{}', 'k')")
+            func expectRefusal(_ change: (route: String, path: String, body: String?, grant: String), _ token: String)
+                async throws
+            {
+                let answer = try await server.http.send(
+                    String(change.route.prefix { $0 != " " }), server.url + change.path, body: change.body,
+                    authorization: "Bearer \(token)", headers: [("X-Gaia-Route", "/run")])
+                #expect(
+                    answer.isProblem(403) && answer.json["grant"] == .string(change.grant),
+                    "\(change.route): \(answer)")
+            }
+            let other = try await server.store.addTestToken("other", scoped.map { "\($0):other" })
+            for change in Self.changes { try await expectRefusal(change, other) }
+
+            // A grant for another type of the same subsystem is refused later, when the type of the job is known.
+            let sibling = try await server.store.addTestToken(
+                "sibling", ["cancel:test.other.v1", "signal:test.other.v1"])
+            for var change in Self.changes where change.grant.hasSuffix(":test") {
+                change.grant += ".work.v1"
+                try await expectRefusal(change, sibling)
             }
         }
     }

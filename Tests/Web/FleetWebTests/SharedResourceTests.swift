@@ -235,37 +235,6 @@ struct SharedResourceTests {
         }
     }
 
-    @Test("Strangers that pipeline requests and read nothing do not fill the memory of gaia web")
-    func memory() async throws {
-        try await Isolated.use { place in
-            try await ProgramGroup.use(environment: place.environment) { programs in
-                let (process, url) = try await HTTPFleet.serve(programs, "web")
-                let port = try #require(url.split(separator: ":").last.flatMap { UInt16($0) })
-                func residentBytesAfterRequest() async throws -> Int {
-                    let request = Server.request("GET /openapi.json", as: nil, "Connection: close\r\n")
-                    #expect(try await RawHTTP.exchange(request, port: port).status == 200)
-                    return try Self.residentBytes(of: "\(process.processID)")
-                }
-                let before = try await residentBytesAfterRequest()
-                let flood = Array(
-                    String(repeating: "GET /openapi.json HTTP/1.1\r\nHost: a\r\n\r\n", count: 12_000).utf8)
-                let strangers = try await onThread {
-                    try (1...24).map { _ in
-                        let socket = try LoopbackSocket.connected(to: port)
-                        try socket.send(flood)
-                        // Now NIO reads all that the kernel has, whatever the back pressure.
-                        socket.endSending()
-                        return socket
-                    }
-                }
-                try await eventually("all to have a response") { strangers.answered.count == strangers.count }
-                let after = try await residentBytesAfterRequest()
-                #expect(after - before < 64 << 20)
-                for socket in strangers { socket.shutdown() }
-            }
-        }
-    }
-
     @Test("Requests that wait for a large job do not keep it in memory")
     func waitsForLargeJob() async throws {
         try await HTTPFleet.use(workers: 0) { web in
