@@ -202,9 +202,9 @@ struct HTTPAPITests {
         }
     }
 
-    @Test(
-        "An invalid schedule is rejected with the reason",
-        arguments: [
+    @Test("An invalid schedule is rejected with the reason")
+    func badCron() async throws {
+        let schedules: [(more: String, query: String, status: Int, words: String)] = [
             (#", "cron": {"every": "61 * * * *"}"#, "", 422, "minute"),
             (#", "cron": {"every": "0 0 31 2 *"}"#, "", 422, "no date matches"),
             (#", "cron": {"every": "0/9223372036854775807 * * * *", "zone": "Nowhere/Land"}"#, "", 422, "Nowhere/Land"),
@@ -214,11 +214,12 @@ struct HTTPAPITests {
             (#", "cron": 5"#, "", 422, "'cron' must be an object"),
             (#", "cron": {"every": "@daily"}, "delay_ms": 5"#, "", 422, "'delay_ms' cannot be combined with 'cron'"),
             (#", "cron": {"every": "@daily"}"#, "?wait=5", 400, "does not work with a schedule"),
-        ])
-    func badCron(more: String, query: String, status: Int, words: String) async throws {
+        ]
         try await HTTPFleet.use(workers: 0) { fleet in
-            let answer = try await fleet.post(workJSON("s", "a", more), query)
-            #expect(answer.isProblem(status, words), "\(answer)")
+            for (more, query, status, words) in schedules {
+                let answer = try await fleet.post(workJSON("s", "a", more), query)
+                #expect(answer.isProblem(status, words), "\(more): \(answer)")
+            }
             #expect(try await fleet.count("cron") == 0)
         }
     }

@@ -26,18 +26,21 @@ struct SignalEntranceTests {
         ])
     }
 
+    /// Signals the job with the key `a/ENTRANCE`.
+    ///
     /// - Returns: what the entrance has answered.
     private func send(_ payload: String, key: String, by entrance: Entrance, _ web: HTTPFleet) async throws -> String {
         let members = #""name": "go", "payload": \#(payload), "key": "\#(key)""#
         switch entrance {
         case .http:
-            return try await web.http.send("POST", web.url + "/v1/jobs/test/a%2Fb/signals", body: "{\(members)}").text
+            let url = "\(web.url)/v1/jobs/test/a%2F\(entrance)/signals"
+            return try await web.http.send("POST", url, body: "{\(members)}").text
         case .amqp:
             let id = "request-\(web.fleet.mailbox.now.replies.count)"
-            try await request(#"{"signal": {"job": "test/a/b", \#(members)}}"#, id: id, web.fleet)
+            try await request(#"{"signal": {"job": "test/a/\#(entrance)", \#(members)}}"#, id: id, web.fleet)
             return try await web.fleet.mailbox.reply(id).description
         case .command, .remoteCommand:
-            let arguments = ["job", "signal", "test/a/b", "go", "--payload", payload, "--key", key, "--json"]
+            let arguments = ["job", "signal", "test/a/\(entrance)", "go", "--payload", payload, "--key", key, "--json"]
             let remote = ["GAIA_URL": web.url, "GAIA_TOKEN": HTTPFleet.token]
             let run = try await Program.run(
                 try Program.gaia, arguments, environment: entrance == .command ? web.fleet.place.environment : remote)
@@ -46,17 +49,19 @@ struct SignalEntranceTests {
         }
     }
 
-    @Test("A signal reaches its job once and with its digits, and refusals say why", arguments: Entrance.allCases)
-    func entrances(_ entrance: Entrance) async throws {
+    @Test("A signal reaches its job once and with its digits, and refusals say why")
+    func entrances() async throws {
         try await HTTPFleet.use(definitions: [Self.definition]) { web in
-            let payload = #"[12345678901234567890123,1.10,"\u0000"]"#
-            #expect(try await send(payload, key: "1", by: entrance, web).contains(#""sent""#))
-            #expect(try await send(payload, key: "1", by: entrance, web).contains(#""duplicate""#))
-            #expect(try await send("2", key: "1", by: entrance, web).contains("belongs to another signal"))
-            try await web.fleet.enqueue([try Job(Work(), key: "a/b")])
-            #expect(try await web.fleet.mailbox.result(of: "a/b").output?["text"]?.string == payload)
-            #expect(try await send("2", key: "2", by: entrance, web).contains("has ended as succeeded"))
-            #expect(try await web.count("signal") == 1)
+            for (number, entrance) in Entrance.allCases.enumerated() {
+                let payload = #"[12345678901234567890123,1.10,"\u0000"]"#
+                #expect(try await send(payload, key: "1", by: entrance, web).contains(#""sent""#))
+                #expect(try await send(payload, key: "1", by: entrance, web).contains(#""duplicate""#))
+                #expect(try await send("2", key: "1", by: entrance, web).contains("belongs to another signal"))
+                try await web.fleet.enqueue([try Job(Work(), key: "a/\(entrance)")])
+                #expect(try await web.fleet.mailbox.result(of: "a/\(entrance)").output?["text"]?.string == payload)
+                #expect(try await send("2", key: "2", by: entrance, web).contains("has ended as succeeded"))
+                #expect(try await web.count("signal") == number + 1, "\(entrance)")
+            }
         }
     }
 

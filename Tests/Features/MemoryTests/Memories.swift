@@ -18,9 +18,9 @@ struct Memories: Sendable {
     enum Database: CaseIterable {
         case plain, pgvector
 
-        /// The prefix of a PostgreSQL with pgvector. `./gaia test` sets it if it can install one.
+        /// The prefix of a PostgreSQL with pgvector. `./gaia test --long` sets it if it can install one.
         static let pgvectorPrefix = ProcessInfo.processInfo.environment["GAIA_TEST_PGVECTOR"]
-        static let available = pgvectorPrefix == nil ? [plain] : allCases
+        static let available = isLongRun && pgvectorPrefix != nil ? allCases : [plain]
     }
 
     let pool: PostgresPool

@@ -33,9 +33,13 @@ struct PullContextTests {
     private let name = #", "name": "n""#
 
     /// Two workers with a job each.
-    private func two(_ pull: PullFleet) async throws -> ((PullTestWorker, JSONValue), (PullTestWorker, JSONValue)) {
-        let (one, other) = (try await pull.register("one"), try await pull.register("other"))
-        for key in ["a", "b"] { try await pull.enqueue(key) }
+    ///
+    /// - Parameter suffix: for their names and the keys of the jobs.
+    private func two(_ pull: PullFleet, _ suffix: String = "") async throws -> (
+        (PullTestWorker, JSONValue), (PullTestWorker, JSONValue)
+    ) {
+        let (one, other) = (try await pull.register("one" + suffix), try await pull.register("other" + suffix))
+        for key in ["a", "b"] { try await pull.enqueue(key + suffix) }
         return ((one, try await one.claim()), (other, try await other.claim()))
     }
 
@@ -129,28 +133,32 @@ struct PullContextTests {
     }
 
     @Test(
-        "A lock or a permit ends with its claim, however that ends", arguments: ["lock", "permit"],
-        ["return", "complete", "snooze", "leave"])
-    func holds(verb: String, end: String) async throws {
+        "A lock or a permit ends with its claim, however that ends")
+    func holds() async throws {
+        let cases = ["lock", "permit"].flatMap { verb in ["return", "complete", "snooze", "leave"].map { (verb, $0) } }
         try await PullFleet.use { pull in
             try await pull.store.setLimit("n", rate: nil, concurrency: 1)
-            let ((one, first), (other, second)) = try await two(pull)
-            let held = try await one.ask("\(verb)?wait=60", first, name)
-            #expect(held.status == 200)
-            #expect(try await one.ask("\(verb)?wait=60", first, name).text == held.text)
-            #expect(try await other.ask(verb, second, name).word == (verb == "lock" ? "lock_busy" : "limit_busy"))
-            async let next = other.ask("\(verb)?wait=60", second, name)
-            switch end {
-            case "return": try await one.ask(verb == "lock" ? "unlock" : "return-permit", first, name)
-            case "leave": try await one.send("leave")
-            default: try await one.send(end, job: first, end == "snooze" ? #", "for_ms": 600000"# : "")
-            }
-            let answer = try await next
-            #expect(answer.status == 200)
-            if verb == "lock" { #expect(answer.json["lock_token"]?.int ?? 0 > held.json["lock_token"]?.int ?? .max) }
-            try await other.send("complete", job: second)
-            for table in ["lock", "lock_waiter", "limit_permit", "pull_hold"] {
-                try await eventually("\(table) to be empty") { try await pull.web.count(table) == 0 }
+            for (verb, end) in cases {
+                let ((one, first), (other, second)) = try await two(pull, "-\(verb)-\(end)")
+                let held = try await one.ask("\(verb)?wait=60", first, name)
+                #expect(held.status == 200, "\(verb), \(end): \(held)")
+                #expect(try await one.ask("\(verb)?wait=60", first, name).text == held.text)
+                #expect(try await other.ask(verb, second, name).word == (verb == "lock" ? "lock_busy" : "limit_busy"))
+                async let next = other.ask("\(verb)?wait=60", second, name)
+                switch end {
+                case "return": try await one.ask(verb == "lock" ? "unlock" : "return-permit", first, name)
+                case "leave": try await one.send("leave")
+                default: try await one.send(end, job: first, end == "snooze" ? #", "for_ms": 600000"# : "")
+                }
+                let answer = try await next
+                #expect(answer.status == 200, "\(verb), \(end): \(answer)")
+                if verb == "lock" {
+                    #expect(answer.json["lock_token"]?.int ?? 0 > held.json["lock_token"]?.int ?? .max)
+                }
+                try await other.send("complete", job: second)
+                for table in ["lock", "lock_waiter", "limit_permit", "pull_hold"] {
+                    try await eventually("\(table) to be empty") { try await pull.web.count(table) == 0 }
+                }
             }
         }
     }

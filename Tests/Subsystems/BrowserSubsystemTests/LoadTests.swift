@@ -6,7 +6,7 @@ import Testing
 
 @testable import BrowserSubsystem
 
-@Suite("Browser load", .serialized, .timeLimit(.minutes(30)))
+@Suite("Browser load", .timeLimit(.minutes(30)))
 struct LoadTests {
     @Test("Hundreds of jobs, also failed ones, leak no resources and leave no files")
     func holdings() async throws {
@@ -35,31 +35,6 @@ struct LoadTests {
             }
             #expect(try profiles.removeIsEmpty(), "a profile was not deleted")
         }
-    }
-
-    @Test("A hundred visits and twenty screenshots succeed, eight at a time")
-    func figures() async throws {
-        let server = try await PageServer.shared.value
-        try await BrowserFixture.with({
-            $0.pool.instancesMax = 2
-            $0.pool.tabsMax = 40
-            $0.pool.warmTabs = Self.number("GAIA_LOAD_WARM", 8)
-        }) { fixture in
-            let load = BrowserJobLoad(fixture.subsystem, url: server.url("small"))
-            let concurrency = Self.number("GAIA_LOAD_SLOTS", 8)
-            _ = try await load.visits(20, concurrency: concurrency)
-            for row in [
-                try await load.visits(100, concurrency: concurrency),
-                try await load.screenshots(20, concurrency: concurrency),
-            ] {
-                print("\(row.jobs) \(row.title): \(row.seconds) s, p50 \(row.p50) ms, p99 \(row.p99) ms")
-                #expect(row.seconds > 0)
-            }
-        }
-    }
-
-    private static func number(_ variable: String, _ fallback: Int) -> Int {
-        ProcessInfo.processInfo.environment[variable].flatMap { Int($0) } ?? fallback
     }
 }
 

@@ -177,16 +177,17 @@ extension BrowserTests {
             #expect(output.status.int == 200)
         }
 
-        @Test("A page of 50 MB goes completely into a file, and the output stays small")
+        @Test("A page of many megabytes goes completely into a file, and the output stays small")
         func big() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
+            let megabytes = isLongRun ? 50 : 3
             let output = try await fixture.visit(
                 VisitParameters(
-                    url: server.url("big?mb=50"), waitUntil: .domContentLoaded, timeoutMilliseconds: 240_000,
+                    url: server.url("big?mb=\(megabytes)"), waitUntil: .domContentLoaded, timeoutMilliseconds: 240_000,
                     want: [.html]))
             #expect(output.json.utf8.count < 5_000)
             let bytes = try #require(output.html.bytes.int)
-            #expect(bytes > 49_000_000)
+            #expect(bytes > megabytes * 980_000)
             let content = try fixture.content(try #require(output.html.file.path.string))
             #expect(content.count == bytes)
             let text = String(decoding: content, as: UTF8.self)

@@ -118,9 +118,9 @@ struct ConnectionTests {
         }
     }
 
-    @Test("An answer of 60 MB arrives complete")
+    @Test("An answer of many megabytes arrives complete")
     func large() async throws {
-        let text = String(repeating: "x", count: 60 << 20)
+        let text = String(repeating: "x", count: (isLongRun ? 60 : 4) << 20)
         try await FakeBrowser.with({ [#"{"id":\#($0.id),"result":{"text":"\#(text)"}}"#] }) { _, connection in
             let answer = try await connection.browser.call("Test.large", [String: String]())
             #expect(answer["text"]?.byteCount == text.utf8.count + 2)

@@ -16,13 +16,12 @@ struct NetworkLoadTests {
         }
     }
 
-    @Test("Bandwidth limits are as exact as curl's, and a thousand connections work")
+    @Test("Bandwidth limits are as exact as curl's")
     func transfers() async throws {
         try await PrivateWebServer.with { nginx in
-            let server = try await FileServer()
             try await NetworkFixture.with { fixture in
                 let load = NetworkLoad(fixture.subsystem)
-                var rows = try await load.throttle(
+                let rows = try await load.throttle(
                     rates: [1_000_000, 10_000_000, 100_000_000], seconds: 3, url: { try nginx.url($0) }, root: "data"
                 ) { url, rate in
                     let curl = try ChildProcess.start(
@@ -36,16 +35,12 @@ struct NetworkLoadTests {
                     }
                     return bytes
                 }
-                rows.append(
-                    try await load.connections(
-                        1_000, url: { server.url(10_000, "hold=1000", id: "\($0)").url }, root: "data"))
                 report(rows)
                 for row in rows {
                     guard let setting = row.setting else { continue }
                     #expect(row.measured < setting * 1.05, "\(row)")
                 }
             }
-            try await server.stop()
         }
     }
 

@@ -97,10 +97,8 @@ package struct HTTPFleet: Sendable {
 
     /// The number of rows in a table.
     package func count(_ table: String) async throws -> Int {
-        try await fleet.place.withPool { pool in
-            let statement = PostgresStatement(name: "count-\(table)", sql: "select count(*) from gaia.\(table)")
-            return Int(try await pool.execute(statement).first?.get(0, as: Int64.self) ?? 0)
-        }
+        let statement = PostgresStatement(name: "count-\(table)", sql: "select count(*) from gaia.\(table)")
+        return Int(try await fleet.store.pool.execute(statement).first?.get(0, as: Int64.self) ?? 0)
     }
 }
 

@@ -65,7 +65,10 @@ struct GrantTests {
             var callers: [(grant: Grant?, token: String)] = [(nil, HTTPFleet.jwt("nobody"))]
             for (number, grant) in (Self.kinds.all.map(\.whole) + [.all]).enumerated() {
                 callers.append((grant, try await server.store.addTestToken("t\(number)", ["\(grant)"])))
-                callers.append((grant, HTTPFleet.jwt("ada", "\(grant)")))
+                // Routes treat both alike, so the short run tries only a few JWTs.
+                if isLongRun || [.all, .view].contains(grant) {
+                    callers.append((grant, HTTPFleet.jwt("ada", "\(grant)")))
+                }
             }
             for route in server.routes {
                 let name = "\(route.method) \(route.path)"

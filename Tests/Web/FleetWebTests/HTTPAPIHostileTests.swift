@@ -109,9 +109,9 @@ struct HTTPAPIHostileTests {
         }
     }
 
-    @Test(
-        "Malformed or oversized HTTP gets 400 or a closed connection, and the API keeps working",
-        arguments: [
+    @Test("Malformed or oversized HTTP gets 400 or a closed connection, and the API keeps working")
+    func noHTTP() async throws {
+        let texts: [String] = [
             "nonsense\r\n\r\n", "GET\r\n\r\n", "GET v1/jobs HTTP/1.1\r\nHost: a\r\n\r\n", "GET / HTTP/9.9\r\n\r\n",
             "\u{16}\u{03}\u{01}\u{02}\u{00}",
             "GET /healthz HTTP/1.1\r\nHost: a\r\nContent-Length: x\r\n\r\n",
@@ -120,17 +120,18 @@ struct HTTPAPIHostileTests {
             "GET /" + String(repeating: "a", count: 20_000) + " HTTP/1.1\r\nHost: a\r\n\r\n",
             "GET /healthz HTTP/1.1\r\nX: " + String(repeating: "a", count: 20_000) + "\r\n\r\n",
             "GET /healthz HTTP/1.1\r\n" + (0..<200).map { "X\($0): y\r\n" }.joined() + "\r\n",
-        ])
-    func noHTTP(text: String) async throws {
+        ]
         try await Isolated.use { place in
             try await HTTPInProcess.use(place) { address in
-                let answer = try await RawHTTP.exchange(
-                    Array(text.utf8), port: UInt16(address.port), keepsOpen: false)
-                #expect(answer.isEmpty || answer.hasPrefix("HTTP/1.1 4"), "\(answer)")
-                let next = try await RawHTTP.exchange(
-                    Array("GET /healthz HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".utf8),
-                    port: UInt16(address.port))
-                #expect(next.hasPrefix("HTTP/1.1 200"))
+                for text in texts {
+                    let answer = try await RawHTTP.exchange(
+                        Array(text.utf8), port: UInt16(address.port), keepsOpen: false)
+                    #expect(answer.isEmpty || answer.hasPrefix("HTTP/1.1 4"), "\(text.prefix(80)): \(answer)")
+                    let next = try await RawHTTP.exchange(
+                        Array("GET /healthz HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".utf8),
+                        port: UInt16(address.port))
+                    #expect(next.hasPrefix("HTTP/1.1 200"))
+                }
             }
         }
     }

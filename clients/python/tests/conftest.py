@@ -31,7 +31,9 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     processes = Processes(tmp_path_factory.mktemp("servers"))
     try:
         manage("PUT", f"permissions/{name}/{broker.username}", {"configure": ".*", "write": ".*", "read": ".*"})
-        yield Servers(processes, broker._replace(path=f"/{name}").geturl(), database._replace(path=f"/{name}").geturl())
+        servers = Servers(processes, broker._replace(path=f"/{name}").geturl(), database._replace(path=f"/{name}").geturl())
+        with servers.connection:
+            yield servers
     finally:
         processes.kill()
         manage("DELETE", f"vhosts/{name}")

@@ -25,10 +25,12 @@ _reservations = contextlib.ExitStack()
 
 
 def until(condition: Callable[[], T | None]) -> T:
-    end = time.monotonic() + PATIENCE
+    begin = time.monotonic()
     while not (value := condition()):
-        assert time.monotonic() < end, "the condition never became true"
-        time.sleep(0.02)
+        waited = time.monotonic() - begin
+        assert waited < PATIENCE, "the condition never became true"
+        # Questions cost processor time, which the awaited work needs too.
+        time.sleep(min(0.02 + waited / 10, 0.25))
     return value
 
 
@@ -77,6 +79,7 @@ class Servers:
         self.plain = {name: value for name, value in os.environ.items() if not name.startswith("GAIA_")}
         self.environment = self.plain | {"GAIA_AMQP_URL": amqp_url, "GAIA_DATABASE_URL": database_url}
         self.gaia("migrate")
+        self.connection = psycopg.connect(database_url, autocommit=True)
         self.gaia("topology", "apply")
         grants = ["work:*", "enqueue:*", "read:*", "cancel:*", "signal:*", "view", "operate"]
         self.token = self.gaia("token", "add", "python", *(f"--grant={grant}" for grant in grants)).strip()
@@ -138,8 +141,7 @@ class Rig:
         (self.folder / gate).touch()
 
     def sql(self, statement: str, *values: object) -> list[Any]:
-        with psycopg.connect(self.servers.database_url, autocommit=True) as connection:
-            return connection.execute(statement.encode(), values).fetchall()
+        return self.servers.connection.execute(statement.encode(), values).fetchall()
 
 
 def record(job: Handle[Any]) -> dict[str, Any]:

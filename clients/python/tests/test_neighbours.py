@@ -24,9 +24,8 @@ def neighbour(rig: Rig) -> Iterator[None]:
     assert worker.wait(PATIENCE) == 0
 
 
-@pytest.mark.parametrize(
-    ("name", "how", "code"),
-    [
+def test_a_faulty_handler_fails_only_its_own_job(rig: Rig) -> None:
+    for name, how, code in [
         ("trouble", "exit-in-parameters", "payload.invalid"),
         ("trouble", "unprintable", "UnprintableError"),
         ("trouble", "code", "404"),
@@ -36,10 +35,8 @@ def neighbour(rig: Rig) -> Iterator[None]:
         ("async-trouble", "false", "EmptyError"),
         ("async-trouble", "false-in-step", "EmptyError"),
         ("async-trouble", "empty", "RuntimeError"),
-    ],
-)
-def test_a_faulty_handler_fails_only_its_own_job(rig: Rig, name: str, how: str, code: str) -> None:
-    assert ended(rig.send(name, {"how": how})) == ("discarded", 1, [code])
+    ]:
+        assert ended(rig.send(name, {"how": how}, key=how)) == ("discarded", 1, [code]), how
 
 
 @pytest.mark.parametrize(("name", "how"), [("trouble", "log"), ("async-trouble", "stop-loop")])
