@@ -155,6 +155,7 @@ def test_the_example_of_the_page_gets_its_result(rig: Rig) -> None:
     assert json.loads(output) | {"time": ""} == json.loads(shown) | {"time": ""}
 
 
+@pytest.mark.long
 def test_built_in_jobs_and_rejections(rig: Rig, service: Service) -> None:
     start_worker(rig)
     service.send("jobs", "slow", {"ms": 200}, "gaia.noop.v1", {"x-gaia-subject": "ada"})
@@ -174,6 +175,7 @@ def test_built_in_jobs_and_rejections(rig: Rig, service: Service) -> None:
     service.wait("deadLetters", "deadLetter", lambda properties, _: properties.headers["x-gaia-reason"] == "invalid-parameters")
 
 
+@pytest.mark.long
 def test_each_header_and_property_reaches_the_ledger(rig: Rig, service: Service) -> None:
     rig.worker()
     options = {
@@ -200,6 +202,7 @@ def test_each_header_and_property_reaches_the_ledger(rig: Rig, service: Service)
     assert "deadline_at" in stored
 
 
+@pytest.mark.long
 def test_results_and_events_of_jobs_that_do_not_succeed_at_once(rig: Rig, service: Service) -> None:
     rig.worker()
     headers = {"x-gaia-subject": "ada", "x-gaia-backoff": "fixed 1ms"}
@@ -231,6 +234,7 @@ def test_results_and_events_of_jobs_that_do_not_succeed_at_once(rig: Rig, servic
     service.lossy_event("jobEvent", "job.snoozed", "snooze", snooze)
 
 
+@pytest.mark.long
 def test_requests_and_their_answers(rig: Rig, service: Service) -> None:
     rig.worker()
     echo = {"type": f"{rig.subsystem}.echo.v1", "payload": {}}
@@ -271,6 +275,7 @@ def test_requests_and_their_answers(rig: Rig, service: Service) -> None:
     assert service.result("order")["state"] == "succeeded"
 
 
+@pytest.mark.long
 def test_an_event_of_an_application(rig: Rig, service: Service) -> None:
     token = rig.gaia("token", "add", rig.subsystem, "--grant=publish:shop.#").strip()
     url = f"{rig.servers.url}/v1/events?topic=shop.open"

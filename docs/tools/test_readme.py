@@ -80,6 +80,7 @@ def test_the_examples_work_as_shown(directory: str, processes: Processes) -> Non
     assert up.wait(PATIENCE) == 0, processes.log(up)
 
 
+@pytest.mark.long
 def test_the_demo_ends_with_a_job_of_each_other_subsystem() -> None:
     demo = [PROGRAMS / "gaia-lab", "demo", "--jobs", "20"]
     done = subprocess.run(demo, env=PLAIN, timeout=5 * PATIENCE, capture_output=True, text=True)

@@ -8,6 +8,7 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
 from rig import PATIENCE, ROOT, Process, Rig, until
 
 # A block of code, with the last line of the text before it.
@@ -66,10 +67,12 @@ class Reader:
             assert " show " in command and time.monotonic() < end, f"$ {command}\n{output}\nThe page shows:\n{shown}"
 
 
+@pytest.mark.long
 def test_the_python_tutorial_works_as_shown(rig: Rig) -> None:
     Reader(rig, "gaia-fleet worker app:fleet", [sys.executable, "-m", "gaia_fleet", "worker", "app:fleet"]).follow("python.md")
 
 
+@pytest.mark.long
 def test_the_swift_tutorial_works_as_shown_and_ends_with_the_example_package(rig: Rig) -> None:
     # The launcher has built the finished package, so the first worker already has all handlers.
     Reader(rig, "swift run", [str(Path(rig.servers.program).with_name("wordcount"))]).follow("swift.md")

@@ -285,7 +285,7 @@ struct ClientTests {
         }
     }
 
-    @Test("Delayed jobs are sent although they do not fit into one message together")
+    @Test("Delayed jobs are sent although they do not fit into one message together", .long)
     func largeRequest() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
             let text = String(repeating: "x", count: 200_000)

@@ -146,7 +146,7 @@ struct ProxyTests {
     }
 
     @Test(
-        "If the proxy is down or rejects the password, jobs are retried, and direct hosts still work",
+        "If the proxy is down or rejects the password, jobs are retried, and direct hosts still work", .long,
         arguments: [BuiltInSubsystem.api, .network, .browser])
     func unusable(subsystem: BuiltInSubsystem) async throws {
         try await Network.with { network in

@@ -21,7 +21,7 @@ struct AlarmPageTests {
         for index in texts.indices { _ = try await fleet.mailbox.result(of: "k\(index)") }
     }
 
-    @Test("An alarm leads to the largest cause and its subgroups, and dead letters have buttons")
+    @Test("An alarm leads to the largest cause and its subgroups, and dead letters have buttons", .long)
     func incident() async throws {
         try await HTTPFleet.use(definitions: [Self.definition], settings: Self.patient) { web in
             let mails = (1...6).map { "550 mailbox user\($0)@example.org unavailable" }
@@ -58,7 +58,7 @@ struct AlarmPageTests {
         }
     }
 
-    @Test("The overview has the five worst alarms, and a link to all")
+    @Test("The overview has the five worst alarms, and a link to all", .long)
     func manyAlarms() async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             try await web.fleet.store.pool.script(

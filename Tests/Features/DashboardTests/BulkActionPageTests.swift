@@ -17,7 +17,7 @@ struct BulkActionPageTests {
             """)
     }
 
-    @Test("An operator replays and cancels the jobs of one customer in Chromium")
+    @Test("An operator replays and cancels the jobs of one customer in Chromium", .long)
     func customer() async throws {
         let isFixed = ObservedValue(false)
         let definition = Work.definition(Recorder()) { work, _ in

@@ -59,7 +59,7 @@ struct DashboardTests {
         }
     }
 
-    @Test("An operator reads the steps of a job, and resolves, replays and wakes it in Chromium")
+    @Test("An operator reads the steps of a job, and resolves, replays and wakes it in Chromium", .long)
     func steps() async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             let store = web.fleet.store
@@ -91,7 +91,7 @@ struct DashboardTests {
         }
     }
 
-    @Test("An operator sends each signal that a job waits for")
+    @Test("An operator sends each signal that a job waits for", .long)
     func signals() async throws {
         let definition = Work.definition(Recorder()) { _, context in
             let first = try await context.signal("vote", as: RawJSON.self, step: "first").text
@@ -113,7 +113,7 @@ struct DashboardTests {
         }
     }
 
-    @Test("Events begin although their scripts did not load at first", arguments: ["events.js", "gaia-live.js"])
+    @Test("Events begin although their scripts did not load at first", .long, arguments: ["events.js", "gaia-live.js"])
     func lostScript(name: String) async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             try await Visitor.use(web.url) { visitor in
@@ -315,7 +315,7 @@ struct DashboardTests {
         try await visitor.sees("draining")
     }
 
-    @Test("The page keeps its data and says what is away: the broker, the database, or gaia web")
+    @Test("The page keeps its data and says what is away: the broker, the database, or gaia web", .long)
     func outages() async throws {
         try await TestFleet.use(definitions: [Self.definition()]) { fleet in
             var (environment, links) = (fleet.place.environment, [FaultyLink]())

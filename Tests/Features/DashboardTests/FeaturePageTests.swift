@@ -10,7 +10,7 @@ import WebTestKit
 struct FeaturePageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
 
-    @Test("An admin manages tokens, routes and lessons in Chromium, and sees a secret only once")
+    @Test("An admin manages tokens, routes and lessons in Chromium, and sees a secret only once", .long)
     func admin() async throws {
         try await PullFleet.use(settings: Self.patient) { all in
             try await Visitor.use(all.web.url) { visitor in
@@ -142,7 +142,7 @@ struct FeaturePageTests {
         }
     }
 
-    @Test("A page answers 400 to a query that cannot be read, and says why")
+    @Test("A page answers 400 to a query that cannot be read, and says why", .long)
     func invalidQuery() async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             let anybody = FormClient(http: web.http, site: web.url)

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The frame of the pages", .serialized, .timeLimit(.minutes(30)))
+@Suite("The frame of the pages", .long, .serialized, .timeLimit(.minutes(30)))
 struct FramePageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
 

@@ -39,7 +39,9 @@ struct HistoryPageTests {
         try await visitor.value("window.isLeft = true, $('\(link)').click()")
     }
 
-    @Test("What broke in the last hour? The overview says it without a click, also if it happened before the visit")
+    @Test(
+        "What broke in the last hour? The overview says it without a click, also if it happened before the visit", .long
+    )
     func whatBroke() async throws {
         try await HTTPFleet.use(definitions: [Self.definition], settings: Self.patient) { web in
             try await web.fleet.store.addHistory([
@@ -78,7 +80,7 @@ struct HistoryPageTests {
         }
     }
 
-    @Test("Is this type slower than yesterday? Two clicks lead to the answer, and to the release that did it")
+    @Test("Is this type slower than yesterday? Two clicks lead to the answer, and to the release that did it", .long)
     func slower() async throws {
         try await HTTPFleet.use(definitions: [Self.definition], settings: Self.patient) { web in
             let store = web.fleet.store
@@ -114,7 +116,9 @@ struct HistoryPageTests {
         }
     }
 
-    @Test("A slowdown shows minutes after a release in every period, and until then the page says that it cannot tell")
+    @Test(
+        "A slowdown shows minutes after a release in every period, and until then the page says that it cannot tell",
+        .long)
     func justReleased() async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             let store = web.fleet.store
@@ -133,7 +137,7 @@ struct HistoryPageTests {
         }
     }
 
-    @Test("Every period fits the page when the history is full, and wrong names are refused")
+    @Test("Every period fits the page when the history is full, and wrong names are refused", .long)
     func full() async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             try await web.fleet.store.fillHistory(types: [Self.type, "test.other.v1"])

@@ -12,7 +12,7 @@ struct JobLogPageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
     private static let hostile = "<img src=x>\u{1B}]0;title\u{7}\u{202E}\0\nforged"
 
-    @Test("The page of a job shows its lines while it runs, and those of each attempt, in Chromium")
+    @Test("The page of a job shows its lines while it runs, and those of each attempt, in Chromium", .long)
     func page() async throws {
         let (second, flood, end) = (Gate(), Gate(), Gate())
         let definition = Work.definition(Recorder()) { _, context in

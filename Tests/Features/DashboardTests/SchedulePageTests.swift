@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Does this schedule work?", .serialized, .timeLimit(.minutes(30)))
+@Suite("Does this schedule work?", .long, .serialized, .timeLimit(.minutes(30)))
 struct SchedulePageTests {
     @Test("A schedule whose 26 runs have failed looks broken, also without its jobs, until a run succeeds")
     func broken() async throws {

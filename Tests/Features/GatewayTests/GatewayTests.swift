@@ -22,13 +22,13 @@ struct GatewayTests {
     @Test("Requests reach the right route, and forged, ambiguous and oversize ones reach no service")
     func requests() async throws { try await run("requests") }
 
-    @Test("A slow request reaches no service, and a silent service causes an error")
+    @Test("A slow request reaches no service, and a silent service causes an error", .long)
     func timeLimits() async throws { try await run("time_limits") }
 
     @Test("One TLS port serves services, events, pages and memory, and judges each JWT as gaia web does")
     func tokens() async throws { try await run("tokens") }
 
-    @Test("Tokens and limits change without a reload, and hold across one")
+    @Test("Tokens and limits change without a reload, and hold across one", .long)
     func limits() async throws { try await run("limits") }
 
     @Test("Open WebSockets, streams and polls end with their token, and others stay")
@@ -37,19 +37,19 @@ struct GatewayTests {
     @Test("A client that holds requests or connections open does not stop another")
     func bounds() async throws { try await run("bounds") }
 
-    @Test("Instances come, drain, fail and go without a failed request")
+    @Test("Instances come, drain, fail and go without a failed request", .long)
     func balancing() async throws { try await run("balancing") }
 
-    @Test("HAProxy outlives its controller, starts without the database, and drains on SIGTERM")
+    @Test("HAProxy outlives its controller, starts without the database, and drains on SIGTERM", .long)
     func restarts() async throws { try await run("restarts") }
 
-    @Test("An HAProxy that runs beside the controller is configured, and not stopped")
+    @Test("An HAProxy that runs beside the controller is configured, and not stopped", .long)
     func beside() async throws { try await run("beside") }
 
-    @Test("The gateway of gaia up runs jobs of the allowed types, and ends with it")
+    @Test("The gateway of gaia up runs jobs of the allowed types, and ends with it", .long)
     func jobs() async throws { try await run("jobs") }
 
-    @Test("Two cells behind one gateway share no jobs, keys or tokens, and one works while the other is down")
+    @Test("Two cells behind one gateway share no jobs, keys or tokens, and one works while the other is down", .long)
     func cells() async throws {
         try await Isolated.use { other in try await run("cells", other.environment.map { "\($0)=\($1)" }) }
     }

@@ -16,7 +16,7 @@ import struct FleetHost.Features
 struct RegistryTests {
     private static let internalTypes = Features.standard.all.flatMap(\.internalTypes)
 
-    @Test("A service with a failing instance, or with a route and no instance, has an alarm")
+    @Test("A service with a failing instance, or with a route and no instance, has an alarm", .long)
     func alarms() async throws {
         try await HTTPFleet.use(workers: 0) { web in
             try await web.fleet.store.pool.script(
@@ -191,7 +191,7 @@ struct RegistryTests {
         }
     }
 
-    @Test("Processes of the fleet register, appear on the dashboard, and leave when they stop")
+    @Test("Processes of the fleet register, appear on the dashboard, and leave when they stop", .long)
     func processes() async throws {
         try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
             let settings = ["GAIA_REGISTRY_ADDRESS": "10.9.8.7", "GAIA_WORKER_SUBSYSTEMS": "gaia"]
@@ -289,7 +289,7 @@ struct RegistryTests {
         }
     }
 
-    @Test("Commands change routes and services, and refuse what is unsafe or means something to HAProxy")
+    @Test("Commands change routes and services, and refuse what is unsafe or means something to HAProxy", .long)
     func commands() async throws {
         try await Isolated.use { place in
             try await place.command("route add /api/run/ --jobs file,api.request.v1 --wait 5s --host API.example")

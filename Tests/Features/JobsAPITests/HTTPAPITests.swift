@@ -4,6 +4,7 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 import WebTestKit
 
@@ -40,7 +41,7 @@ struct HTTPAPITests {
         }
     }
 
-    @Test("A job is shown with the same JSON as by gaia job show")
+    @Test("A job is shown with the same JSON as by gaia job show", .long)
     func record() async throws {
         let failing = Work.definition(Recorder(), retry: .never) { _, context in
             context.progress(0.5, "half")
@@ -58,7 +59,7 @@ struct HTTPAPITests {
         }
     }
 
-    @Test("A key can contain any printable character, and the response has the job's URL")
+    @Test("A key can contain any printable character, and the response has the job's URL", .long)
     func keys() async throws {
         let recorder = Recorder()
         let keys = ["a/b", "a b+c", "50% & more?#", "ü€😀", "\\\"'{}", String(repeating: "k", count: 200), "..x"]

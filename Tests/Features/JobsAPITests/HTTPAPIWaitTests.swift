@@ -61,7 +61,7 @@ struct HTTPAPIWaitTests {
         gate.open()
     }
 
-    @Test("A request can wait for a job that is not enqueued yet, or that is delayed")
+    @Test("A request can wait for a job that is not enqueued yet, or that is delayed", .long)
     func early() async throws {
         let recorder = Recorder()
         try await HTTPFleet.use(servers: 2, definitions: [gated(recorder, Gate())]) { fleet in
@@ -99,7 +99,7 @@ struct HTTPAPIWaitTests {
         gate.open()
     }
 
-    @Test("If the message about a job's end was lost, the request gets the result when its wait is over")
+    @Test("If the message about a job's end was lost, the request gets the result when its wait is over", .long)
     func lostMessage() async throws {
         let (recorder, gate) = (Recorder(), Gate())
         try await HTTPFleet.use(definitions: [gated(recorder, gate)]) { fleet in
@@ -133,7 +133,7 @@ struct HTTPAPIWaitTests {
         }
     }
 
-    @Test("The rejection of another job with the same key ends only the wait for that job")
+    @Test("The rejection of another job with the same key ends only the wait for that job", .long)
     func refusedOther() async throws {
         let (recorder, gate) = (Recorder(), Gate())
         try await HTTPFleet.use(definitions: [gated(recorder, gate)]) { fleet in
@@ -193,7 +193,7 @@ struct HTTPAPIWaitTests {
         gate.open()
     }
 
-    @Test("A server that stops answers all waiting requests first")
+    @Test("A server that stops answers all waiting requests first", .long)
     func shutdown() async throws {
         let (recorder, gate) = (Recorder(), Gate())
         try await HTTPFleet.use(definitions: [gated(recorder, gate)]) { fleet in
@@ -213,7 +213,7 @@ struct HTTPAPIWaitTests {
         gate.open()
     }
 
-    @Test("When a client disconnects, its wait ends")
+    @Test("When a client disconnects, its wait ends", .long)
     func hangUp() async throws {
         let (recorder, gate) = (Recorder(), Gate())
         try await HTTPFleet.use(definitions: [gated(recorder, gate)], settings: ["GAIA_HTTP_WAITS": "1"]) { fleet in

@@ -50,10 +50,10 @@ struct LiveTests {
             "greedy", servers: 2, settings: ["GAIA_PAGES_HIDDEN_TYPES": "mail.send.v1"])
     }
 
-    @Test("Clients that are slow or come back get every event once, also from another process")
+    @Test("Clients that are slow or come back get every event once, also from another process", .long)
     func resume() async throws { try await run("resume", "event_stream", "slow", "stops", servers: 3) }
 
-    @Test("Clients are told about a gap if the broker has deleted events, or the whole stream")
+    @Test("Clients are told about a gap if the broker has deleted events, or the whole stream", .long)
     func gaps() async throws {
         try await run("deleted_events", "deleted_stream", "unreadable", servers: 2) { place in
             let limits = #"{"max-length-bytes": 1000000, "stream-max-segment-size-bytes": 100000}"#
@@ -120,7 +120,7 @@ struct LiveTests {
         }
     }
 
-    @Test("The module for browsers and the examples continue where they were after gaia web is killed")
+    @Test("The module for browsers and the examples continue where they were after gaia web is killed", .long)
     func browser() async throws {
         let address = "127.0.0.1:\(try Ports(count: 1).numbers[0])"
         let settings = ["GAIA_HTTP_LISTEN": address]

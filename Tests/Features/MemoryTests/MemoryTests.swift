@@ -168,7 +168,7 @@ struct MemoryTests {
         }
     }
 
-    @Test("Searches that take all connections of their subsystem do not delay another subsystem")
+    @Test("Searches that take all connections of their subsystem do not delay another subsystem", .long)
     func slowSearches() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
@@ -263,7 +263,7 @@ struct MemoryTests {
         }
     }
 
-    @Test("If a worker is killed while it embeds a batch, another one embeds it")
+    @Test("If a worker is killed while it embeds a batch, another one embeds it", .long)
     func killedWorker() async throws {
         let silent = try LoopbackSocket.listening()
         defer { silent.shutdown() }
@@ -279,7 +279,7 @@ struct MemoryTests {
         }
     }
 
-    @Test("A limit of the fleet holds back the calls to the embedding service")
+    @Test("A limit of the fleet holds back the calls to the embedding service", .long)
     func limit() async throws {
         try await Client.use { client in
             _ = try await client.gaia("limit", "close", "api.host.127.0.0.1", "--for", "1h")

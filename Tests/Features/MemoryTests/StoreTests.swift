@@ -132,7 +132,7 @@ struct MemoryStoreTests {
         }
     }
 
-    @Test("Stores, changes, deletions and embeddings of the same users neither deadlock nor lose count")
+    @Test("Stores, changes, deletions and embeddings of the same users neither deadlock nor lose count", .long)
     func concurrent() async throws {
         try await Memories.use { memories in
             try await memories.store.addModels()

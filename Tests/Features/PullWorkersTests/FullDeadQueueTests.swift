@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("A full gaia.dead", .timeLimit(.minutes(30)))
+@Suite("A full gaia.dead", .long, .timeLimit(.minutes(30)))
 struct FullDeadQueueTests {
     @Test("Valid jobs reach Swift workers and pull workers, gaia.unroutable is served, and no invalid message is lost")
     func validJobsGoOn() async throws {

@@ -31,7 +31,7 @@ struct PullBatchTests {
         }
     }
 
-    @Test("Many workers run each job once, and a job that is locked holds up only its own request")
+    @Test("Many workers run each job once, and a job that is locked holds up only its own request", .long)
     func many() async throws {
         try await PullFleet.use { pull in
             let stuck = try await pull.register("stuck", #", "subsystems": ["demo"]"#)
@@ -76,7 +76,7 @@ struct PullBatchTests {
         }
     }
 
-    @Test("Metrics count an attempt under the type of its job")
+    @Test("Metrics count an attempt under the type of its job", .long)
     func metrics() async throws {
         try await PullFleet.use(settings: AdminClient.listening) { pull in
             let worker = try await pull.register("w")
@@ -87,7 +87,7 @@ struct PullBatchTests {
         }
     }
 
-    @Test("The schema of a registered type checks payloads at the entrance")
+    @Test("The schema of a registered type checks payloads at the entrance", .long)
     func schemas() async throws {
         try await PullFleet.use { pull in
             let schema = #"{"type": "object", "required": ["name"]}"#

@@ -71,7 +71,7 @@ struct PullContextTests {
         }
     }
 
-    @Test("A job with on_failure runs behind a blocked job, and reads the error from further up")
+    @Test("A job with on_failure runs behind a blocked job, and reads the error from further up", .long)
     func onFailure() async throws {
         try await PullFleet.use { pull in
             let worker = try await pull.register("w")
@@ -89,7 +89,7 @@ struct PullContextTests {
         }
     }
 
-    @Test("A child with an invalid payload or an unknown type is refused, with all others of its request")
+    @Test("A child with an invalid payload or an unknown type is refused, with all others of its request", .long)
     func invalidChild() async throws {
         try await PullFleet.use { pull in
             let schema = #"{"type": "object", "required": ["name"]}"#
@@ -164,7 +164,7 @@ struct PullContextTests {
     }
 
     @Test(
-        "A late copy of a release leaves a lock or a permit that the claim has taken again",
+        "A late copy of a release leaves a lock or a permit that the claim has taken again", .long,
         arguments: [("lock", "unlock"), ("permit", "return-permit")])
     func lateRelease(take: String, release: String) async throws {
         try await PullFleet.use { pull in
@@ -180,7 +180,8 @@ struct PullContextTests {
         }
     }
 
-    @Test("A job whose rate is used up waits for it without an attempt or an error", arguments: ["snooze", "fail"])
+    @Test(
+        "A job whose rate is used up waits for it without an attempt or an error", .long, arguments: ["snooze", "fail"])
     func rate(verb: String) async throws {
         try await PullFleet.use { pull in
             try await pull.store.setLimit("n", rate: 0.0001, burst: 2)

@@ -5,9 +5,10 @@ import FleetStore
 import FleetTestKit
 import PullWorkersFeature
 import SessionsFeature
+import TestSupport
 import Testing
 
-@Suite("The doctor's faults of pull workers", .timeLimit(.minutes(30)))
+@Suite("The doctor's faults of pull workers", .long, .timeLimit(.minutes(30)))
 struct PullFaultTests {
     @Test("Each fault has its own cause, and a healthy fleet has none")
     func faults() async throws {

@@ -8,7 +8,7 @@ import WebTestKit
 
 @Suite("The history of pull workers", .timeLimit(.minutes(30)))
 struct PullHistoryTests {
-    @Test("Their jobs are counted and timed once, also if a request is repeated")
+    @Test("Their jobs are counted and timed once, also if a request is repeated", .long)
     func counts() async throws {
         try await PullFleet.use { pull in
             let worker = try await pull.register("w")

@@ -34,7 +34,7 @@ struct PullLogTests {
         }
     }
 
-    @Test("An outcome counts although its lines cannot be stored, and the response says so")
+    @Test("An outcome counts although its lines cannot be stored, and the response says so", .long)
     func refused() async throws {
         try await PullFleet.use { pull in
             try await pull.store.pool.script("alter table gaia.job_log add check (false)")

@@ -70,7 +70,7 @@ struct PullStepTests {
         }
     }
 
-    @Test("The example charges once, waits for its signal, sleeps, and returns the output of its child")
+    @Test("The example charges once, waits for its signal, sleeps, and returns the output of its child", .long)
     func example() async throws {
         try await PullFleet.use { pull in
             async let run = Program.run(
@@ -133,7 +133,7 @@ struct PullStepTests {
         }
     }
 
-    @Test("Bad input gets an error that names the step, and writes nothing")
+    @Test("Bad input gets an error that names the step, and writes nothing", .long)
     func badInput() async throws {
         try await PullFleet.use { pull in
             let (worker, job) = try await pull.working()
@@ -182,7 +182,7 @@ struct PullStepTests {
         }
     }
 
-    @Test("A call gives the failure of its child")
+    @Test("A call gives the failure of its child", .long)
     func failedCall() async throws {
         try await PullFleet.use { pull in
             let (worker, job) = try await pull.working()
@@ -198,7 +198,7 @@ struct PullStepTests {
     }
 
     @Test(
-        "An attempt that was told to wait cannot complete its job, and a repeat gets the same answer",
+        "An attempt that was told to wait cannot complete its job, and a repeat gets the same answer", .long,
         arguments: [("suspend", ""), ("complete", "")])
     func openWait(verb: String, more: String) async throws {
         try await PullFleet.use { pull in
@@ -213,7 +213,7 @@ struct PullStepTests {
         }
     }
 
-    @Test("A failure or a release beside a wait does not suspend the job")
+    @Test("A failure or a release beside a wait does not suspend the job", .long)
     func failureBesideWait() async throws {
         try await PullFleet.use { pull in
             let (worker, job) = try await pull.working()
@@ -225,7 +225,7 @@ struct PullStepTests {
         }
     }
 
-    @Test("A worker that asks again after its wait is over can complete the job")
+    @Test("A worker that asks again after its wait is over can complete the job", .long)
     func askingAgain() async throws {
         try await PullFleet.use { pull in
             let (worker, job) = try await pull.working()
@@ -238,7 +238,7 @@ struct PullStepTests {
     }
 
     @Test(
-        "A late copy of a wait keeps its job neither from being suspended nor from being woken",
+        "A late copy of a wait keeps its job neither from being suspended nor from being woken", .long,
         arguments: ["signal", "sleep"], [false, true])
     func lateWait(action: String, hasOtherWait: Bool) async throws {
         try await PullFleet.use { pull in
@@ -256,7 +256,7 @@ struct PullStepTests {
         }
     }
 
-    @Test("A wait that the worker knows to be over does not end a snooze")
+    @Test("A wait that the worker knows to be over does not end a snooze", .long)
     func snoozeAfterWait() async throws {
         try await PullFleet.use { pull in
             let (worker, job) = try await pull.working()
@@ -282,7 +282,7 @@ struct PullStepTests {
         }
     }
 
-    @Test("A late registration or leave does not take the jobs of a live worker")
+    @Test("A late registration or leave does not take the jobs of a live worker", .long)
     func lateRegistration() async throws {
         try await PullFleet.use { pull in
             let old = try await pull.register("w", #", "instance": "old""#)
@@ -298,7 +298,7 @@ struct PullStepTests {
         }
     }
 
-    @Test("A job that waits keeps its group waiting")
+    @Test("A job that waits keeps its group waiting", .long)
     func group() async throws {
         try await PullFleet.use { pull in
             let worker = try await pull.register("w")
@@ -373,7 +373,7 @@ struct PullStepTests {
         """
 
     @Test(
-        "A write with gaia.record_step happens once, although its worker is stopped past its lease",
+        "A write with gaia.record_step happens once, although its worker is stopped past its lease", .long,
         arguments: ["before", "after"])
     func ownTransaction(place: String) async throws {
         try await PullFleet.use { pull in

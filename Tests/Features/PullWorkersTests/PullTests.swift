@@ -111,7 +111,7 @@ struct PullTests {
         }
     }
 
-    @Test("If a client disconnects while its claim is written, the job waits again at once")
+    @Test("If a client disconnects while its claim is written, the job waits again at once", .long)
     func disconnected() async throws {
         try await withRisingLimit(from: .seconds(1), until: "the server to notice the disconnect") { delay in
             try await disconnect(duringClaimOf: delay)
@@ -185,7 +185,7 @@ struct PullTests {
         #expect(steps.map(check) == [[], [], [], [], [], ["timeout"], ["deadline"]])
     }
 
-    @Test("A subsystem has one kind of worker at a time, and a switch in either direction loses no job")
+    @Test("A subsystem has one kind of worker at a time, and a switch in either direction loses no job", .long)
     func switching() async throws {
         try await PullFleet.use { pull in
             let (fleet, recorder) = (pull.fleet, Recorder())
@@ -264,7 +264,7 @@ struct PullTests {
         }
     }
 
-    @Test("An invalid task is rejected with the reason")
+    @Test("An invalid task is rejected with the reason", .long)
     func badTasks() async throws {
         try await PullFleet.use { pull in
             let cases = [
@@ -327,7 +327,7 @@ struct PullTests {
         }
     }
 
-    @Test("An operator follows a lesson, answers and drains a session, and closes the lesson")
+    @Test("An operator follows a lesson, answers and drains a session, and closes the lesson", .long)
     func commands() async throws {
         try await PullFleet.use { pull in
             let session = try await pull.register("ada", #", "lesson": "l", "slots": 2"#)

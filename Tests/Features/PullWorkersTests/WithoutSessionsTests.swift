@@ -30,7 +30,7 @@ struct WithoutSessionsTests {
         }
     }
 
-    @Test("After sessions are turned off, gaia web takes no tasks from their queue")
+    @Test("After sessions are turned off, gaia web takes no tasks from their queue", .long)
     func turnedOff() async throws {
         try await PullFleet.use(settings: ["GAIA_FEATURES_OFF": "sessions"]) { pull in
             #expect(try await pull.store.pullSubsystems().map(\.name) == ["demo", "session"])

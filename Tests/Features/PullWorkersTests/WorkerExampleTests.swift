@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The examples of pull workers", .timeLimit(.minutes(30)))
+@Suite("The examples of pull workers", .long, .timeLimit(.minutes(30)))
 struct WorkerExampleTests {
     private let folder = "\(Program.root)/docs/examples"
 

@@ -33,21 +33,24 @@ struct MCPTests {
     @Test("All tools work, with and without a handshake, and the model hears of cancellations and drains")
     func tools() async throws { try await run("tools") }
 
-    @Test("Tasks come with answers and upstream summaries, follow-ups need a grant, and the model learns when to stop")
+    @Test(
+        "Tasks come with answers and upstream summaries, follow-ups need a grant, and the model learns when to stop",
+        .long)
     func followUps() async throws { try await run("follow_ups") }
 
-    @Test("A session can stop if the other tasks wait for one that is due tomorrow")
+    @Test("A session can stop if the other tasks wait for one that is due tomorrow", .long)
     func tomorrow() async throws { try await run("tomorrow") }
 
     @Test("A session keeps its task after SIGKILL and a restart, and gives it back when it ends normally")
     func restarts() async throws { try await run("restarts") }
 
-    @Test("Heartbeats keep a short lease; the model hears of a lost lease or claim; an unseen task is given back")
+    @Test(
+        "Heartbeats keep a short lease; the model hears of a lost lease or claim; an unseen task is given back", .long)
     func leases() async throws { try await run("leases", leaseMilliseconds: 20_000) }
 
-    @Test("Outages, lost responses and cancelled calls lose no task")
+    @Test("Outages, lost responses and cancelled calls lose no task", .long)
     func outages() async throws { try await run("outages") }
 
-    @Test("Bad input gets errors, and the process exits with 0 even if gaia web does not answer")
+    @Test("Bad input gets errors, and the process exits with 0 even if gaia web does not answer", .long)
     func badInput() async throws { try await run("bad_input", environment: [:]) }
 }

@@ -364,7 +364,8 @@ struct PullChoiceTests {
         }
     }
 
-    @Test("A claim reads few rows, although 100,000 tasks wait and most need a capability that the session lacks")
+    @Test(
+        "A claim reads few rows, although 100,000 tasks wait and most need a capability that the session lacks", .long)
     func backlog() async throws {
         try await PullLedger.with { pull in
             var single = pull.ledger.configuration

@@ -10,7 +10,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Operator tools with sessions", .timeLimit(.minutes(30)))
+@Suite("Operator tools with sessions", .long, .timeLimit(.minutes(30)))
 struct SessionToolTests {
     /// Enqueues a task, and waits until it is offered.
     private func offer(_ pull: PullFleet, _ key: String, _ members: String) async throws {

@@ -4,7 +4,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("Classroom demo", .timeLimit(.minutes(30)))
+@Suite("Classroom demo", .long, .timeLimit(.minutes(30)))
 struct ClassroomDemoTests {
     @Test("The classroom demo prints a link and an alert, and cleans up after Ctrl-C")
     func classroomDemo() async throws {

@@ -162,7 +162,7 @@ struct TeacherTests {
         }
     }
 
-    @Test("Without the feature dashboard, the pages of the other features still work")
+    @Test("Without the feature dashboard, the pages of the other features still work", .long)
     func withoutDashboard() async throws {
         let settings = ["GAIA_FEATURES_OFF": "dashboard", "GAIA_PAGES_TIMEOUT_MS": "120000"]
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
@@ -184,7 +184,8 @@ struct TeacherTests {
     }
 
     @Test(
-        "A class shows queued alerts, those in the teacher's other classes, its hard questions, and requests for help first"
+        "A class shows queued alerts, those in the teacher's other classes, its hard questions, and requests for help first",
+        .long
     )
     func counts() async throws {
         try await School.use { school in
@@ -222,7 +223,7 @@ struct TeacherTests {
         }
     }
 
-    @Test("In Chromium, each alert appears once, also over a cut connection and while the teacher writes a note")
+    @Test("In Chromium, each alert appears once, also over a cut connection and while the teacher writes a note", .long)
     func live() async throws {
         try await School.use { school in
             let link = try await FaultyLink.start(to: Int(school.web.port))

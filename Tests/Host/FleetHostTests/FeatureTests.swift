@@ -49,7 +49,7 @@ struct FeatureTests {
         }
     }
 
-    @Test("Each feature can be missing from the database, while the others work", arguments: all.map(\.name))
+    @Test("Each feature can be missing from the database, while the others work", .long, arguments: all.map(\.name))
     func one(_ name: String) async throws {
         try await Isolated.use(migrated: false) { place in
             let fleet = Commands(place, off: Self.withDependents(name))
@@ -134,7 +134,8 @@ struct FeatureTests {
     }
 
     @Test(
-        "If a feature was on and is now off, the dispatcher warns about its tables, and HTTP and AMQP refuse its jobs")
+        "If a feature was on and is now off, the dispatcher warns about its tables, and HTTP and AMQP refuse its jobs",
+        .long)
     func wasOn() async throws {
         guard let feature = Self.all.first(where: { $0.schema != nil && !$0.jobTypes.isEmpty }) else { return }
         let job = #"{"type": "\#(feature.jobTypes[0].type.name)", "key": "a", "payload": {}}"#

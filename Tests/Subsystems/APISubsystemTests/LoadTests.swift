@@ -1,9 +1,10 @@
 import APISubsystem
 import LoadGenerators
+import TestSupport
 import Testing
 
 extension ServerTests {
-    @Suite("Under load", .timeLimit(.minutes(30)))
+    @Suite("Under load", .long, .timeLimit(.minutes(30)))
     struct LoadTests {
         @Test("A thousand concurrent calls to a slow server succeed, with at most one connection each")
         func thousand() async throws {

@@ -23,7 +23,7 @@ extension Browsers {
         }
     }
 
-    @Test("A configured extension works in every job's pages, and its service worker cannot reach the network")
+    @Test("A configured extension works in every job's pages, and its service worker cannot reach the network", .long)
     func extensions() async throws {
         try await PageServer.with { _ in
             .page("<title>page</title>")

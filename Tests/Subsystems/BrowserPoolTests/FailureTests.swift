@@ -102,7 +102,7 @@ extension Browsers {
         }
     }
 
-    @Test("A browser that hangs is replaced")
+    @Test("A browser that hangs is replaced", .long)
     func hung() async throws {
         try await Self.withPool {
             $0.checkInterval = .milliseconds(300)
@@ -120,7 +120,7 @@ extension Browsers {
         }
     }
 
-    @Test("A browser is replaced after its number of leases, once all its tabs are returned")
+    @Test("A browser is replaced after its number of leases, once all its tabs are returned", .long)
     func recycling() async throws {
         try await Self.withPool {
             $0.instancesMax = 2

@@ -70,7 +70,7 @@ extension Browsers {
         #expect(tree.count > 2 && !tree.contains { $0.isAlive })
     }
 
-    @Test("Many leases leak no tabs, contexts, processes or descriptors")
+    @Test("Many leases leak no tabs, contexts, processes or descriptors", .long)
     func manyLeases() async {
         // In a separate process, where nothing else opens files.
         await #expect(processExitsWith: .success) { try await Browsers.leaseMany() }

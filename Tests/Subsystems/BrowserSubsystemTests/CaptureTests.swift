@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStack
 import Foundation
+import TestSupport
 import Testing
 
 @testable import BrowserSubsystem
@@ -47,7 +48,7 @@ extension BrowserTests {
             }
         }
 
-        @Test("A screenshot with a phone's viewport has device pixels")
+        @Test("A screenshot with a phone's viewport has device pixels", .long)
         func scaled() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             var options = PageOptions()
@@ -61,7 +62,7 @@ extension BrowserTests {
             #expect(output.screenshot.height.int == 2_532)
         }
 
-        @Test("A screenshot of a very long page is cut")
+        @Test("A screenshot of a very long page is cut", .long)
         func cut() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             let output = try await fixture.visit(

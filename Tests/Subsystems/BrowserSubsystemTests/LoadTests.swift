@@ -6,7 +6,7 @@ import Testing
 
 @testable import BrowserSubsystem
 
-@Suite("Browser load", .timeLimit(.minutes(30)))
+@Suite("Browser load", .long, .timeLimit(.minutes(30)))
 struct LoadTests {
     @Test("Hundreds of jobs, also failed ones, leak no resources and leave no files")
     func holdings() async throws {

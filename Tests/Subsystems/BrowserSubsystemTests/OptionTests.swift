@@ -159,7 +159,7 @@ extension BrowserTests {
             #expect(output.report.dialogs[1].accepted.bool == (answer == .accept))
         }
 
-        @Test("Endless alerts end when the job times out, and the error mentions them")
+        @Test("Endless alerts end when the job times out, and the error mentions them", .long)
         func storm() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             try await withRisingLimit(from: .seconds(4), until: "an error that mentions the dialogs") { limit in

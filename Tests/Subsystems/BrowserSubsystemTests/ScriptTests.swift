@@ -65,7 +65,7 @@ extension BrowserTests {
                 ])
         }
 
-        @Test("If the page moves something in the way, the click is repeated")
+        @Test("If the page moves something in the way, the click is repeated", .long)
         func obstacle() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             let output = try await fixture.script(
@@ -74,7 +74,7 @@ extension BrowserTests {
             #expect(output.steps[2].value.string == "click:dodging:true")
         }
 
-        @Test("An element that always moves away is not clicked, nor is anything under it")
+        @Test("An element that always moves away is not clicked, nor is anything under it", .long)
         func elusiveElement() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             try await withRisingLimit(from: .seconds(2), until: "an error that says that it moves") { limit in
@@ -89,7 +89,7 @@ extension BrowserTests {
         }
 
         @Test(
-            "If an element cannot be clicked, the step fails with the reason",
+            "If an element cannot be clicked, the step fails with the reason", .long,
             arguments: [
                 ("#off", "disabled"), ("#covered", "covered by div#cover"), ("#never", "is not visible"),
                 ("#nowhere", "no element"),
@@ -170,7 +170,7 @@ extension BrowserTests {
         }
 
         @Test(
-            "A step that opens no other page does not wait for one",
+            "A step that opens no other page does not wait for one", .long,
             arguments: [
                 "#part", "#script", "#empty", "#mail", "#file", "#same", "#stays",
             ])

@@ -109,7 +109,7 @@ extension BrowserTests {
         }
 
         @Test(
-            "A condition that is never met fails after the timeout",
+            "A condition that is never met fails after the timeout", .long,
             arguments: [
                 ("never", VisitParameters.WaitCondition.load, nil), ("never", .domContentLoaded, nil),
                 ("never-quiet", .networkIdle, nil), ("silent", .load, nil), ("small", .selector, "#nowhere"),

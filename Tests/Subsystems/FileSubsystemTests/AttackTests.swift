@@ -137,7 +137,7 @@ struct KilledWriterTests {
         #expect(try fixture.names() == ["file"])
     }
 
-    @Test("Large files are copied, hashed and parsed with little memory")
+    @Test("Large files are copied, hashed and parsed with little memory", .long)
     func weight() async throws {
         let fixture = try FileFixture()
         let bytes = 96 << 20

@@ -58,7 +58,7 @@ struct LimitTests {
         }
     }
 
-    @Test("A thousand connections can be open at the same time")
+    @Test("A thousand connections can be open at the same time", .long)
     func thousand() async throws {
         let server = try await FileServer()
         try await NetworkFixture.with { fixture in

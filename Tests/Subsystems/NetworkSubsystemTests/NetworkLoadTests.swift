@@ -1,6 +1,7 @@
 import FleetStack
 import Foundation
 import LoadGenerators
+import TestSupport
 import Testing
 
 @testable import NetworkSubsystem
@@ -16,7 +17,7 @@ struct NetworkLoadTests {
         }
     }
 
-    @Test("Bandwidth limits are as exact as curl's")
+    @Test("Bandwidth limits are as exact as curl's", .long)
     func transfers() async throws {
         try await PrivateWebServer.with { nginx in
             try await NetworkFixture.with { fixture in

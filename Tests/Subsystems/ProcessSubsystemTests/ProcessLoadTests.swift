@@ -1,7 +1,8 @@
 import LoadGenerators
+import TestSupport
 import Testing
 
-@Suite("Load of process jobs", .timeLimit(.minutes(30)))
+@Suite("Load of process jobs", .long, .timeLimit(.minutes(30)))
 struct ProcessLoadTests {
     @Test("Two hundred concurrent programs all succeed")
     func concurrent() async throws {

@@ -197,7 +197,8 @@ struct HTTPAPIOutageTests {
         ]
     }
 
-    @Test("If the database has never answered, no token can be checked, and every request gets 'try again later'")
+    @Test(
+        "If the database has never answered, no token can be checked, and every request gets 'try again later'", .long)
     func databaseAtStart() async throws {
         try await Isolated.use { place in
             let away = try PostgresConfiguration(url: "postgres://gaia:secret@\(Self.nowhere)/gaia")

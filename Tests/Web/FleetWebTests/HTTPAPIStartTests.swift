@@ -38,7 +38,7 @@ struct HTTPAPIStartTests {
         #expect(!run.output.contains(Self.secret))
     }
 
-    @Test("If gaia web cannot listen on its address, it names the address, drains and ends")
+    @Test("If gaia web cannot listen on its address, it names the address, drains and ends", .long)
     func taken() async throws {
         try await HTTPFleet.use(workers: 0) { fleet in
             let cases = [
@@ -59,7 +59,8 @@ struct HTTPAPIStartTests {
     }
 
     @Test(
-        "gaia up prints an address, an admin token and a secret for JWTs. The token keeps its principal in the next run"
+        "gaia up prints an address, an admin token and a secret for JWTs. The token keeps its principal in the next run",
+        .long
     )
     func up() async throws {
         try await Isolated.use { place in
@@ -87,7 +88,8 @@ struct HTTPAPIStartTests {
     }
 
     @Test(
-        "gaia up has no findings about its setup, does not stop servers that it did not start, and keeps its variables")
+        "gaia up has no findings about its setup, does not stop servers that it did not start, and keeps its variables",
+        .long)
     func othersServers() async throws {
         let servers = ["--directory", "/var/tmp/gaia-test-up-\(UUID().uuidString)"]
         func gaia(_ arguments: String...) async throws -> ChildProcess.ExitStatus {

@@ -194,7 +194,7 @@ struct SharedResourceTests {
         for socket in hasty + [patient] { socket.shutdown() }
     }
 
-    @Test("A server that ends while clients connect closes all their connections")
+    @Test("A server that ends while clients connect closes all their connections", .long)
     func endsWhileAccepting() async throws {
         for _ in 1...20 {
             let port = ObservedValue<Int?>(nil)
@@ -235,7 +235,7 @@ struct SharedResourceTests {
         }
     }
 
-    @Test("Requests that wait for a large job do not keep it in memory")
+    @Test("Requests that wait for a large job do not keep it in memory", .long)
     func waitsForLargeJob() async throws {
         try await HTTPFleet.use(workers: 0) { web in
             let job = workJSON("large", String(repeating: "x", count: 1_000_000), #", "delay_ms": 3600000"#)

@@ -113,7 +113,7 @@ struct SignInTests {
         }
     }
 
-    @Test("An account of a real provider signs in as the token with its address, and no wrong answer does")
+    @Test("An account of a real provider signs in as the token with its address, and no wrong answer does", .long)
     func accounts() async throws {
         let provider = try Program.start(
             ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] ?? "python3",

@@ -31,7 +31,7 @@ struct WebMetricsTests {
         }
     }
 
-    @Test("A request that asks to wait is counted, but not timed")
+    @Test("A request that asks to wait is counted, but not timed", .long)
     func waits() async throws {
         try await HTTPFleet.use(workers: 0, settings: AdminClient.listening) { web in
             for (key, query) in [("a", ""), ("b", "?wait=1")] {

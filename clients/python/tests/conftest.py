@@ -12,6 +12,15 @@ import urllib3
 from rig import Processes, Rig, Servers
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "long: only `./gaia test --long` runs it, which sets GAIA_TEST_LONG")
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("long") and "GAIA_TEST_LONG" not in os.environ:
+        pytest.skip("runs with --long")
+
+
 @pytest.fixture(scope="session")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     name = f"python_{secrets.token_hex(6)}"

@@ -53,6 +53,7 @@ def site() -> Iterator[Site]:
         site.shutdown()
 
 
+@pytest.mark.long
 def test_the_nightly_run_reports_a_failed_part_and_can_be_retried_and_cancelled(rig: Rig, site: Site) -> None:
     example = (ROOT / "docs/examples/nightly.py").read_text()
     assert len(example.splitlines()) <= 40
@@ -91,6 +92,7 @@ def test_the_nightly_run_reports_a_failed_part_and_can_be_retried_and_cancelled(
     assert (site.reports[2]["pages"], len(site.reports[2]["failed"])) == ([], 20)
 
 
+@pytest.mark.long
 def test_a_limit_for_subjects_holds_for_python_handlers(rig: Rig) -> None:
     rig.gaia("limit", "set", f"subject.{rig.subsystem}.*", "--concurrency", "2")
     jobs = [rig.send("plain", {"how": "checks"}, key=str(number), subject="acme") for number in range(4)]

@@ -28,6 +28,7 @@ def test_an_order_is_charged_once_waits_for_its_signal_and_calls_a_child(rig: Ri
     assert (rig.events(), record(job)["attempt"], record(job)["max_attempts"]) == (["charge"], 1, 5)
 
 
+@pytest.mark.long
 def test_async_code_sends_jobs_while_many_of_its_tasks_wait_for_results(rig: Rig) -> None:
     async def main() -> None:
         plain, echo = (rig.fleet.type(f"{rig.subsystem}.{name}.v1") for name in ("plain", "echo"))
@@ -133,6 +134,7 @@ def test_a_pause_that_a_handler_asks_for_uses_no_attempt(rig: Rig, how: str) -> 
     assert rig.events() == ["start"] * 2
 
 
+@pytest.mark.long
 def test_a_batch_runs_each_job_once_although_some_outputs_are_too_large(rig: Rig) -> None:
     echo, sizes = rig.fleet.type(f"{rig.subsystem}.echo.v1"), {100: 2_000_000, 200: 10_000_000}
     jobs = rig.fleet.send([echo.new({"bytes": sizes.get(number, 1)}, key=str(number)) for number in range(300)])
@@ -237,6 +239,7 @@ def test_a_job_in_a_psycopg_transaction_exists_only_after_the_commit(rig: Rig) -
     assert [ended(job) for job in late] == [("discarded", 0, ["expired"])] * 2
 
 
+@pytest.mark.long
 def test_a_job_in_a_django_transaction_exists_only_after_the_commit(rig: Rig) -> None:
     url = urlsplit(rig.servers.database_url)
     database = {"NAME": url.path[1:], "USER": url.username, "PASSWORD": url.password, "HOST": url.hostname, "PORT": url.port}

@@ -39,16 +39,19 @@ def test_a_faulty_handler_fails_only_its_own_job(rig: Rig) -> None:
         assert ended(rig.send(name, {"how": how}, key=how)) == ("discarded", 1, [code]), how
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "how"), [("trouble", "log"), ("async-trouble", "stop-loop")])
 def test_a_large_log_or_a_stopped_loop_blocks_no_job(rig: Rig, name: str, how: str) -> None:
     assert ended(rig.send(name, {"how": how})) == ("succeeded", 1, [])
 
 
+@pytest.mark.long
 def test_outputs_near_the_recursion_limit_fail_only_their_own_jobs(rig: Rig) -> None:
     jobs = [rig.send("trouble", {"how": "deep", "size": depth}, key=str(depth)) for depth in range(975, 1000)]
     assert {ended(job)[0] for job in jobs} == {"discarded"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("how", "code"), [("deep", "output.invalid"), ("deep-step", "step.invalid")])
 def test_a_result_that_is_nested_too_deeply_is_not_called_a_payload(rig: Rig, how: str, code: str) -> None:
     fitting, *jobs = (rig.send("trouble", {"how": how, "size": size}, key=str(size)) for size in (96, 97, 200, 20_000))
@@ -59,6 +62,7 @@ def test_a_result_that_is_nested_too_deeply_is_not_called_a_payload(rig: Rig, ho
         assert (error.value.code, "payload" in error.value.message) == (code, False)
 
 
+@pytest.mark.long
 def test_a_payload_with_a_number_that_is_too_long_for_an_int_arrives(rig: Rig) -> None:
     body = f'{{"type": "{rig.subsystem}.echo.v1", "key": "k", "payload": {{"n": {"9" * 5000}}}}}'
     headers = {"Authorization": f"Bearer {rig.servers.token}", "Content-Type": "application/json"}
@@ -66,5 +70,6 @@ def test_a_payload_with_a_number_that_is_too_long_for_an_int_arrives(rig: Rig) -
     assert rig.fleet.handle(f"{rig.subsystem}/k").result(PATIENCE) == {"n": "9" * 5000}
 
 
+@pytest.mark.long
 def test_processes_that_a_handler_forks_end_as_usual(rig: Rig) -> None:
     assert rig.send("trouble", {"how": "fork"}).result(PATIENCE) == [0, -signal.SIGTERM]

@@ -61,6 +61,7 @@ def test_a_job_whose_task_is_cancelled_before_it_begins_runs_later(rig: Rig) -> 
     assert [ended(job)[:2] for job in jobs] == [("succeeded", 1)] * 2
 
 
+@pytest.mark.long
 def test_a_paused_type_waits_until_it_is_resumed(rig: Rig) -> None:
     rig.worker("--slots", "1")
     rig.open()
@@ -87,6 +88,7 @@ def test_sigterm_finishes_running_jobs_and_begins_no_job_and_no_at_most_once_ste
     assert rig.events().count("pay") == 1
 
 
+@pytest.mark.long
 def test_a_draining_worker_reports_an_outcome_that_no_claim_can_take(rig: Rig) -> None:
     worker = rig.worker("--slots", "1", "--drain", "10m")  # A full worker has no claim in progress.
     job = rig.send("once", {"how": "checks"})
@@ -137,6 +139,7 @@ def test_a_second_signal_kills_handlers_that_do_not_stop(rig: Rig) -> None:
     assert [ended(job)[:2], ended(once)[:2]] == [("succeeded", 1), ("indeterminate", 1)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
 def test_an_idle_worker_exits_with_0_after_sigterm_although_the_fleet_is_down(rig: Rig, fault: int) -> None:
     web = rig.own_web(lease_ms=3_600_000)
@@ -147,6 +150,7 @@ def test_an_idle_worker_exits_with_0_after_sigterm_although_the_fleet_is_down(ri
     assert worker.wait(PATIENCE) == 0
 
 
+@pytest.mark.long
 def test_a_worker_that_has_never_reached_the_fleet_exits_with_0_after_sigterm(rig: Rig) -> None:
     environment = rig.environment | {"GAIA_URL": f"http://127.0.0.1:{free_port()}"}
     command = [sys.executable, "-m", "gaia_fleet", "worker", "handlers:fleet"]
@@ -178,6 +182,7 @@ def test_after_a_kill_steps_continue_and_an_at_most_once_step_waits_for_an_opera
     assert (rig.events().count("first"), rig.events().count("start")) == (2, 3)
 
 
+@pytest.mark.long
 def test_under_load_and_kills_no_job_is_lost_and_no_payment_happens_twice(rig: Rig) -> None:
     web, pay = rig.own_web(lease_ms=300_000), rig.fleet.type(f"{rig.subsystem}.pay.v1")
     jobs = rig.fleet.send([pay.new({}, key=str(number)) for number in range(300)])
@@ -196,6 +201,7 @@ def test_under_load_and_kills_no_job_is_lost_and_no_payment_happens_twice(rig: R
     assert states.count("indeterminate") <= 10  # The slots of the killed worker.
 
 
+@pytest.mark.long
 def test_the_lease_is_kept_while_handlers_block_the_loop_and_hold_the_global_lock(rig: Rig) -> None:
     rig.own_web()
     worker = rig.worker()
@@ -210,6 +216,7 @@ def test_the_lease_is_kept_while_handlers_block_the_loop_and_hold_the_global_loc
     assert rig.events() == ["start", "start", "end", "end"]
 
 
+@pytest.mark.long
 def test_a_silent_handler_outlasts_the_claim_limit(rig: Rig) -> None:
     rig.gaia("subsystem", "set", rig.subsystem, "--claim-limit", "24s")
     rig.worker()
@@ -220,7 +227,15 @@ def test_a_silent_handler_outlasts_the_claim_limit(rig: Rig) -> None:
     assert ended(job) == ("succeeded", 1, [])
 
 
-@pytest.mark.parametrize(("name", "how"), [("async", "checks"), ("plain", "checks"), ("plain", "deaf"), ("plain", "frozen")])
+@pytest.mark.parametrize(
+    ("name", "how"),
+    [
+        pytest.param("async", "checks", marks=pytest.mark.long),
+        pytest.param("plain", "checks", marks=pytest.mark.long),
+        ("plain", "deaf"),
+        pytest.param("plain", "frozen", marks=pytest.mark.long),
+    ],
+)
 def test_a_worker_that_is_cut_off_stops_its_handler_before_another_worker_starts_the_job(rig: Rig, name: str, how: str) -> None:
     web = rig.own_web()
     worker = rig.worker()
@@ -244,6 +259,7 @@ def test_a_worker_that_is_cut_off_stops_its_handler_before_another_worker_starts
         assert rig.processes.log(worker).count(" is worker ") == 2
 
 
+@pytest.mark.long
 def test_a_worker_goes_on_after_its_supervisor_has_learned_that_the_lease_is_lost(rig: Rig) -> None:
     rig.own_web()
     worker = rig.worker()
