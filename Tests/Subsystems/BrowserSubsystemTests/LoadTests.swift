@@ -17,10 +17,10 @@ struct LoadTests {
             try await BrowserFixture.with({ $0.pool.profileParent = profiles.path }) { fixture in
                 let load = BrowserJobLoad(fixture.subsystem, url: url)
                 // First let browsers, threads and caches start.
-                _ = try await load.visits(50, concurrency: 6)
+                try await load.visits(50, concurrency: 6)
                 try await eventually("the jobs' tabs are closed") { fixture.subsystem.status.leased == 0 }
                 let first = try load.resourceUsage()
-                _ = try await load.visits(200, concurrency: 6)
+                try await load.visits(200, concurrency: 6)
                 for _ in 0..<10 {
                     _ = try await fixture.failure(VisitParameters(url: url, evaluate: "nothing.at.all"))
                 }
