@@ -377,9 +377,9 @@ let package = Package(
 
         // MARK: Operations: what the people who run a fleet look at it with.
 
-        // Swift's demangler for C++ names is in libstdc++.
-        operations.c("CProfiler", links: ["stdc++"]),
-        operations.library("FleetProfiler", ["CProfiler"], isTestable: true),
+        // tcmalloc replaces malloc in each program that links it, so the modules that users import must not depend on this.
+        operations.c("CProfiler", links: ["tcmalloc_and_profiler", "dw", "stdc++"]),
+        operations.library("FleetProfiler", ["CProfiler", "SystemThreads"], isTestable: true),
         operations.library(
             "FleetTracing", ["FleetModel", "FleetObservability", "CurlClient", coreMetrics, tracing, lifecycle, log],
             isTestable: true),
@@ -392,7 +392,7 @@ let package = Package(
             process + ["CurlClient", .product(name: "UnixSignals", package: "swift-service-lifecycle")],
             isTestable: true),
 
-        operations.tests("FleetProfilerTests", ["FleetProfiler", "CProfiler", "CProfilerSignals", "TestSupport"]),
+        operations.tests("FleetProfilerTests", ["FleetProfiler"]),
         operations.tests(
             "FleetTracingTests",
             [
@@ -467,7 +467,7 @@ let package = Package(
             process + [
                 "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP",
                 "GAIAFleetMonitoring", "FleetObservability", "FleetTracing", "FleetWeb", "FleetProfiler", "FleetWorker",
-                "CLinux", "CurlClient", "Digests", arguments, tracing,
+                "CurlClient", "Digests", arguments, tracing,
             ] + hummingbird),
 
         host.tests("FleetHostTests", ["AllFeatures", "FleetHost", "WebTestKit"]),
@@ -512,7 +512,7 @@ let package = Package(
             "FleetCommands",
             process + [
                 "FleetConfiguration", "FleetWorker", "FleetDispatcher", "FleetWeb", "FleetObservability", "FleetDoctor",
-                "FleetStatus", "FleetPages", "FleetProfiler", "ProcessSubsystem", "CurlClient", "CLinux", arguments,
+                "FleetStatus", "FleetPages", "FleetProfiler", "ProcessSubsystem", "CurlClient", arguments,
                 metrics, "GAIAFleetClient", "GAIAFleetMonitoring", "FleetHost",
             ]),
         // What is deployed.
@@ -537,7 +537,6 @@ let package = Package(
         // Clients of `gaia web`: programs, pull workers and people with a browser.
         support.support(
             "WebTestKit", ["FleetTestKit", "FleetWeb", "AddressPolicy", "BrowserPool", "CurlClient", "DevTools"]),
-        support.support("CProfilerSignals"),
         // Loads for the subsystems, and the same work in plain C to compare with. The benchmarks use them too.
         support.support(
             "LoadGenerators",

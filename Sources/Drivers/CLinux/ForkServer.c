@@ -45,7 +45,9 @@ pid_t gaia_fork_server_start(int *socket, struct gaia_spawn_failure *failure) {
     char *const arguments[] = {fork_server_name, NULL};
     // Bind all functions at the start: later, most libraries are unmapped.
     static char bind_now[] = "LD_BIND_NOW=1";
-    char *const environment[] = {bind_now, NULL};
+    // The program can link tcmalloc, which calls into those libraries when its heap grows. With libc first, malloc is libc's.
+    static char libc_first[] = "LD_PRELOAD=libc.so.6";
+    char *const environment[] = {bind_now, libc_first, NULL};
     const struct gaia_spawn_request request = {
         .executable = "/proc/self/exe",
         .executable_descriptor = -1,

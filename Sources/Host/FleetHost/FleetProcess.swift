@@ -1,4 +1,3 @@
-import CLinux
 import FleetConfiguration
 import FleetHTTP
 import FleetObservability
@@ -62,9 +61,6 @@ package struct DevelopmentFleet: Sendable {
 
 /// Runs services until SIGTERM or SIGINT, then shuts them down gracefully. A second signal ends the process at once.
 package func serve(_ services: [any Service], logger: Logger) async throws {
-    // Each time a batch allocates a large buffer, glibc consolidates all small free chunks (fastbins). Without fastbins there is
-    // nothing to consolidate, and a no-op job needs 5 % less processor time.
-    mallopt(M_MXFAST, 0)
     let group = ServiceGroup(
         configuration: ServiceGroupConfiguration(
             services: services.map {

@@ -3,61 +3,48 @@ import FleetHTTP
 import FleetProfiler
 import FleetWorker
 
-/// The pages of the admin listener for `gaia profile`.
+/// The pages of the admin listener for `pprof` and `gaia profile tasks`.
 package enum ProfilePages {
-    package static let cpuPath = "profile/cpu"
-    package static let memoryPath = "profile/memory"
     package static let tasksPath = "profile/tasks"
+    private static let secondsRange = 1...300
 
     /// All pages, for a process with a worker, a dispatcher or both.
     package static func all(worker: Worker? = nil, dispatcher: Dispatcher? = nil) -> [AdminPage] {
         [
-            AdminPage(cpuPath) { query in await cpu(query) },
-            AdminPage(memoryPath) { _ in try document(MemorySnapshot.take()) },
+            profile("profile", parameters: ["seconds"]) { query in
+                guard let seconds = Int(query["seconds"] ?? "30"), secondsRange.contains(seconds) else {
+                    return refusal(400, "seconds must be a whole number from 1 to \(secondsRange.upperBound)")
+                }
+                return AdminPage.Answer(body: try await Profiler.cpu(seconds: seconds))
+            },
+            profile("heap", parameters: []) { _ in AdminPage.Answer(body: try await Profiler.heap()) },
             AdminPage(tasksPath) { _ in
-                try document(
-                    ProcessTasks(worker: worker?.tasks, dispatcher: dispatcher?.tasks, threads: ProcessThread.all()))
+                let tasks = ProcessTasks(
+                    worker: worker?.tasks, dispatcher: dispatcher?.tasks, threads: try ProcessThread.all())
+                return AdminPage.Answer(contentType: "application/json", body: "\(try Terminal.json(tasks))\n".utf8)
             },
         ]
     }
 
-    /// HTTP headers that say how complete a profile is.
-    package enum Header {
-        package static let dropped = "Gaia-Profile-Dropped"
-        package static let threads = "Gaia-Profile-Threads"
-        package static let unsampledThreads = "Gaia-Profile-Deaf-Threads"
-    }
-
-    private static func cpu(_ query: [String: String]) async -> AdminPage.Answer {
-        do throws(ProfileError) {
-            let profile = try await CPUProfiler.take(try request(query))
-            return AdminPage.Answer(
-                headers: [
-                    (Header.dropped, "\(profile.dropped)"), (Header.threads, "\(profile.threads)"),
-                    (Header.unsampledThreads, "\(profile.unsampledThreads)"),
-                ], text: profile.folded)
-        } catch {
-            let status =
-                switch error {
-                case .outOfRange, .unknown: 400
-                case .busy: 409
-                case .refused, .cancelled: 503
-                }
-            return AdminPage.Answer(status: status, text: "\(error)\n")
+    private static func profile(
+        _ name: String, parameters: Set<String>,
+        _ take: @escaping @Sendable ([String: String]) async throws -> AdminPage.Answer
+    ) -> AdminPage {
+        AdminPage("debug/pprof/\(name)") { query in
+            if let unknown = Set(query.keys).subtracting(parameters).min() {
+                return refusal(400, "unknown parameter '\(unknown.prefix(40))'")
+            }
+            do { return try await take(query) } catch let error as ProfileError {
+                return refusal(error == .busy ? 409 : 503, "\(error)")
+            }
         }
     }
 
-    private static func request(_ query: [String: String]) throws(ProfileError) -> CPUProfile.Request {
-        if let name = query.keys.sorted().first(where: { !["seconds", "hertz"].contains($0) }) { throw .unknown(name) }
-        // -1 is outside every range, so text that is not a number is rejected below.
-        func number(_ name: String) -> Int? { query[name].map { Int($0) ?? -1 } }
-        return try CPUProfile.Request(
-            seconds: number("seconds") ?? CPUProfile.Request.secondsDefault,
-            hertz: number("hertz") ?? CPUProfile.Request.hertzDefault)
-    }
-
-    private static func document(_ value: some Encodable) throws -> AdminPage.Answer {
-        AdminPage.Answer(contentType: "application/json", text: "\(try Terminal.json(value))\n")
+    /// `pprof` shows the text of an error only if it has this header.
+    private static func refusal(_ status: Int, _ text: String) -> AdminPage.Answer {
+        AdminPage.Answer(
+            status: status, contentType: "text/plain; charset=utf-8", headers: [("X-Go-Pprof", "1")],
+            body: "\(text)\n".utf8)
     }
 }
 

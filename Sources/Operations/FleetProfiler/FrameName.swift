@@ -17,27 +17,13 @@ enum FrameName {
     /// Longer names are cut.
     static let charactersMax = 160
 
-    /// - Parameter symbol: the mangled name from the file.
+    /// - Parameter symbol: the mangled name from the file. If it is not Swift's, it stays as it is: `pprof` demangles C++.
     static func readable(_ symbol: String) -> String {
-        let bare = String(symbol.prefix { $0 != "@" })
-        let name: String
-        if symbol.hasPrefix("$s") || symbol.hasPrefix("$S") || symbol.hasPrefix("_T0") {
-            name = taken(gaia_demangle_swift(symbol, symbol.utf8.count)).map(swift) ?? bare
-        } else if symbol.hasPrefix("_Z") {
-            name = taken(gaia_demangle_cxx(bare)).map(cxx) ?? bare
-        } else {
-            name = bare
-        }
+        guard let demangled = gaia_demangle_swift(symbol) else { return symbol }
+        defer { free(demangled) }
+        let name = swift(String(cString: demangled))
         return name.count > charactersMax ? name.prefix(charactersMax - 1) + "…" : name
     }
-
-    private static func taken(_ text: UnsafeMutablePointer<CChar>?) -> String? {
-        guard let text else { return nil }
-        defer { free(text) }
-        return String(cString: text)
-    }
-
-    // MARK: Swift
 
     /// Prefixes that the demangler puts before the names of compiler-generated functions, and how to mark these.
     private static let prefixes: [(words: String, mark: String)] = [
@@ -200,32 +186,5 @@ enum FrameName {
             last = character
         }
         return nil
-    }
-
-    // MARK: C++
-
-    /// Removes parameters, template arguments and text in parentheses.
-    static func cxx(_ demangled: String) -> String {
-        var name = ""
-        var depth = 0
-        var rest = demangled.replacing("(anonymous namespace)::", with: "")[...]
-        while let character = rest.first {
-            if rest.hasPrefix("operator") || rest.hasPrefix("~") {
-                // The name of an operator can contain brackets.
-                name += rest.prefix { $0 != "(" }
-                break
-            }
-            if character == "<" {
-                depth += 1
-            } else if character == ">" {
-                depth -= 1
-            } else if depth == 0 {
-                if character == "(" { break }
-                name.append(character)
-            }
-            rest.removeFirst()
-        }
-        // The name of a template function is preceded by its result type.
-        return name.split(separator: " ").last.map(String.init) ?? demangled
     }
 }

@@ -5,25 +5,6 @@ import FleetProfiler
 import FleetWorker
 import Foundation
 
-extension MemorySnapshot {
-    var text: PrintableText {
-        func size(_ bytes: Int?) -> String { bytes.map { Terminal.megabytes($0) } ?? "unknown" }
-        let facts = [
-            ["resident", size(resident), "\(size(proportional)) if shared pages are divided among their processes"],
-            ["written to", size(dirty), "private to this process; freed when it exits"],
-            ["peak", size(peak), "the maximum of resident"], ["swapped", size(swapped), ""],
-            ["heap in use", size(heap.inUse), "including \(heap.mappedBlocks) large blocks: \(size(heap.mapped))"],
-            ["heap free", size(heap.free), "kept by the allocator for reuse"],
-            ["stacks", size(stacks), "of \(threads) threads"], ["descriptors", "\(descriptors)", ""],
-        ]
-        let rows = uses.map { use in
-            [use.name, size(use.resident), size(use.proportional), size(use.dirty), size(use.size), "\(use.parts)"]
-        }
-        return Terminal.table(["memory", "", ""], facts) + "\n\n"
-            + Terminal.table(["mapping", "resident", "share", "written to", "virtual", "parts"], rows)
-    }
-}
-
 extension ProcessTasks {
     var text: PrintableText {
         var parts: [PrintableText] = []

@@ -1,5 +1,4 @@
 import ArgumentParser
-import CLinux
 import FleetConfiguration
 import FleetHost
 import FleetObservability
@@ -27,8 +26,6 @@ struct WebCommand: AsyncParsableCommand {
             let loaded = try settings.load()
             let configuration = try loaded.http(name: name)
             raiseDescriptorLimit()
-            // Requests move between threads. With an arena for each thread, memory that one has freed is of no use to the others.
-            mallopt(M_ARENA_MAX, 2)
             let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             let exporter = try loaded.tracing("web", configuration.name, registry)
             let start = ProcessStart()

@@ -4,20 +4,20 @@ package struct AdminPage: Sendable {
         package var status: Int
         package var contentType: String
         package var headers: [(name: String, value: String)]
-        package var text: String
+        package var body: [UInt8]
 
         package init(
-            status: Int = 200, contentType: String = "text/plain; charset=utf-8",
-            headers: [(name: String, value: String)] = [], text: String
+            status: Int = 200, contentType: String = "application/octet-stream",
+            headers: [(name: String, value: String)] = [], body: some Sequence<UInt8>
         ) {
             self.status = status
             self.contentType = contentType
             self.headers = headers
-            self.text = text
+            self.body = Array(body)
         }
     }
 
-    /// Without the first slash, such as `profile/cpu`.
+    /// Without the first slash, such as `profile/tasks`.
     let path: String
     let answer: @Sendable ([String: String]) async throws -> Answer
 

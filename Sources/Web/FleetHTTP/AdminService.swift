@@ -143,8 +143,10 @@ package final class AdminService: Service {
             let answer = try await request.body.consumeWithCancellationOnInboundClose { _ in
                 try await cancelWhenGracefulShutdown { try await page.answer(query) }
             }
-            response = Self.text(.init(code: answer.status), answer.text)
-            response.headers[.contentType] = answer.contentType
+            response = Response(
+                status: .init(code: answer.status),
+                headers: [.contentType: answer.contentType, .cacheControl: "no-store"],
+                body: ResponseBody(byteBuffer: ByteBuffer(bytes: answer.body)))
             for (name, value) in answer.headers {
                 if let name = HTTPField.Name(name) { response.headers[name] = value }
             }

@@ -1,9 +1,7 @@
-// Starts threads that no signal interrupts, and includes what they wait with. Swift's Glibc module lacks epoll, eventfd and the
-// settings of the allocator.
+// Starts threads that no signal interrupts, and includes what they wait with. Swift's Glibc module lacks epoll and eventfd.
 #ifndef GAIA_THREADS_H
 #define GAIA_THREADS_H
 
-#include <malloc.h>
 #include <pthread.h>
 #include <stddef.h>
 #include <sys/epoll.h>

@@ -1,0 +1,30 @@
+#include "CProfiler.h"
+
+#include <gperftools/malloc_extension.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+
+// tcmalloc sets this variable from TCMALLOC_SAMPLE_PARAMETER when it is loaded, and has no function that changes it later. The
+// reference is weak, so a version that hides the variable still works with the environment variable.
+namespace FLAG__namespace_do_not_use_directly_use_DECLARE_int64_instead {
+extern int64_t FLAGS_tcmalloc_sample_parameter __attribute__((weak));
+}
+
+// A thread decides at its first allocation when it takes its first sample. So this must run before any thread starts.
+__attribute__((constructor)) static void sample_heap(void) {
+    int64_t *bytes = &FLAG__namespace_do_not_use_directly_use_DECLARE_int64_instead::FLAGS_tcmalloc_sample_parameter;
+    if (bytes != nullptr && getenv("TCMALLOC_SAMPLE_PARAMETER") == nullptr) *bytes = 2 << 20;
+}
+
+int gaia_profile_file(void) { return memfd_create("profile", MFD_CLOEXEC); }
+
+int gaia_heap_samples(void *context, void (*each)(void *, size_t, const uintptr_t *, size_t)) {
+    int period = 0;
+    void **entries = MallocExtension::instance()->ReadStackTraces(&period);
+    if (entries == nullptr) return 0;
+    // An entry has a count, their total size, the depth and the stack. A count of 0 ends the list.
+    for (auto entry = reinterpret_cast<uintptr_t *>(entries); entry[0] != 0; entry += 3 + entry[2])
+        for (uintptr_t index = 0; index < entry[0]; index++) each(context, entry[1] / entry[0], entry + 3, entry[2]);
+    delete[] entries;
+    return period;
+}
