@@ -25,9 +25,9 @@ struct DatabaseState: Sendable {
         /// The value in this session. It applies to the whole database, except for roles with their own setting.
         var synchronousCommit = "on"
         var autovacuum = true
-        var connections = Usage(used: 0, limit: 100)
+        var connections: Rules.Connections = (0, 100, "max_connections")
         /// The connections to this database; the limit is -1 if it has none.
-        var ownConnections = Usage(used: 0, limit: -1)
+        var ownConnections: Rules.Connections = (0, -1, "")
         /// The age of the oldest transaction in this database. Nil if there is none, or if this role cannot see it.
         var oldestTransaction: Duration?
         /// How long the server keeps the session of a machine that has disappeared, according to its TCP settings. Nil if all
@@ -44,11 +44,6 @@ struct DatabaseState: Sendable {
         var name: String
         /// Whether commits wait for it. Nil if this role cannot see that.
         var isSynchronous: Bool?
-    }
-
-    struct Usage: Sendable {
-        var used: Int
-        var limit: Int
     }
 
     struct Role: Sendable {

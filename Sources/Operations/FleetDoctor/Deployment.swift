@@ -36,10 +36,7 @@ struct Deployment: Sendable {
 
     /// What is wrong, errors first, each group in the order of its checks.
     var findings: [Finding] {
-        let all =
-            TopologyChecks.findings(self) + QueueChecks.findings(self) + PermissionChecks.findings(self)
-            + NodeChecks.findings(self) + ConnectionChecks.findings(self) + FleetChecks.findings(self)
-            + DatabaseChecks.findings(self)
+        let all = Checks(self).findings
         let excused = excused
         return Fault.Level.allCases.flatMap { level in
             all.filter { $0.fault.level == level && !excused.contains($0.fault) }

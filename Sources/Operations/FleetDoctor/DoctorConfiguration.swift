@@ -29,23 +29,3 @@ package struct DoctorConfiguration: Sendable {
         self.parts = parts
     }
 }
-
-/// The values at which something becomes a fault.
-package struct Thresholds: Sendable {
-    /// The maximum number of messages in `gaia.dead`, and in `gaia.unroutable`.
-    package var deadLettersMax = 100
-    /// The maximum difference between two clocks. The broker gives its time in whole seconds.
-    package var clockApartMax: Duration = .seconds(5)
-    /// The minimum free disk space above the broker's limit, in bytes.
-    package var diskHeadroomBytesMin = 1 << 30
-    /// The maximum share of the broker's memory limit.
-    package var memoryShareMax = 0.9
-    /// The maximum share of the database's connections.
-    package var connectionShareMax = AlarmThresholds.connectionShare
-    /// The maximum age of a transaction.
-    package var transactionAgeMax: Duration = .seconds(600)
-    /// The longest time that the database keeps the session of a machine that has disappeared.
-    package var vanishedSessionMax: Duration = .seconds(60)
-
-    package init() {}
-}

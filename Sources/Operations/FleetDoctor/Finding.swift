@@ -11,13 +11,4 @@ package struct Finding: Sendable, Hashable {
     package let advice: String
     /// The same for a terminal, with commands.
     package let remedy: String
-
-    /// - Parameter advice: needed if the remedy contains a command.
-    init(_ fault: Fault, _ place: String, _ message: String, remedy: String, advice: String? = nil) {
-        self.fault = fault
-        self.place = place
-        self.message = message
-        self.remedy = remedy
-        self.advice = advice ?? remedy
-    }
 }

@@ -15,8 +15,8 @@ import PostgresClient
 ///  ManagementProbe ──HTTP──────┘    (a snapshot)           (a Fault, where, what, remedy)
 /// ```
 ///
-/// The probes only read, and list what they could not check. The checks are pure functions from the snapshot to findings, one
-/// file for each group. They compare the deployment with ``FleetBroker/topology(subsystems:)``, ``BrokerDefinitions/Role`` and
+/// The probes only read, and list what they could not check. ``Checks`` turns the snapshot into findings. It applies the
+/// ``Rules`` of the alarms, and compares the deployment with ``FleetBroker/topology(subsystems:)``, ``BrokerDefinitions/Role`` and
 /// ``FleetStore/schemaStatus(_:)``.
 package struct FleetDoctor: Sendable {
     private let configuration: DoctorConfiguration

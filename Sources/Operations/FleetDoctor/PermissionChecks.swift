@@ -7,32 +7,30 @@ import FleetStatus
 /// The role of a user is known from its consumers or from its name. A consumer of a job queue is a worker, a consumer of
 /// `gaia.enqueue` is a dispatcher, and a consumer for a subsystem with a ``Backlog`` is `gaia web`.
 /// A user whose name ends in `-worker` is for workers.
-enum PermissionChecks {
+extension Checks {
     typealias Role = BrokerDefinitions.Role
 
-    static func findings(_ deployment: Deployment) -> [Finding] {
-        guard let broker = deployment.broker else { return [] }
+    func permissions(_ broker: BrokerState) {
         let atWork = rolesAtWork(broker, deployment.database?.fleet)
-        var findings = shared(atWork)
+        shared(atWork)
         for user in broker.users ?? [] {
             let roles = atWork[user.name, default: []].union(role(named: user.name).map { [$0] } ?? [])
             guard !roles.isEmpty else { continue }
-            findings += rights(user, roles, deployment.needs) + tags(user, roles)
+            rights(user, roles)
+            tags(user, roles)
         }
         if broker.acceptsGuest == true {
-            findings.append(
-                Finding(
-                    .guestPassword, "user guest", "The user can log in with the password guest.",
-                    remedy: "create another administrator, then run: rabbitmqctl delete_user guest",
-                    advice: "create another administrator, then delete this user"))
+            add(
+                .guestPassword, "user guest", "The user can log in with the password guest.",
+                remedy: "create another administrator, then run: rabbitmqctl delete_user guest",
+                advice: "create another administrator, then delete this user")
         }
-        return findings
     }
 
     // MARK: Roles
 
     /// Without data from the ledger, a user with a wait queue counts as `gaia web`.
-    private static func rolesAtWork(_ broker: BrokerState, _ fleet: LedgerSnapshot?) -> [String: Set<Role>] {
+    private func rolesAtWork(_ broker: BrokerState, _ fleet: LedgerSnapshot?) -> [String: Set<Role>] {
         let waiting = Set((broker.consumers ?? []).filter { $0.queue.hasPrefix(FleetBroker.waitPrefix) }.map(\.user))
         var roles: [String: Set<Role>] = [:]
         for consumer in broker.consumers ?? [] {
@@ -48,14 +46,14 @@ enum PermissionChecks {
         return roles
     }
 
-    private static func role(named name: String) -> Role? {
+    private func role(named name: String) -> Role? {
         name.split(separator: "-").last.flatMap { Role(rawValue: String($0)) }
     }
 
-    private static func shared(_ roles: [String: Set<Role>]) -> [Finding] {
-        roles.filter { $0.value.count > 1 }.sorted { $0.key < $1.key }.map { name, roles in
+    private func shared(_ roles: [String: Set<Role>]) {
+        for (name, roles) in roles.sorted(by: { $0.key < $1.key }) where roles.count > 1 {
             let kinds = roles.map(\.rawValue).sorted().joined(separator: " and ")
-            return Finding(
+            add(
                 .userShared, "user \(name)", "Different kinds of processes are connected as this user: \(kinds).",
                 remedy: "create separate users with gaia topology users, and set GAIA_AMQP_URL for each",
                 advice: "create separate users, and set GAIA_AMQP_URL for each")
@@ -64,7 +62,7 @@ enum PermissionChecks {
 
     // MARK: Permissions
 
-    private static func rights(_ user: BrokerState.User, _ roles: Set<Role>, _ needs: Needs) -> [Finding] {
+    private func rights(_ user: BrokerState.User, _ roles: Set<Role>) {
         let part = roles.map(\.rawValue).sorted().joined(separator: " and ")
         let names = Names(needs)
         var missing: [String] = []
@@ -73,40 +71,34 @@ enum PermissionChecks {
             let granted = names.all.filter { matches(aspect.pattern(of: user), $0) }
             let allowed = names.all.filter { name in roles.contains { matches(aspect.pattern(of: $0, needs), name) } }
             let excess = granted.filter { !allowed.contains($0) }
-            if !excess.isEmpty { wide.append("\(aspect.rawValue) \(Self.list(excess))") }
+            if !excess.isEmpty { wide.append("\(aspect.rawValue) \(list(excess))") }
             let lacking = roles.filter(\.needsAll).flatMap { role in
-                lacks(role, aspect, names.own.filter { matches(aspect.pattern(of: role, needs), $0) }, granted, needs)
+                lacks(role, aspect, names.own.filter { matches(aspect.pattern(of: role, needs), $0) }, granted)
             }
-            if !lacking.isEmpty { missing.append("\(aspect.rawValue) \(Self.list(lacking))") }
+            if !lacking.isEmpty { missing.append("\(aspect.rawValue) \(list(lacking))") }
         }
         let remedy =
             roles.count == 1
             ? roles.map { role in
                 "rabbitmqctl set_permissions --vhost NAME \(user.name) '\(role.configure)' '\(role.write)' '\(role.read(added: needs.featureQueues))'"
             }[0] : "create a separate user for each role: gaia topology users"
-        var findings: [Finding] = []
         if !missing.isEmpty {
-            findings.append(
-                Finding(
-                    .permissionMissing, "user \(user.name)",
-                    "This \(part) user lacks permissions: \(missing.joined(separator: "; ")).", remedy: remedy,
-                    advice: "give each role its own user, with the permissions in docs/reference/roles.md"))
+            add(
+                .permissionMissing, "user \(user.name)",
+                "This \(part) user lacks permissions: \(missing.joined(separator: "; ")).", remedy: remedy,
+                advice: "give each role its own user, with the permissions in docs/reference/roles.md")
         }
         if !wide.isEmpty {
-            findings.append(
-                Finding(
-                    .permissionWide, "user \(user.name)",
-                    "This \(part) user does not need these permissions: \(wide.joined(separator: "; ")).",
-                    remedy: remedy,
-                    advice: "give each role its own user, with the permissions in docs/reference/roles.md"))
+            add(
+                .permissionWide, "user \(user.name)",
+                "This \(part) user does not need these permissions: \(wide.joined(separator: "; ")).",
+                remedy: remedy,
+                advice: "give each role its own user, with the permissions in docs/reference/roles.md")
         }
-        return findings
     }
 
     /// The needed names that a user has no permission for. A worker can be restricted to the queues of some subsystems.
-    private static func lacks(_ role: Role, _ aspect: Aspect, _ needed: [String], _ granted: [String], _ needs: Needs)
-        -> [String]
-    {
+    private func lacks(_ role: Role, _ aspect: Aspect, _ needed: [String], _ granted: [String]) -> [String] {
         if role == .worker, aspect == .read {
             return needed.contains { granted.contains($0) } ? [] : ["gaia.jobs.*"]
         }
@@ -120,18 +112,16 @@ enum PermissionChecks {
         return needed.filter { !granted.contains($0) }
     }
 
-    private static func tags(_ user: BrokerState.User, _ roles: Set<Role>) -> [Finding] {
+    private func tags(_ user: BrokerState.User, _ roles: Set<Role>) {
         // An administrator of the fleet can also be an administrator of the broker.
-        guard !roles.contains(.admin) else { return [] }
+        guard !roles.contains(.admin) else { return }
         let allowed = roles.reduce(into: Set<String>()) { $0.formUnion($1.tags) }
         let wide = user.tags.filter { tag in !allowed.contains(tag) && (tag != "management" || allowed.isEmpty) }
-        guard !wide.isEmpty else { return [] }
-        return [
-            Finding(
-                .tagWide, "user \(user.name)", "The user has the tag \(wide.joined(separator: ", ")).",
-                remedy: "rabbitmqctl set_user_tags \(user.name) \(allowed.sorted().joined(separator: " "))",
-                advice: "remove the tag")
-        ]
+        guard !wide.isEmpty else { return }
+        add(
+            .tagWide, "user \(user.name)", "The user has the tag \(wide.joined(separator: ", ")).",
+            remedy: "rabbitmqctl set_user_tags \(user.name) \(allowed.sorted().joined(separator: " "))",
+            advice: "remove the tag")
     }
 
     // MARK: Names and patterns
@@ -175,13 +165,13 @@ enum PermissionChecks {
     }
 
     /// Matches like RabbitMQ: the pattern can match anywhere in the name, and an empty or invalid pattern matches nothing.
-    private static func matches(_ pattern: String, _ name: String) -> Bool {
+    private func matches(_ pattern: String, _ name: String) -> Bool {
         guard !pattern.isEmpty, let expression = try? Regex(pattern) else { return false }
         return name.firstMatch(of: expression) != nil
     }
 
     /// The first few of many.
-    private static func list(_ names: [String]) -> String {
+    private func list(_ names: [String]) -> String {
         let shown = names.prefix(4).joined(separator: ", ")
         return names.count > 4 ? "\(shown) and \(names.count - 4) more" : shown
     }

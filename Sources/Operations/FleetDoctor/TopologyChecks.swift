@@ -2,92 +2,79 @@ import AMQPClient
 import FleetBroker
 import FleetStatus
 
+// Remedies for the topology.
+let replaceAdvice = "delete it when it is empty, then apply the topology or import the definitions"
+let applyRemedy =
+    "run gaia topology apply as a user with the permission to declare (gaia-admin), or import the definitions"
+
 /// Checks whether exchanges, queues and bindings exist and have the right type. If one is missing, the problems that this causes
 /// are not reported as well: one cause, one finding.
-enum TopologyChecks {
-    static func findings(_ deployment: Deployment) -> [Finding] {
-        guard let broker = deployment.broker else { return [] }
-        let topology = deployment.needs.topology
-        return topology.exchanges.flatMap { exchange($0, broker) } + topology.queues.flatMap { queue($0, broker) }
-            + topology.bindings.flatMap { binding($0, broker) }
+extension Checks {
+    func topology(_ broker: BrokerState) {
+        for wanted in needs.topology.exchanges { exchange(wanted, broker) }
+        for wanted in needs.topology.queues { queue(wanted, broker) }
+        for wanted in needs.topology.bindings { binding(wanted, broker) }
     }
 
-    static let replace = "delete it when it is empty, then apply the topology or import the definitions"
-    static let apply =
-        "run gaia topology apply as a user with the permission to declare (gaia-admin), or import the definitions"
-
-    private static func exchange(_ wanted: AMQPExchange, _ broker: BrokerState) -> [Finding] {
+    private func exchange(_ wanted: AMQPExchange, _ broker: BrokerState) {
         let place = "exchange \(wanted.name)"
         guard let found = broker.exchanges[wanted.name] else {
-            return [
-                Finding(
-                    .exchangeMissing, place, "It does not exist.", remedy: apply,
-                    advice: "apply the topology, or import the definitions")
-            ]
+            return add(
+                .exchangeMissing, place, "It does not exist.", remedy: applyRemedy,
+                advice: "apply the topology, or import the definitions")
         }
-        guard let traits = found.traits else { return [] }
+        guard let traits = found.traits else { return }
         guard traits.kind == wanted.kind, traits.isDurable == wanted.durable else {
             let kind = traits.isDurable ? traits.kind : "non-durable \(traits.kind)"
-            return [
-                Finding(
-                    .exchangeKind, place, "This is a \(kind) exchange instead of a durable \(wanted.kind) exchange.",
-                    remedy: "delete it, then \(apply)", advice: replace)
-            ]
+            return add(
+                .exchangeKind, place, "This is a \(kind) exchange instead of a durable \(wanted.kind) exchange.",
+                remedy: "delete it, then \(applyRemedy)", advice: replaceAdvice)
         }
         guard case .string(let alternate)? = wanted.arguments["alternate-exchange"], traits.alternate != alternate
         else {
-            return []
+            return
         }
-        return [
-            Finding(
-                .alternateExchangeMissing, place,
-                traits.alternate.map { "The alternate exchange is \($0) instead of \(alternate)." }
-                    ?? "The exchange has no alternate exchange.",
-                remedy: "delete it, then \(apply); this also restores its bindings", advice: replace)
-        ]
+        add(
+            .alternateExchangeMissing, place,
+            traits.alternate.map { "The alternate exchange is \($0) instead of \(alternate)." }
+                ?? "The exchange has no alternate exchange.",
+            remedy: "delete it, then \(applyRemedy); this also restores its bindings", advice: replaceAdvice)
     }
 
-    private static func queue(_ wanted: AMQPQueue, _ broker: BrokerState) -> [Finding] {
+    private func queue(_ wanted: AMQPQueue, _ broker: BrokerState) {
         let place = "queue \(wanted.name)"
         guard let found = broker.queues[wanted.name] else {
-            return [
-                Finding(
-                    .queueMissing, place, "It does not exist.", remedy: apply,
-                    advice: "apply the topology, or import the definitions")
-            ]
+            return add(
+                .queueMissing, place, "It does not exist.", remedy: applyRemedy,
+                advice: "apply the topology, or import the definitions")
         }
         let single = "x-single-active-consumer"
         if wanted.arguments[single] != nil, let traits = found.traits, traits.arguments[single] != .truth(true) {
-            return [
-                Finding(
-                    .queueKind, place, "It has no single active consumer, so groups can lose their order.",
-                    remedy: "wait until a dispatcher has emptied it, delete it, then \(apply)", advice: replace)
-            ]
+            return add(
+                .queueKind, place, "It has no single active consumer, so groups can lose their order.",
+                remedy: "wait until a dispatcher has emptied it, delete it, then \(applyRemedy)", advice: replaceAdvice)
         }
         guard let kind = found.traits?.kind, case .string(let type)? = wanted.arguments["x-queue-type"], kind != type
-        else { return [] }
-        return [
-            Finding(
-                .queueKind, place, "This is a \(kind) queue instead of a \(type) queue.",
-                remedy: "wait until workers have emptied it, delete it, then \(apply)", advice: replace)
-        ]
+        else { return }
+        add(
+            .queueKind, place, "This is a \(kind) queue instead of a \(type) queue.",
+            remedy: "wait until workers have emptied it, delete it, then \(applyRemedy)", advice: replaceAdvice)
     }
 
-    private static func binding(_ wanted: AMQPBinding, _ broker: BrokerState) -> [Finding] {
+    private func binding(_ wanted: AMQPBinding, _ broker: BrokerState) {
         guard let bindings = broker.bindings, case .queue(let queue) = wanted.destination,
             broker.queues[queue] != nil, broker.exchanges[wanted.exchange] != nil
-        else { return [] }
+        else { return }
         let found = bindings.contains { binding in
             guard binding.exchange == wanted.exchange, binding.queue == queue else { return false }
             // A fanout exchange ignores the routing key.
             return wanted.routingKey.isEmpty || binding.routingKey == wanted.routingKey
         }
-        if found { return [] }
+        if found { return }
         let key = wanted.routingKey.isEmpty ? "" : " with the key \(wanted.routingKey)"
-        return [
-            Finding(
-                .bindingMissing, "queue \(queue)", "The queue is not bound to \(wanted.exchange)\(key).", remedy: apply,
-                advice: "apply the topology, or import the definitions")
-        ]
+        add(
+            .bindingMissing, "queue \(queue)", "The queue is not bound to \(wanted.exchange)\(key).",
+            remedy: applyRemedy,
+            advice: "apply the topology, or import the definitions")
     }
 }

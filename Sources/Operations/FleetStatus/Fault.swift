@@ -134,14 +134,16 @@ extension Fault {
     package static let webAbsent = Fault(
         "web-absent", .error, "A subsystem that gaia web serves has jobs in its queue, but no gaia web takes them.",
         hasAlarm: true)
-    package static let deadMany = Fault("dead-many", .warning, "There are many dead-lettered messages in gaia.dead.")
+    package static let deadMany = Fault(
+        "dead-many", .warning, "There are many dead-lettered messages in gaia.dead.", hasAlarm: true)
     package static let unroutableMany = Fault(
-        "unroutable-many", .warning, "There are many messages in gaia.unroutable.")
+        "unroutable-many", .warning, "There are many messages in gaia.unroutable.", hasAlarm: true)
     package static let scheduledOverdue = Fault(
         "scheduled-overdue", .warning, "Scheduled jobs or retries are overdue.", hasAlarm: true)
     package static let programUserShared = Fault(
         "program-user-shared", .warning,
-        "Programs started by jobs run as the same user as the worker or its browsers, and can read their files.")
+        "Programs started by jobs run as the same user as the worker or its browsers, and can read their files.",
+        hasAlarm: true)
 
     // MARK: The database
 
@@ -149,7 +151,8 @@ extension Fault {
         "schema-behind", .error, "The database schema is missing or older than this program.")
     package static let schemaAhead = Fault("schema-ahead", .warning, "The database schema is newer than this program.")
     package static let databaseVersion = Fault("database-version", .error, "PostgreSQL is older than 15.")
-    package static let databaseStandby = Fault("database-standby", .error, "The database is a read-only standby.")
+    package static let databaseStandby = Fault(
+        "database-standby", .error, "The database is a read-only standby.", hasAlarm: true)
     package static let databaseEncoding = Fault(
         "database-encoding", .error, "The database's encoding is not UTF8: payloads cannot be stored.")
     package static let fsyncOff = Fault(

@@ -102,7 +102,7 @@ package struct FleetFrame: Sendable {
             return Format.precedes($0.record.name, $1.record.name)
         }
         overview = ledger?.overview
-        alarms = AlarmRules(snapshot: snapshot, now: now, interval: interval).alarms
+        alarms = Rules.alarms(snapshot, now: now, interval: interval)
         (curve, help) = (history.curve, reports.flatMap(\.help))
         (ledgerAge, brokerAge) = (snapshot.ledger.age(at: now), snapshot.broker.age(at: now))
         self.interval = interval

@@ -11,7 +11,7 @@ package struct LedgerSnapshot: Sendable {
     package var subsystems: Set<String>
     package var backlogs: [BacklogRecord] = []
     package var failures = RecentFailures()
-    /// What the attempts of each type have come to in the last ``AlarmThresholds/retryMinutes``.
+    /// What the attempts of each type have come to in the last ``Thresholds/retryMinutes``.
     package var attempts: [String: OutcomeCounts] = [:]
     /// One for each feature that has a ``StatusPart``.
     package var reports: [StatusReport] = []
@@ -29,7 +29,7 @@ package struct LedgerSnapshot: Sendable {
             subsystems: try await store.knownTypes().subsystems)
         backlogs = try await store.backlogs()
         failures = try await store.recentFailures()
-        for total in try await store.historyTotals(lastMinutes: AlarmThresholds.retryMinutes).types {
+        for total in try await store.historyTotals(lastMinutes: Thresholds.retryMinutes).types {
             attempts[total.type] = total.outcomes
         }
         self.parts = parts
@@ -79,18 +79,33 @@ package struct BrokerSnapshot: Sendable {
     }
 
     package var queues: [Queue]
-    /// Alarms such as `rabbit@host is short of memory`, or `The broker is low on memory` without the management plugin.
-    package var alarms: [String]
+    package var alarms: [ResourceAlarm]
     /// Why the configured management plugin did not answer; nil if it did, or if none is configured.
     package var managementFault: String?
 
-    package init(queues: [Queue], alarms: [String] = [], managementFault: String? = nil) {
+    package init(queues: [Queue], alarms: [ResourceAlarm] = [], managementFault: String? = nil) {
         (self.queues, self.alarms, self.managementFault) = (queues, alarms, managementFault)
     }
 
     /// - Parameter alarm: the result of ``AMQPSession/alarm()``.
     package init(queues: [Queue], alarm: String?) {
-        self.init(queues: queues, alarms: alarm.map { ["The broker is \($0)"] } ?? [])
+        self.init(
+            queues: queues, alarms: ResourceAlarm.all(memory: alarm?.contains("memory"), disk: alarm?.contains("disk")))
+    }
+}
+
+/// The broker blocks all publishers, because a node lacks memory or disk space.
+package struct ResourceAlarm: Sendable {
+    enum Resource { case memory, disk }
+
+    /// Nil without the management plugin: AMQP does not say which node has the alarm.
+    let node: String?
+    let resource: Resource
+
+    package static func all(of node: String? = nil, memory: Bool?, disk: Bool?) -> [ResourceAlarm] {
+        [memory == true ? Resource.memory : nil, disk == true ? .disk : nil].compactMap { resource in
+            resource.map { ResourceAlarm(node: node, resource: $0) }
+        }
     }
 }
 

@@ -10,7 +10,7 @@
 ///
 /// The watches poll the ledger and the broker independently, so that one stays visible if the other does not answer.
 /// ``FleetSnapshot`` has the last answers and their age. ``History`` calculates rates from the workers' counters. ``FleetFrame``
-/// combines both into tables and alarms. All of these are pure.
+/// combines both into tables, and ``Rules`` finds the alarms. All of these are pure.
 ///
 /// The watches never read the table of jobs. Rates and latencies come from the workers' own counters, which they send when they
 /// renew their leases. While somebody watches, they are asked to renew at every refresh.

@@ -84,8 +84,8 @@ package enum Format {
     /// The first names in order, and the number of the others.
     package static func list(_ names: [String]) -> String {
         let names = names.sorted(by: precedes)
-        let shown = names.prefix(AlarmThresholds.namesMax).joined(separator: ", ")
-        let rest = names.count - AlarmThresholds.namesMax
+        let shown = names.prefix(Thresholds.namesMax).joined(separator: ", ")
+        let rest = names.count - Thresholds.namesMax
         return rest > 0 ? "\(shown) and \(rest) more" : shown
     }
 

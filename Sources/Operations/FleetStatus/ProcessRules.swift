@@ -2,43 +2,27 @@ import FleetBroker
 import FleetModel
 import FleetStore
 
-/// Decides whether dispatchers and workers run and consume their queues. The alarms and `gaia doctor` both use these rules.
-package struct ProcessRules {
-    private let ledger: LedgerSnapshot?
-    private let queues: [BrokerSnapshot.Queue]
-
-    package init(_ ledger: LedgerSnapshot?, _ queues: [BrokerSnapshot.Queue]) {
-        (self.ledger, self.queues) = (ledger, queues)
-    }
-
-    package var alarms: [Alarm] {
-        Array(
-            [leadership, workers, consumers, backlogs, ledger?.reports.flatMap(\.alarms) ?? [], remoteWorkers].joined())
-    }
-
+/// The rules that decide whether dispatchers and workers run and consume their queues.
+extension Rules {
     // MARK: Dispatchers
 
-    private var leadership: [Alarm] {
-        guard let overview = ledger?.overview else { return [] }
-        var alarms: [Alarm] = []
+    func leadership() {
+        guard let overview = ledger?.overview else { return }
         if overview.leader == nil {
-            alarms.append(
-                Alarm(
-                    .bad, "There is no leader: retries and scheduled jobs are stuck.",
-                    "start a dispatcher", command: "gaia dispatcher", link: .scheduled, fault: .leaderAbsent))
+            add(
+                .bad, "There is no leader: retries and scheduled jobs are stuck.",
+                "start a dispatcher", command: "gaia dispatcher", link: .scheduled, fault: .leaderAbsent)
         }
-        if overview.overdueSeconds >= AlarmThresholds.overdueSeconds {
+        if overview.overdueSeconds >= Thresholds.overdueSeconds {
             // Without a leader, that is the fault. Paused jobs stay due until they are resumed.
             let isFault = overview.leader != nil && ledger?.pauses.isEmpty == true
-            alarms.append(
-                Alarm(
-                    .bad,
-                    "\(Format.capped(overview.overdue)) jobs are overdue, the first by \(Format.span(overview.overdueSeconds)).",
-                    "check the dispatcher's log", command: "see also gaia doctor", link: .scheduled,
-                    fault: isFault ? .scheduledOverdue : nil,
-                    place: "scheduled jobs"))
+            add(
+                .bad,
+                "\(Format.capped(overview.overdue)) jobs are overdue, the first by \(Format.span(overview.overdueSeconds)).",
+                "check the dispatcher's log", command: "see also gaia doctor", link: .scheduled,
+                fault: isFault ? .scheduledOverdue : nil,
+                place: "scheduled jobs")
         }
-        return alarms
     }
 
     // MARK: Workers
@@ -55,85 +39,74 @@ package struct ProcessRules {
     private var recentlyLost: [WorkerRecord] {
         let names = Set(present.map(\.name))
         return (ledger?.workers ?? []).filter {
-            $0.lostSeconds.map { $0 < AlarmThresholds.lostSeconds } ?? false && !names.contains($0.name)
+            $0.lostSeconds.map { $0 < Thresholds.lostSeconds } ?? false && !names.contains($0.name)
         }
     }
 
-    private var workers: [Alarm] {
-        guard ledger != nil else { return [] }
+    func workers() {
+        guard ledger != nil else { return }
         let shown = present.count { !$0.isRelay }
         if shown == 0 {
-            return [
-                Alarm(
-                    .bad, "There are no workers: no jobs run.", "start one", command: "gaia worker", link: .workers,
-                    fault: .workerAbsent)
-            ]
+            return add(
+                .bad, "There are no workers: no jobs run.", "start one", command: "gaia worker", link: .workers,
+                fault: .workerAbsent)
         }
-        var alarms: [Alarm] = []
         if let all = ledger?.overview.workers, all > shown,
             present.count >= FleetStore.workersMax
         {
-            alarms.append(
-                Alarm(
-                    .note,
-                    "Only \(Format.count(shown)) of \(Format.count(all)) workers are shown; totals leave out the rest.",
-                    "use the dashboards to see all", link: .workers))
+            add(
+                .note,
+                "Only \(Format.count(shown)) of \(Format.count(all)) workers are shown; totals leave out the rest.",
+                "use the dashboards to see all", link: .workers)
         }
         let lapsed = present.filter { !$0.isRemote && left($0) <= 0 }
         if let longest = lapsed.map({ -left($0) }).max() {
             let whose = "The lease\(lapsed.count == 1 ? "" : "s") of \(Format.list(lapsed.map(\.name)))"
-            alarms.append(
-                Alarm(
-                    .bad, "\(whose) expired \(Format.span(longest)) ago: other workers take over the jobs.",
-                    "check the process and its host, then restart it", link: .workers))
+            add(
+                .bad, "\(whose) expired \(Format.span(longest)) ago: other workers take over the jobs.",
+                "check the process and its host, then restart it", link: .workers)
         }
         let lost = recentlyLost.filter { !$0.isRemote }
         if let latest = lost.compactMap(\.lostSeconds).min() {
-            alarms.append(
-                Alarm(
-                    .warning,
-                    "\(Format.list(lost.map(\.name))) died \(Format.span(latest)) ago; other workers take over the jobs.",
-                    "check its log and the kernel log, then restart it", link: .workers))
+            add(
+                .warning,
+                "\(Format.list(lost.map(\.name))) died \(Format.span(latest)) ago; other workers take over the jobs.",
+                "check its log and the kernel log, then restart it", link: .workers)
         }
         let stalls = present.compactMap { worker in
             worker.load.compactMap(\.stalledSeconds).max().map { (name: worker.name, seconds: $0) }
         }
         if let longest = stalls.map(\.seconds).max() {
-            alarms.append(
-                Alarm(
-                    .bad,
-                    "\(Format.list(stalls.map(\.name))) received jobs but claimed none for \(Format.span(Double(longest))).",
-                    "look for the reason in its log or its /health/claims, then restart it", link: .workers,
-                    fault: .claimsStalled,
-                    place: "worker \(Format.list(stalls.map(\.name)))"))
+            add(
+                .bad,
+                "\(Format.list(stalls.map(\.name))) received jobs but claimed none for \(Format.span(Double(longest))).",
+                "look for the reason in its log or its /health/claims, then restart it", link: .workers,
+                fault: .claimsStalled,
+                place: "worker \(Format.list(stalls.map(\.name)))")
         }
         let late = present.filter { !$0.isRemote }.filter {
-            left($0) > 0 && left($0) < AlarmThresholds.leaseShare * Double($0.leaseWholeMilliseconds) / 1_000
+            left($0) > 0 && left($0) < Thresholds.leaseShare * Double($0.leaseWholeMilliseconds) / 1_000
         }
         if let longest = late.map({ $0.now - $0.reported }).max() {
-            alarms.append(
-                Alarm(
-                    .warning, "No lease renewal from \(Format.list(late.map(\.name))) for \(Format.span(longest)).",
-                    "check its log and its connection to the database", link: .workers))
+            add(
+                .warning, "No lease renewal from \(Format.list(late.map(\.name))) for \(Format.span(longest)).",
+                "check its log and its connection to the database", link: .workers)
         }
-        return alarms
     }
 
     /// Remote workers come and go, and others get their jobs. So this is never worse than a warning.
-    private var remoteWorkers: [Alarm] {
+    func remoteWorkers() {
         let silent = (present.filter { left($0) <= 0 } + recentlyLost).filter(\.isRemote)
-        if silent.isEmpty { return [] }
-        return [
-            Alarm(
-                .warning, "\(Format.list(silent.map(\.name))) stopped sending heartbeats; others get the jobs.",
-                "check the process and its connection to gaia web", link: .workers)
-        ]
+        if silent.isEmpty { return }
+        add(
+            .warning, "\(Format.list(silent.map(\.name))) stopped sending heartbeats; others get the jobs.",
+            "check the process and its connection to gaia web", link: .workers)
     }
 
     // MARK: Backlogs
 
-    private var backlogs: [Alarm] {
-        (ledger?.backlogs ?? []).filter { !$0.unservedTypes.isEmpty }.map { backlog in
+    func backlogs() {
+        for backlog in ledger?.backlogs ?? [] where !backlog.unservedTypes.isEmpty {
             let name = backlog.subsystem.name
             let (why, remedy) =
                 backlog.workers > 0
@@ -147,7 +120,7 @@ package struct ProcessRules {
                         ? Remedy("start gaia web and a pull worker") : self.remedy(forUnserved: name)
                 )
             // Without any worker, that is the fault.
-            return Alarm(
+            add(
                 .bad, "Jobs wait in the backlog of \(name), but \(why).", remedy.advice,
                 command: remedy.command, link: .init("Show the backlog", "/backlog"),
                 fault: present.allSatisfy(\.isRelay) ? nil : .queueUnserved, place: "backlog \(name)")
@@ -156,14 +129,13 @@ package struct ProcessRules {
 
     // MARK: Queues
 
-    private var consumers: [Alarm] {
+    func consumers() {
         let pauses = Pauses(ledger?.pauses.map(\.scope) ?? [])
         let live = present.filter { left($0) > 0 }
         let served = Set(live.flatMap(\.subsystems))
         let consumed = Set(live.filter { !$0.isRemote }.flatMap(\.subsystems))
         var missing: [String] = []
-        var alarms: [Alarm] = []
-        for queue in queues {
+        for queue in broker.queues {
             let (subsystem, place) = (queue.subsystem, "queue \(queue.name)")
             let isServed = subsystem.map(served.contains) ?? true
             guard let ready = queue.ready, let consumers = queue.consumers else {
@@ -173,70 +145,54 @@ package struct ProcessRules {
             if consumers > 0 || subsystem.map(pauses.isPaused(subsystem:)) ?? false { continue }
             if queue.name == FleetBroker.enqueueQueue {
                 if ready > 0 {
-                    alarms.append(
-                        Alarm(
-                            .bad,
-                            "\(queue.name) has \(Format.count(ready)) requests, but no dispatcher consumes from it.",
-                            "start one", command: "gaia dispatcher", link: .checks))
+                    add(
+                        .bad,
+                        "\(queue.name) has \(Format.count(ready)) requests, but no dispatcher consumes from it.",
+                        "start one", command: "gaia dispatcher", link: .checks)
                 }
             } else if queue.name == FleetBroker.orderedQueue {
                 if ready > 0 {
-                    alarms.append(
-                        Alarm(
-                            .bad, "\(queue.name) has \(Format.jobs(ready)), but no dispatcher consumes from it.",
-                            "check its log, or start one", command: "gaia dispatcher", link: .checks))
+                    add(
+                        .bad, "\(queue.name) has \(Format.jobs(ready)), but no dispatcher consumes from it.",
+                        "check its log, or start one", command: "gaia dispatcher", link: .checks)
                 }
             } else if let subsystem, let feature = ledger?.parts.offSubsystems[subsystem] {
                 if ready > 0 {
-                    alarms.append(
-                        Alarm(
-                            .bad, "\(queue.name) has \(Format.jobs(ready)), but the feature \(feature) is off.",
-                            "remove it from features.off, then restart the processes", link: .checks,
-                            fault: .queueUnserved,
-                            place: place))
+                    add(
+                        .bad, "\(queue.name) has \(Format.jobs(ready)), but the feature \(feature) is off.",
+                        "remove it from features.off, then restart the processes", link: .checks,
+                        fault: .queueUnserved,
+                        place: place)
                 }
             } else if let subsystem, ledger?.isRemote(subsystem) == true {
                 if ready > 0 {
-                    alarms.append(
-                        Alarm(
-                            .bad, "\(queue.name) has \(Format.jobs(ready)), but no gaia web consumes from it.",
-                            "start gaia web; if it runs, check its log", link: .workers, fault: .webAbsent, place: place
-                        ))
+                    add(
+                        .bad, "\(queue.name) has \(Format.jobs(ready)), but no gaia web consumes from it.",
+                        "start gaia web; if it runs, check its log", link: .workers, fault: .webAbsent, place: place)
                 }
             } else if let subsystem {
                 if consumed.contains(subsystem) {
-                    alarms.append(
-                        Alarm(
-                            .bad, "\(queue.name) has no consumer, although there are workers for \(subsystem).",
-                            "check /health/broker of the workers, then restart them", link: .workers,
-                            fault: .consumerMissing,
-                            place: place))
+                    add(
+                        .bad, "\(queue.name) has no consumer, although there are workers for \(subsystem).",
+                        "check /health/broker of the workers, then restart them", link: .workers,
+                        fault: .consumerMissing,
+                        place: place)
                 } else if ready > 0 {
                     // Without any worker, that is the fault.
                     let fault: Fault? = present.allSatisfy(\.isRelay) ? nil : .queueUnserved
                     let remedy = remedy(forUnserved: subsystem)
-                    alarms.append(
-                        Alarm(
-                            .bad, "\(queue.name) has \(Format.jobs(ready)), but no worker serves \(subsystem).",
-                            remedy.advice, command: remedy.command, link: .workers,
-                            fault: fault, place: place))
+                    add(
+                        .bad, "\(queue.name) has \(Format.jobs(ready)), but no worker serves \(subsystem).",
+                        remedy.advice, command: remedy.command, link: .workers,
+                        fault: fault, place: place)
                 }
             }
         }
         if !missing.isEmpty {
             let what = missing.count == 1 ? "Missing queue" : "Missing queues"
-            alarms.append(
-                Alarm(
-                    .bad, "\(what): \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
-                    link: .checks))
+            add(
+                .bad, "\(what): \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
+                link: .checks)
         }
-        if let lost = queues.first(where: { $0.name == FleetBroker.unroutableQueue })?.ready, lost > 0 {
-            alarms.append(
-                Alarm(
-                    .warning, "gaia.unroutable has \(Format.count(lost)) jobs of subsystems without a queue.",
-                    "a dispatcher handles them if its user can read the queue", command: "see gaia dead list",
-                    link: .messages, size: lost))
-        }
-        return alarms
     }
 }

@@ -18,7 +18,7 @@ struct PullFaultTests {
         try await PullLedger.with { pull in
             func found() async throws -> [Fault] {
                 let snapshot = try await LedgerSnapshot(reading: pull.store, parts)
-                return ProcessRules(snapshot, []).alarms.compactMap(\.fault).filter { declared.contains($0) }
+                return Rules(snapshot, nil).alarms.compactMap(\.fault).filter { declared.contains($0) }
             }
             let ada = try await pull.session("ada")
             try await pull.offer("easy")

@@ -76,7 +76,7 @@ struct SnapshotTests {
         .database(.standbyAsynchronous) { $0.standbys = [.init(name: "second", isSynchronous: false)] },
         .database(.databaseStandby) { $0.server.isStandby = true },
         .database(.databaseEncoding) { $0.server.encoding = "SQL_ASCII" },
-        .database(.connectionsNearLimit) { $0.server.connections = .init(used: 81, limit: 100) },
+        .database(.connectionsNearLimit) { $0.server.connections = (81, 100, "max_connections") },
         Change(.webAbsent) {
             $0.database?.fleet?.backlogs = [BacklogRecord(SubsystemRecord(name: "file", mode: .fair, isRemote: true))]
             $0.broker?.queues["gaia.jobs.file"]?.messages = 1

@@ -133,7 +133,8 @@ struct AlarmTests {
         var fleet = ledger([worker()]) { ($0.sessions, $0.sessionsMax) = (85, 100) }
         fleet.failures.jobsByType = ["api.request.v1": 3]
         var seen = snapshot(fleet, at: 5)
-        seen.broker.saw(BrokerSnapshot(queues: [], alarms: ["rabbit@a is short of memory"]), at: 5)
+        seen.broker.saw(
+            BrokerSnapshot(queues: [], alarms: ResourceAlarm.all(of: "rabbit@a", memory: true, disk: false)), at: 5)
         let found = alarms(seen, now: 5)
         expect(found, .warning, "3 jobs of api.request.v1 were discarded in the last hour.", "gaia dead list")
         expect(found, .warning, "The database has 85 of 100 connections in use.", "max_connections")

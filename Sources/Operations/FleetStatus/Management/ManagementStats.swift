@@ -4,8 +4,7 @@ import Foundation
 package struct ManagementStats: Sendable {
     /// The number of unacknowledged messages, by queue.
     package let unacknowledged: [String: Int]
-    /// Nodes with an alarm, such as `rabbit@host is short of memory`.
-    package let alarms: [String]
+    package let alarms: [ResourceAlarm]
 
     /// Reads the statistics.
     package struct Client: Sendable {
@@ -29,10 +28,8 @@ package struct ManagementStats: Sendable {
                     unacknowledged: Dictionary(
                         queues.compactMap { queue in queue.unacknowledged.map { (queue.name, $0) } },
                         uniquingKeysWith: { $1 }),
-                    alarms: nodes.flatMap { node in
-                        (node.memoryAlarm == true ? ["\(node.name) is short of memory"] : [])
-                            + (node.diskAlarm == true ? ["\(node.name) is short of disk"] : [])
-                    })
+                    alarms: nodes.flatMap { ResourceAlarm.all(of: $0.name, memory: $0.memoryAlarm, disk: $0.diskAlarm) }
+                )
             }
         }
     }

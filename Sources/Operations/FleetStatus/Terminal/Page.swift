@@ -81,7 +81,7 @@ package struct Page: Sendable {
         var line = StyledLine("scheduled ", .dim)
         line.append(Format.capped(overview.scheduledJobs))
         if overview.overdue > 0 {
-            let isLate = overview.overdueSeconds >= AlarmThresholds.overdueSeconds
+            let isLate = overview.overdueSeconds >= Thresholds.overdueSeconds
             line.append(" (\(Format.capped(overview.overdue)) due)", isLate ? .bad : .plain)
         }
         if overview.held > 0 {
@@ -108,7 +108,7 @@ package struct Page: Sendable {
         for (name, age) in [("ledger", frame.ledgerAge), ("broker", frame.brokerAge)] {
             let isOld =
                 (age ?? .infinity)
-                > max(AlarmThresholds.silentRefreshes * frame.interval, AlarmThresholds.silentSeconds)
+                > max(Thresholds.silentRefreshes * frame.interval, Thresholds.silentSeconds)
             if !ages.pieces.isEmpty { ages.append("  ") }
             ages.append("\(name) \(age.map { "\(Format.span($0)) ago" } ?? "never seen")", isOld ? .bad : .dim)
         }

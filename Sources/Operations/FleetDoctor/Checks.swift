@@ -1,0 +1,63 @@
+import FleetBroker
+import FleetStatus
+
+/// The findings for a deployment: the faults that ``Rules`` finds, and those of the configuration, which only the doctor reads.
+final class Checks {
+    let deployment: Deployment
+    private(set) var findings: [Finding] = []
+
+    var needs: Needs { deployment.needs }
+    var thresholds: Thresholds { needs.thresholds }
+
+    init(_ deployment: Deployment) {
+        self.deployment = deployment
+        if let broker = deployment.broker {
+            topology(broker)
+            queues(broker)
+            permissions(broker)
+            nodes(broker)
+        }
+        encryption()
+        clocks()
+        rules()
+        idleLeader()
+        if let state = deployment.database { database(state) }
+    }
+
+    /// - Parameter advice: needed if the remedy contains a command.
+    func add(_ fault: Fault, _ place: String, _ message: String, remedy: String, advice: String? = nil) {
+        findings.append(Finding(fault: fault, place: place, message: message, advice: advice ?? remedy, remedy: remedy))
+    }
+
+    private func rules() {
+        let queues = (deployment.broker?.queues ?? [:]).sorted { $0.key < $1.key }.map {
+            BrokerSnapshot.Queue(name: $0.key, ready: $0.value.messages, consumers: $0.value.consumers)
+        }
+        var broker = BrokerSnapshot(queues: queues, alarm: deployment.broker?.alarm)
+        if let nodes = deployment.broker?.server?.nodes.filter(\.isRunning) {
+            broker.alarms = nodes.flatMap {
+                ResourceAlarm.all(of: $0.name, memory: $0.hasMemoryAlarm, disk: $0.hasDiskAlarm)
+            }
+        }
+        let server = deployment.database?.server
+        let rules = Rules(
+            deployment.database?.fleet, broker, isStandby: server?.isStandby == true,
+            connections: server.map { [$0.connections, $0.ownConnections] } ?? [], thresholds: thresholds)
+        for alarm in rules.alarms {
+            if let fault = alarm.fault {
+                add(fault, alarm.place, alarm.text, remedy: alarm.remedy, advice: alarm.advice)
+            }
+        }
+    }
+
+    /// An alarm appears only when requests wait. The doctor reports this before the first one does.
+    private func idleLeader() {
+        guard let leader = deployment.database?.fleet?.overview.leader?.name,
+            deployment.broker?.queues[FleetBroker.enqueueQueue]?.consumers == 0
+        else { return }
+        add(
+            .consumerMissing, "queue \(FleetBroker.enqueueQueue)",
+            "The queue has no consumer, although \(leader) is the leader.",
+            remedy: "check the log of \(leader), then restart it")
+    }
+}

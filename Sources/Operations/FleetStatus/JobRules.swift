@@ -1,0 +1,150 @@
+import FleetModel
+import FleetStore
+
+/// The rules for schedules, failures and jobs that wait.
+extension Rules {
+    // MARK: Schedules
+
+    func schedules() {
+        guard let overview = ledger?.overview else { return }
+        /// - Parameter what: the rest of the sentence, for one schedule and for several.
+        func report(_ level: Alarm.Level, _ problems: [CronProblem], _ what: (String, String), _ advice: String = "") {
+            let names = problems.map(\.name)
+            guard let first = names.first else { return }
+            let isOne = names.count == 1
+            add(
+                level,
+                isOne ? "The schedule \(first) \(what.0)." : "The schedules \(Format.list(names)) \(what.1).",
+                advice, command: "see gaia cron show \(isOne ? first : "NAME")",
+                link: isOne
+                    ? .init("Show the schedule", "/schedules", ["name": first])
+                    : .init("Show schedules", "/schedules"),
+                size: problems.map(\.failures).reduce(0, +))
+        }
+        let overdue = overview.schedules.filter { $0.overdueSeconds != nil }
+        let late = Format.span(overdue.compactMap(\.overdueSeconds).max() ?? 0)
+        report(
+            .bad, overdue, ("is overdue by \(late)", "are overdue by up to \(late)"),
+            overview.leader == nil ? "start a dispatcher" : "check the dispatcher's log")
+        report(
+            .bad, overview.schedules.filter(\.isInvalid), ("is invalid and was paused", "are invalid and were paused"),
+            "correct it")
+        let failing = overview.schedules.filter { $0.failures > 0 }
+        let runs = failing.first.map { $0.failures == 1 ? "run" : "\(Format.count($0.failures)) runs" } ?? ""
+        report(
+            .warning, failing,
+            ("is failing: its last \(runs) did not succeed", "are failing: their last runs did not succeed"))
+        let waits = "waited for an earlier job for over an hour"
+        report(.warning, overview.schedules.filter(\.isBehind), ("has \(waits)", "have \(waits)"))
+        report(.warning, overview.schedules.filter(\.isSkipping), ("has skipped a tick", "have skipped ticks"))
+    }
+
+    // MARK: Failures
+
+    /// One alarm for each type whose jobs are discarded or mostly retried.
+    func failures() {
+        guard let ledger else { return }
+        found += ledger.failures.jobsByType.sorted { $0.key < $1.key }.map { type, count -> Alarm in
+            let jobs = "\(ledger.failures.isComplete ? "" : "At least ")\(Format.jobs(count))"
+            var alarm = Alarm(
+                .warning, "\(jobs) of \(type) \(count == 1 ? "was" : "were") discarded in the last hour.",
+                command: "to see the causes: gaia dead list \(type)",
+                link: .init("Show the causes", "/failures", ["type": type]), size: count)
+            let hosts = failingHosts(of: type).prefix(Thresholds.namesMax).joined(separator: ", ")
+            if hosts.isEmpty { return alarm }
+            alarm.content = .init(type: type, textWithout: "\(alarm.text) Calls to (hidden) have failed.")
+            alarm.text += " Calls to \(hosts) have failed."
+            return alarm
+        }
+        for (type, counts) in ledger.attempts.sorted(by: { $0.key < $1.key })
+        where counts.retried >= max(Thresholds.failuresMany, counts.ended) {
+            add(
+                .warning,
+                "\(Format.count(counts.retried)) of \(Format.count(counts.retried + counts.ended)) attempts of \(type) "
+                    + "led to a retry in the last \(Thresholds.retryMinutes) minutes.",
+                // In any state: they may have succeeded or been discarded since.
+                command: "to see its latest jobs: gaia job list --type \(type)",
+                link: .init("Show its latest jobs", "/jobs", ["type": type]), size: counts.retried)
+        }
+    }
+
+    /// Hosts with many discarded jobs, the worst first. Workers report open circuits as ``notices()``.
+    private func failingHosts(of type: String) -> [String] {
+        var seen: Set<String> = []
+        return (ledger?.failures.causes ?? [])
+            .filter { $0.type == type && $0.lastHour >= Thresholds.failuresMany }
+            .map(\.host).filter { !$0.isEmpty && seen.insert($0).inserted }
+    }
+
+    // MARK: Workers and jobs
+
+    /// Problems that workers report. If several workers report the same text with different numbers, it is shown once, with the
+    /// numbers of the first.
+    func notices() {
+        var places: [String: [String]] = [:]
+        var order: [(kind: String, subsystem: String, notice: String)] = []
+        for worker in ledger?.present ?? [] {
+            for load in worker.load {
+                for notice in load.notices {
+                    let kind = "\(load.name): \(notice.split(separator: " ").filter { !$0.allSatisfy(\.isNumber) })"
+                    if places[kind] == nil { order.append((kind, load.name, notice)) }
+                    places[kind, default: []].append(worker.name)
+                }
+            }
+        }
+        for (kind, subsystem, notice) in order {
+            let workers = Format.list(places[kind] ?? [])
+            let place = "\(workers), \(subsystem)"
+            if notice == SubsystemNotice.sharedUser {
+                add(
+                    .warning, "\(place): \(notice).",
+                    "start the worker as root with process.user = separate, or run process jobs on a separate worker",
+                    link: .workers, fault: .programUserShared, place: "worker \(workers)")
+                continue
+            }
+            var alarm = Alarm(
+                .warning, "\(place): \(notice)", link: .init("Show \(subsystem)", "/type", ["name": subsystem]),
+                size: Thresholds.failuresMany)
+            alarm.content = .init(type: subsystem, textWithout: "\(place): (hidden)")
+            found.append(alarm)
+        }
+    }
+
+    func jobs() {
+        guard let ledger else { return }
+        if let example = ledger.overview.indeterminateJob {
+            let count = ledger.overview.indeterminateJobs
+            add(
+                .warning, "\(count == 1 ? "\(example) is" : "\(Format.capped(count)) jobs are") indeterminate.",
+                "find out whether \(count == 1 ? "it" : "each") took effect, then resolve it",
+                command: "see gaia job explain \(example)",
+                link: count == 1 ? .job(example) : .init("Show the jobs", "/failures"), size: count)
+        }
+        if let example = ledger.overview.blockedJob {
+            let count = ledger.overview.blockedJobs
+            let what = count == 1 ? "\(example) is" : "\(Format.capped(count)) jobs are"
+            add(
+                .warning, "\(what) blocked, because an upstream job has not succeeded.",
+                command: "to see why: gaia job explain \(example)", link: .job(example), size: count)
+        }
+        for backlog in ledger.backlogs {
+            guard let key = backlog.blockingKey else { continue }
+            let (name, count) = (backlog.subsystem.name, backlog.blockedGroups)
+            let what =
+                count == 1
+                ? "A group of \(name) is blocked, because \(name)/\(key) has not succeeded."
+                : "\(Format.capped(count)) groups of \(name) are blocked, because their first jobs have not succeeded."
+            add(
+                .warning, what, "replay or skip", command: "see gaia backlog list \(name)",
+                link: .init("Show the backlog", "/backlog"), size: count)
+        }
+        for pause in ledger.pauses {
+            let reason = pause.reason.isEmpty ? "" : ": \(pause.reason)"
+            let isFleet = pause.scope == Pauses.fleet
+            add(
+                .note, "\(isFleet ? "The whole fleet" : pause.scope) is paused\(reason).",
+                command: "to resume: gaia resume \(isFleet ? "all" : pause.scope)",
+                link: .init("Show pauses", "/types"))
+        }
+    }
+}

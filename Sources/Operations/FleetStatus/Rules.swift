@@ -1,0 +1,157 @@
+import FleetBroker
+import FleetModel
+import FleetStore
+
+/// The rules that find problems in a running fleet.
+///
+/// `gaia status`, `gaia top` and the pages show all their alarms. `gaia doctor` applies the same rules to what its probes have read,
+/// and reports the alarms that have a ``Alarm/fault``.
+package final class Rules {
+    /// The number of connections to the database, and a limit with the name of its setting.
+    package typealias Connections = (used: Int, limit: Int, setting: String)
+
+    let ledger: LedgerSnapshot?
+    let broker: BrokerSnapshot
+    let thresholds: Thresholds
+    var found: [Alarm] = []
+
+    /// Applies all rules. The ledger of a standby may be unknown, so the state of the database is separate.
+    package init(
+        _ ledger: LedgerSnapshot?, _ broker: BrokerSnapshot?, isStandby: Bool = false, isReadOnly: Bool = false,
+        connections: [Connections] = [], thresholds: Thresholds = Thresholds()
+    ) {
+        (self.ledger, self.broker, self.thresholds) = (ledger, broker ?? BrokerSnapshot(queues: []), thresholds)
+        brokerNodes()
+        connections.forEach(connectionLimit)
+        losses()
+        // Without a writable database, processes that run look absent or dead.
+        if isStandby || isReadOnly {
+            readOnly(isStandby: isStandby)
+        } else {
+            leadership()
+            workers()
+            consumers()
+            backlogs()
+            found += ledger?.reports.flatMap(\.alarms) ?? []
+            remoteWorkers()
+        }
+        failures()
+        deadLetters()
+        jobs()
+        schedules()
+        notices()
+    }
+
+    /// The most severe first.
+    package var alarms: [Alarm] {
+        Alarm.Level.allCases.flatMap { level in found.filter { $0.level == level }.sorted { $0.size > $1.size } }
+    }
+
+    /// The alarms for the last answers of the servers, after those for servers that do not answer.
+    ///
+    /// - Parameter interval: seconds between refreshes.
+    static func alarms(_ snapshot: FleetSnapshot, now: Double, interval: Double) -> [Alarm] {
+        func silence<Content>(of name: String, _ answer: LastAnswer<Content>, _ setting: String) -> [Alarm] {
+            let age = answer.age(at: now)
+            let ageMax = max(Thresholds.silentRefreshes * interval, Thresholds.silentSeconds)
+            guard answer.fault != nil || (age ?? now - snapshot.startedAt) > ageMax else { return [] }
+            let since = age.map { "the data shown is \(Format.span($0)) old" } ?? "there is no data from it yet"
+            let text = "The \(name) does not answer, \(since)\(answer.fault.map { ": \($0)" } ?? "")."
+            return [Alarm(.bad, text, "start it, or check \(setting)", link: .checks)]
+        }
+        let overview = snapshot.ledger.content?.overview ?? FleetOverview()
+        let rules = Rules(
+            snapshot.ledger.content, snapshot.broker.content, isStandby: overview.isStandby,
+            isReadOnly: overview.isReadOnly, connections: [(overview.sessions, overview.sessionsMax, "max_connections")]
+        )
+        return silence(of: "database", snapshot.ledger, "database.url (GAIA_DATABASE_URL)")
+            + silence(of: "broker", snapshot.broker, "amqp.url (GAIA_AMQP_URL)") + rules.alarms
+    }
+
+    func add(
+        _ level: Alarm.Level, _ text: String, _ advice: String = "", command: String = "", link: Alarm.Link,
+        fault: Fault? = nil, place: String = "fleet", size: Int = 0
+    ) {
+        found.append(Alarm(level, text, advice, command: command, link: link, fault: fault, place: place, size: size))
+    }
+
+    // MARK: Servers
+
+    private func brokerNodes() {
+        for alarm in broker.alarms {
+            let text = alarm.node.map { "\($0) is short of" } ?? "The broker is low on"
+            add(
+                .bad, "\(text) \(alarm.resource): all publishers are blocked.",
+                alarm.resource == .memory
+                    ? "add memory, or raise vm_memory_high_watermark, and look for growing queues"
+                    : "free disk space, or add more, and look for growing queues",
+                command: "see rabbitmq-diagnostics alarms", link: .checks,
+                fault: alarm.resource == .memory ? .memoryAlarm : .diskAlarm,
+                place: alarm.node.map { "node \($0)" } ?? "broker")
+        }
+        if let fault = broker.managementFault {
+            add(
+                .warning, "The management plugin does not answer, so alarms of the broker are not shown: \(fault).",
+                "check management.url (GAIA_MANAGEMENT_URL) and the permissions of its user", link: .checks)
+        }
+    }
+
+    private func connectionLimit(_ usage: Connections) {
+        guard usage.limit > 0, Double(usage.used) >= thresholds.connectionShareMax * Double(usage.limit) else { return }
+        add(
+            .warning, "The database has \(usage.used) of \(usage.limit) connections in use.",
+            "raise \(usage.setting), lower database.pool_size, or use PgBouncer (docs/scaling.md)", link: .checks,
+            fault: .connectionsNearLimit, place: "database")
+    }
+
+    private func losses() {
+        if let change = ledger?.overview.timelineChange {
+            add(
+                .warning, change.text, "jobs that have run since then can run again; enqueue missing jobs again",
+                link: Alarm.Link("Show jobs", "/jobs"))
+        }
+        if let lost = ledger?.overview.lostMessages, lost > 0 {
+            add(
+                .warning,
+                "The leader has recently found \(Format.jobs(lost)) without a message, and published \(lost == 1 ? "it" : "them") again.",
+                "if the broker has lost a queue, jobs that no worker had received are lost: enqueue them again",
+                link: .checks)
+        }
+    }
+
+    private func readOnly(isStandby: Bool) {
+        if isStandby {
+            return add(
+                .bad,
+                "The database is a read-only standby: its data can be old, and it cannot tell which processes run.",
+                "set database.url (GAIA_DATABASE_URL) to the primary, or to all hosts with target_session_attrs=read-write; "
+                    + "if the primary is lost, promote a standby", link: .checks, fault: .databaseStandby,
+                place: "database")
+        }
+        add(
+            .bad, "The database is read-only: new connections of workers and dispatchers cannot write.",
+            "switch default_transaction_read_only off, or set database.url (GAIA_DATABASE_URL) to the primary",
+            link: .checks)
+    }
+
+    // MARK: Dead letters
+
+    private func deadLetters() {
+        func ready(_ queue: String) -> Int { broker.queues.first { $0.name == queue }?.ready ?? 0 }
+        let (lost, dead) = (ready(FleetBroker.unroutableQueue), ready(FleetBroker.deadQueue))
+        if lost > 0 {
+            add(
+                .warning, "gaia.unroutable has \(Format.count(lost)) jobs of subsystems without a queue.",
+                "a dispatcher handles them if its user can read the queue", command: "see gaia dead list",
+                link: .messages, fault: lost > thresholds.deadLettersMax ? .unroutableMany : nil,
+                place: "queue \(FleetBroker.unroutableQueue)", size: lost)
+        }
+        if dead > 0 {
+            add(
+                .warning, "\(dead == 1 ? "1 message is" : "\(Format.count(dead)) messages are") dead-lettered.",
+                "replay or drop \(dead == 1 ? "it" : "them")", command: "see gaia dead list", link: .messages,
+                fault: dead > thresholds.deadLettersMax ? .deadMany : nil, place: "queue \(FleetBroker.deadQueue)",
+                size: dead)
+        }
+    }
+}
