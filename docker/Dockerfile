@@ -12,6 +12,7 @@ FROM docker.io/library/swift:${SWIFT} AS build
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
       librabbitmq-dev libpq-dev libcurl4-openssl-dev libssl-dev zlib1g-dev libxml2-dev pkg-config \
+      libgoogle-perftools-dev libdw-dev \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /build
 
@@ -36,7 +37,10 @@ RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get upgrade --yes \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
       ca-certificates haproxy libcurl4t64 libpq5 libqrencode4 librabbitmq4 libssl3t64 libstdc++6 libxml2 tini zlib1g \
+      libdw1t64 libgoogle-perftools4t64 \
  && rm -rf /var/lib/apt/lists/*
+# For heap profiles. This gperftools is newer than that of the build, and may not let the program switch sampling on.
+ENV TCMALLOC_SAMPLE_PARAMETER=2097152
 # A fixed user id, so that you can set the owner of mounted files. File jobs use /srv/files. A new volume there belongs to this
 # user, because the directory does.
 RUN groupadd --gid 10001 gaia \

@@ -33,7 +33,9 @@ package enum Profiler {
     }
 
     private static func sample(to path: String, seconds: Int) async throws {
-        guard ProfilerStart(path) != 0 else { throw ProfileError.failed("gperftools did not start; is CPUPROFILE set?") }
+        guard ProfilerStart(path) != 0 else {
+            throw ProfileError.failed("gperftools did not start; is CPUPROFILE set?")
+        }
         defer { ProfilerStop() }
         var state = ProfilerState()
         for _ in 0..<seconds where state.samples_gathered < samplesMax {

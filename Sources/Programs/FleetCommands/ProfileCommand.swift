@@ -22,7 +22,8 @@ struct ProfileTasksCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "tasks", abstract: "Show the running jobs, queues and threads of a process.")
 
-    @Argument(help: ArgumentHelp("The process's admin listener (admin.listen), such as localhost:9464.", valueName: "url"))
+    @Argument(
+        help: ArgumentHelp("The process's admin listener (admin.listen), such as localhost:9464.", valueName: "url"))
     var source: String
     @Option(name: .long, help: ArgumentHelp("A file with the process's admin.token.", valueName: "file"))
     var tokenFile: String?

@@ -1,6 +1,5 @@
 import CurlClient
 import FleetModel
-import FleetProfiler
 import FleetStack
 import FleetTestKit
 import Foundation
@@ -13,15 +12,13 @@ struct ProfileTests {
     /// An address where no server listens. The port was free a moment ago.
     private static let nobody = "127.0.0.1:9"
 
-    @Test(
-        "A worker that uses libcurl, OpenSSL, libpq and librabbitmq keeps working while it is sampled 1,000 times a second"
-    )
+    @Test("A worker keeps working while it is profiled, and both profiles have the names of Swift functions")
     func underLoad() async throws {
         let root = FileManager.default.temporaryDirectory.appendingPathComponent("gaia-profile-\(UUID().uuidString)")
             .path
         try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
         defer { try? FileManager.default.removeItem(atPath: root) }
-        try Data(repeating: 7, count: 4 << 20).write(to: URL(fileURLWithPath: "\(root)/large"))
+        try Data(repeating: 7, count: 1 << 20).write(to: URL(fileURLWithPath: "\(root)/large"))
         try await HTTPTarget.use { _ in
             200
         } _: { target in
@@ -32,16 +29,16 @@ struct ProfileTests {
                         "worker", "sampled", settings.merging(AdminClient.listening) { $1 })
                     let page = try await AdminClient(of: worker)
                     let isOver = Mutex(false)
-                    async let found = {
+                    async let named: Void = {
                         defer { isOver.withLock { $0 = true } }
-                        return try await Self.profiles(page)
+                        try await Self.awaitNames(page)
                     }()
                     var round = 0
                     repeat {
                         round += 1
                         try await Self.work(fleet, target.url, "\(round)")
                     } while !isOver.withLock { $0 }
-                    Self.check(try await found)
+                    try await named
                     try await Self.work(fleet, target.url, "after")
                     #expect(worker.isRunning)
                 }
@@ -52,7 +49,7 @@ struct ProfileTests {
     /// Runs some jobs of each kind.
     private static func work(_ fleet: TestFleet, _ url: String, _ round: String) async throws {
         let kinds: [(type: JobType, payload: String, count: Int)] = [
-            ("gaia.noop.v1", "{}", 300), ("api.request.v1", #"{"url": "\#(url)"}"#, 20),
+            ("gaia.noop.v1", "{}", 100), ("api.request.v1", #"{"url": "\#(url)"}"#, 20),
             ("file.hash.v1", #"{"path": "data:large", "algorithm": "sha256"}"#, 20),
         ]
         var keys: [String] = []
@@ -68,38 +65,16 @@ struct ProfileTests {
         for key in keys { #expect(try await fleet.mailbox.reply(key).outcome == "succeeded", "\(key)") }
     }
 
-    /// OpenSSL exports few symbols.
-    private static let parts = [
-        ["PQ"], ["amqp_"], ["curl_"], ["EVP_", "SHA256", "libcrypto"], ["FleetWorker."], ["swift_"],
-    ]
-
-    /// Takes profiles until each part appears in one. On a busy machine, a single profile has few samples.
-    private static func profiles(_ page: AdminClient) async throws -> [FoldedStacks] {
-        var unseen = parts
-        var all: [FoldedStacks] = []
-        try await eventually("a function of each library to be seen") {
-            let (status, text, type) = try await page.get("/profile/cpu?seconds=10&hertz=1000")
-            #expect(status == 200 && type == "text/plain; charset=utf-8")
-            let stacks = try FoldedStacks(parsing: text)
-            all.append(stacks)
-            let names = stacks.functions.map(\.name)
-            unseen.removeAll { part in names.contains { name in part.contains { name.hasPrefix($0) } } }
-            return unseen.isEmpty && all.reduce(0) { $0 + $1.samples } > 100
+    /// On a busy machine, one profile can have too few samples. A mangled name has no dot after its module.
+    private static func awaitNames(_ page: AdminClient) async throws {
+        for (path, unit) in [("profile?seconds=1", "nanoseconds"), ("heap", "inuse_space")] {
+            try await eventually("\(path) to name a function of the fleet") {
+                let (status, text, type) = try await page.get("/debug/pprof/\(path)")
+                try #require(status == 200 && type == "application/octet-stream", "\(text)")
+                #expect(text.contains(unit))
+                return text.contains(/(Fleet\w+|AMQPClient|PostgresClient)\.\w+\./)
+            }
         }
-        return all
-    }
-
-    /// Checks them together, because one profile can have too few samples for a share.
-    private static func check(_ profiles: [FoldedStacks]) {
-        // The stacks are complete: each starts at the entry point of a thread or of the program.
-        let broken = profiles.flatMap(\.stacks).filter {
-            !($0.frames.count > 2 && $0.frames[1].hasPrefix("libc.so") || $0.frames.contains("_start"))
-        }
-        let brokenSamples: Int = broken.reduce(0) { $0 + $1.count }
-        let samples: Int = profiles.reduce(0) { $0 + $1.samples }
-        let share = Double(samples - brokenSamples) / Double(samples)
-        let examples = broken.prefix(20).map { $0.frames.joined(separator: ";") }
-        #expect(share > 0.97, "\(examples.joined(separator: "\n"))")
     }
 
     @Test("Invalid requests get an explanation, and only one profile runs at a time")
@@ -107,26 +82,27 @@ struct ProfileTests {
         try await Isolated.use { place in
             try await ProgramGroup.use(environment: place.environment) { programs in
                 let page = try await AdminClient(of: try await programs.serve("worker", "asked", AdminClient.listening))
-                for query in [
-                    "seconds=0", "seconds=301", "seconds=1.5", "hertz=0", "hertz=1001", "seconds=", "minutes=1",
+                for (path, word) in [
+                    ("profile?seconds=0", "seconds"), ("profile?seconds=301", "seconds"),
+                    ("profile?seconds=1.5", "seconds"),
+                    ("profile?seconds=", "seconds"), ("profile?hertz=99", "hertz"), ("heap?seconds=1", "seconds"),
                 ] {
-                    let answer = try await page.get("/profile/cpu?\(query)")
-                    #expect(answer.status == 400, "\(query)")
-                    #expect(answer.text.contains(query.prefix { $0 != "=" }), "\(answer.text)")
+                    let answer = try await page.get("/debug/pprof/\(path)")
+                    #expect(answer.status == 400 && answer.text.contains(word), "\(path): \(answer.text)")
                 }
                 // Longer than the test waits, so it can only end because its client has disconnected.
                 let long = Task {
                     try await eventually("the long profile to be accepted") {
-                        try await Self.ask(page, "/profile/cpu?seconds=300", for: noTimeLimit) != 409
+                        try await Self.ask(page, "/debug/pprof/profile?seconds=300", for: noTimeLimit) != 409
                     }
                 }
                 defer { long.cancel() }
                 try await eventually("a second profile to be refused") {
-                    try await page.get("/profile/cpu?seconds=1").status == 409
+                    try await page.get("/debug/pprof/profile?seconds=1").status == 409
                 }
                 long.cancel()
                 try await eventually("the abandoned profile to end") {
-                    try await page.get("/profile/cpu?seconds=1").status == 200
+                    try await page.get("/debug/pprof/profile?seconds=1").status == 200
                 }
             }
         }
@@ -150,10 +126,12 @@ struct ProfileTests {
                 let worker = try await programs.serve("worker", "ending", AdminClient.listening)
                 let page = try await AdminClient(of: worker)
                 async let answer = eventually("a profile to be interrupted") {
-                    let status = try await Self.ask(page, "/profile/cpu?seconds=300", for: testTimeout)
+                    let status = try await Self.ask(page, "/debug/pprof/profile?seconds=300", for: testTimeout)
                     return status == 409 ? nil : status
                 }
-                try await eventually("it to be taken") { try await page.get("/profile/cpu?seconds=1").status == 409 }
+                try await eventually("it to be taken") {
+                    try await page.get("/debug/pprof/profile?seconds=1").status == 409
+                }
                 try worker.signal(SIGTERM)
                 #expect(try await answer == 503)
                 #expect(await worker.exitStatus(within: testTimeout) == .exited(0))
@@ -177,38 +155,20 @@ struct ProfileTests {
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                 let settings = AdminClient.listening.merging(["GAIA_ADMIN_TOKEN": "a-token-of-some-length"]) { $1 }
                 let page = try await AdminClient(of: try await programs.serve("worker", "shown", settings))
-                for path in ["/profile/cpu?seconds=1", "/profile/memory", "/profile/tasks"] {
+                for path in ["/debug/pprof/profile?seconds=1", "/debug/pprof/heap", "/profile/tasks"] {
                     #expect(try await page.get(path).status == 401, "\(path)")
                 }
                 let key = "\(directory)/token"
-                let cpu = try await gaia(
-                    "cpu", page.address, "--token-file", key, "--for", "2s", "--output", "\(directory)/cpu.svg",
-                    "--folded",
-                    "\(directory)/cpu.txt")
-                #expect(
-                    cpu.status == .exited(0) && (cpu.output.contains("SELF") || cpu.output.contains("no samples")),
-                    "\(cpu.output)")
-                let svg = try String(contentsOfFile: "\(directory)/cpu.svg", encoding: .utf8)
-                #expect(svg.contains("worker shown, \(page.address), 2 s at 99 Hz"))
-                try "t;A.f() 3\n".write(toFile: "\(directory)/cpu.txt", atomically: true, encoding: .utf8)
-                let again = try await gaia("cpu", "\(directory)/cpu.txt", "--output", "\(directory)/again.svg")
-                #expect(again.status == .exited(0) && again.output.contains("FUNCTION"), "\(again.output)")
-
-                let memory = try await gaia("memory", page.address, "--token-file", key)
-                #expect(memory.status == .exited(0) && memory.output.contains("heap in use"), "\(memory.output)")
                 let tasks = try await gaia("tasks", page.address, "--token-file", key)
                 #expect(tasks.status == .exited(0) && tasks.output.contains("SUBSYSTEM"), "\(tasks.output)")
                 #expect(tasks.output.contains("no running jobs"))
 
                 for (arguments, status, words) in [
-                    (["memory", page.address], 65, "needs a token"),
-                    (["memory", page.address, "--token-file", "\(directory)/other"], 65, "rejected the token"),
-                    (["memory", page.address, "--token-file", "\(directory)/none"], 64, "cannot read"),
-                    (["memory", Self.nobody], 69, "cannot connect"),
-                    (["memory", "\(page.address)/else", "--token-file", key], 65, "has no page /profile/memory"),
-                    (["cpu", page.address, "--token-file", key, "--hertz", "5000"], 64, "hertz"),
-                    (["cpu", "\(directory)/cpu.svg"], 65, "line 1 is not a valid stack"),
-                    (["cpu", page.address, "--output", "/no/such/place"], 64, "is not writable"),
+                    (["tasks", page.address], 65, "needs a token"),
+                    (["tasks", page.address, "--token-file", "\(directory)/other"], 65, "rejected the token"),
+                    (["tasks", page.address, "--token-file", "\(directory)/none"], 64, "cannot read"),
+                    (["tasks", Self.nobody], 69, "cannot connect"),
+                    (["tasks", "\(page.address)/else", "--token-file", key], 65, "has no page /profile/tasks"),
                 ] as [([String], Int32, String)] {
                     let run = try await Program.run(try Program.gaia, ["profile"] + arguments)
                     #expect(run.status == .exited(status), "\(arguments): \(run.output)")
