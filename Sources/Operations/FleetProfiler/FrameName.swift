@@ -19,7 +19,8 @@ enum FrameName {
 
     /// - Parameter symbol: the mangled name from the file. If it is not Swift's, it stays as it is: `pprof` demangles C++.
     static func readable(_ symbol: String) -> String {
-        guard let demangled = gaia_demangle_swift(symbol) else { return symbol }
+        // The name in a library can end with its version, as in `poll@@GLIBC_2.2.5`.
+        guard let demangled = gaia_demangle_swift(symbol) else { return String(symbol.prefix { $0 != "@" }) }
         defer { free(demangled) }
         let name = swift(String(cString: demangled))
         return name.count > charactersMax ? name.prefix(charactersMax - 1) + "…" : name

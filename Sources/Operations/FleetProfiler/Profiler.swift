@@ -79,7 +79,8 @@ package enum Profiler {
         }
         var profile = Profile(counting: "inuse_objects", measuring: ("inuse_space", "bytes"), period: Int(period))
         profile.hiddenFrames =
-            #"\[libtcmalloc.*|tcmalloc::.*|tc_.*|[cm]alloc|operator new.*|(swift::)?_?swift_(slowAlloc|alloc).*"#
+            #"\[libtcmalloc.*|tcmalloc::.*|tc_.*|(__libc_)?(m|c|re)alloc|\w*memalign|aligned_alloc|operator new.*|"#
+            + #"(swift::)?_?swift_(slowAlloc|alloc).*"#
         for (bytes, stack) in samples {
             // A small allocation is rarely sampled, so its sample stands for many.
             let count = -1 / expm1(-bytes / Double(period))
