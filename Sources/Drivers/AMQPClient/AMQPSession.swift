@@ -131,9 +131,7 @@ package final class AMQPSession: Sendable {
             do throws(AMQPError) {
                 return try channel.trackingClosure { () throws(AMQPError) in
                     try channel.open()
-                    let call = try encoded { () throws(EncodingFailure) in
-                        try Call.declare(AMQPQueue(name: name), passive: true)
-                    }
+                    let call = try Call.declare(AMQPQueue(name: name), passive: true)
                     return try channel.link.queueStatus(call, channel: Self.channel)
                 }
             } catch {
@@ -158,10 +156,8 @@ package final class AMQPSession: Sendable {
     package func hasExchange(_ name: String) async throws(AMQPError) -> Bool {
         try await perform { (channel) throws(AMQPError) in
             do throws(AMQPError) {
-                let call = try encoded { () throws(EncodingFailure) in
-                    // In a passive declaration the broker only looks at the name.
-                    try Call.declare(AMQPExchange(name: name, kind: "topic"), passive: true)
-                }
+                // In a passive declaration the broker only looks at the name.
+                let call = try Call.declare(AMQPExchange(name: name, kind: "topic"), passive: true)
                 try channel.call(call)
                 return true
             } catch {
@@ -176,7 +172,7 @@ package final class AMQPSession: Sendable {
         try await perform { (channel) throws(AMQPError) in
             try channel.trackingClosure { () throws(AMQPError) in
                 try channel.open()
-                let call = try encoded { () throws(EncodingFailure) in try Call.get(queue: queue) }
+                let call = try Call.get(queue: queue)
                 guard let content = try channel.link.get(call, channel: Self.channel),
                     case .got(let tag, let redelivered) = content.start.origin
                 else { return nil }
@@ -212,24 +208,20 @@ package final class AMQPSession: Sendable {
 
     /// Deletes all ready messages of a queue.
     package func purge(_ queue: String) async throws(AMQPError) {
-        try await call { () throws(EncodingFailure) in try .purge(queue: queue) }
+        try await perform { (channel) throws(AMQPError) in try channel.call(.purge(queue: queue)) }
     }
 
     /// Deletes a queue and its messages. Does nothing if it does not exist.
     package func deleteQueue(_ name: String) async throws(AMQPError) {
-        try await call { () throws(EncodingFailure) in try .delete(queue: name) }
+        try await perform { (channel) throws(AMQPError) in try channel.call(.delete(queue: name)) }
     }
 
     /// Deletes an exchange and its bindings. Does nothing if it does not exist.
     package func deleteExchange(_ name: String) async throws(AMQPError) {
-        try await call { () throws(EncodingFailure) in try .delete(exchange: name) }
+        try await perform { (channel) throws(AMQPError) in try channel.call(.delete(exchange: name)) }
     }
 
     // MARK: The thread
-
-    private func call(_ make: @escaping @Sendable () throws(EncodingFailure) -> Call) async throws(AMQPError) {
-        try await perform { (channel) throws(AMQPError) in try channel.call(try encoded(make)) }
-    }
 
     private func settle(
         _ tag: AMQPDeliveryTag, _ encode: @escaping @Sendable (WireBuffer) -> Void

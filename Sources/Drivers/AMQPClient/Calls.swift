@@ -1,133 +1,135 @@
-/// A synchronous method with its encoded arguments, and the methods that can answer it.
-package struct Call {
-    package let method: UInt32
-    package let replies: [UInt32]
-    package let arguments: WireBuffer
+import CRabbitMQ
 
-    private init(_ method: UInt32, _ replies: UInt32...) {
+/// A synchronous method with its fields, as librabbitmq takes them, and the methods that can answer it.
+final class Call {
+    let method: UInt32
+    let replies: [UInt32]
+    /// Valid as long as the call lives.
+    let fields: UnsafeMutableRawPointer?
+    let pool: FieldPool
+
+    /// - Throws: if a name or argument is invalid. That is permanent, since only the program can fix it.
+    private init(_ method: UInt32, _ replies: UInt32..., fields: (inout FieldPool) -> some BitwiseCopyable)
+        throws(AMQPError)
+    {
+        var pool = FieldPool()
+        let values = fields(&pool)
+        do { try pool.check() } catch {
+            throw AMQPError(
+                .protocolViolation, "A name or argument cannot be sent: \(error.reason).", isPermanent: true)
+        }
         self.method = method
         self.replies = replies
-        arguments = WireBuffer()
+        self.fields = pool.store(values)
+        self.pool = pool
     }
 
-    package static func openChannel() -> Call {
-        let call = Call(MethodID.channelOpen, MethodID.channelOpenOk)
-        call.arguments.append(UInt8(0))
-        return call
+    static func openChannel() throws(AMQPError) -> Call {
+        try Call(AMQP_CHANNEL_OPEN_METHOD, AMQP_CHANNEL_OPEN_OK_METHOD) { _ in amqp_channel_open_t() }
     }
 
-    package static func closeChannel() -> Call {
-        let call = Call(MethodID.channelClose, MethodID.channelCloseOk)
-        call.arguments.append(UInt16(ReplyCode.success))
-        call.arguments.append(UInt8(0))
-        call.arguments.append(UInt32(0))
-        return call
+    static func closeChannel() throws(AMQPError) -> Call {
+        try Call(AMQP_CHANNEL_CLOSE_METHOD, AMQP_CHANNEL_CLOSE_OK_METHOD) { _ in
+            amqp_channel_close_t(reply_code: UInt16(ReplyCode.success), reply_text: .init(), class_id: 0, method_id: 0)
+        }
     }
 
-    package static func closeConnection() -> Call {
-        let call = Call(MethodID.connectionClose, MethodID.connectionCloseOk)
-        call.arguments.append(UInt16(ReplyCode.success))
-        call.arguments.append(UInt8(0))
-        call.arguments.append(UInt32(0))
-        return call
+    static func closeConnection() throws(AMQPError) -> Call {
+        try Call(AMQP_CONNECTION_CLOSE_METHOD, AMQP_CONNECTION_CLOSE_OK_METHOD) { _ in
+            amqp_connection_close_t(
+                reply_code: UInt16(ReplyCode.success), reply_text: .init(), class_id: 0, method_id: 0)
+        }
     }
 
-    package static func selectConfirms() -> Call {
-        let call = Call(MethodID.confirmSelect, MethodID.confirmSelectOk)
-        call.arguments.append(UInt8(0))
-        return call
+    static func selectConfirms() throws(AMQPError) -> Call {
+        try Call(AMQP_CONFIRM_SELECT_METHOD, AMQP_CONFIRM_SELECT_OK_METHOD) { _ in amqp_confirm_select_t() }
     }
 
-    package static func limitPrefetch(_ messages: UInt16) -> Call {
-        let call = Call(MethodID.basicQos, MethodID.basicQosOk)
-        call.arguments.append(UInt32(0))
-        call.arguments.append(messages)
-        call.arguments.append(UInt8(0))
-        return call
+    static func limitPrefetch(_ messages: UInt16) throws(AMQPError) -> Call {
+        try Call(AMQP_BASIC_QOS_METHOD, AMQP_BASIC_QOS_OK_METHOD) { _ in
+            amqp_basic_qos_t(prefetch_size: 0, prefetch_count: messages, global: 0)
+        }
     }
 
-    package static func consume(_ subscription: AMQPSubscription) throws(EncodingFailure) -> Call {
-        let call = Call(MethodID.basicConsume, MethodID.basicConsumeOk)
-        call.arguments.append(UInt16(0))
-        try MethodEncoder.shortString(subscription.queue, "the queue's name", into: call.arguments)
-        try MethodEncoder.shortString(subscription.consumerTag ?? "", "the consumer tag", into: call.arguments)
-        call.arguments.append(UInt8(subscription.exclusive ? 0b100 : 0))
-        try MethodEncoder.table(subscription.arguments, depth: 1, into: call.arguments)
-        return call
+    static func consume(_ subscription: AMQPSubscription) throws(AMQPError) -> Call {
+        try Call(AMQP_BASIC_CONSUME_METHOD, AMQP_BASIC_CONSUME_OK_METHOD) {
+            amqp_basic_consume_t(
+                ticket: 0, queue: $0.shortString(subscription.queue, "the queue's name"),
+                consumer_tag: $0.shortString(subscription.consumerTag ?? "", "the consumer tag"), no_local: 0,
+                no_ack: 0, exclusive: subscription.exclusive.amqp, nowait: 0,
+                arguments: $0.table(subscription.arguments))
+        }
     }
 
-    package static func get(queue: String) throws(EncodingFailure) -> Call {
-        let call = Call(MethodID.basicGet, MethodID.basicGetOk, MethodID.basicGetEmpty)
-        call.arguments.append(UInt16(0))
-        try MethodEncoder.shortString(queue, "the queue's name", into: call.arguments)
-        call.arguments.append(UInt8(0))
-        return call
+    static func cancel(consumerTag: String) throws(AMQPError) -> Call {
+        try Call(AMQP_BASIC_CANCEL_METHOD, AMQP_BASIC_CANCEL_OK_METHOD) {
+            amqp_basic_cancel_t(consumer_tag: $0.shortString(consumerTag, "the consumer tag"), nowait: 0)
+        }
     }
 
-    package static func declare(_ exchange: AMQPExchange, passive: Bool = false) throws(EncodingFailure) -> Call {
-        let call = Call(MethodID.exchangeDeclare, MethodID.exchangeDeclareOk)
-        call.arguments.append(UInt16(0))
-        try MethodEncoder.shortString(exchange.name, "the exchange's name", into: call.arguments)
-        try MethodEncoder.shortString(exchange.kind, "the exchange's kind", into: call.arguments)
-        let bits = (passive ? 1 : 0) | (exchange.durable ? 0b10 : 0) | (exchange.autoDelete ? 0b100 : 0)
-        call.arguments.append(UInt8(bits))
-        try MethodEncoder.table(exchange.arguments, depth: 1, into: call.arguments)
-        return call
+    static func get(queue: String) throws(AMQPError) -> Call {
+        try Call(AMQP_BASIC_GET_METHOD, AMQP_BASIC_GET_OK_METHOD, AMQP_BASIC_GET_EMPTY_METHOD) {
+            amqp_basic_get_t(ticket: 0, queue: $0.shortString(queue, "the queue's name"), no_ack: 0)
+        }
     }
 
-    package static func declare(_ queue: AMQPQueue, passive: Bool = false) throws(EncodingFailure) -> Call {
-        let call = Call(MethodID.queueDeclare, MethodID.queueDeclareOk)
-        call.arguments.append(UInt16(0))
-        try MethodEncoder.shortString(queue.name, "the queue's name", into: call.arguments)
-        let bits =
-            (passive ? 1 : 0) | (queue.durable ? 0b10 : 0) | (queue.exclusive ? 0b100 : 0)
-            | (queue.autoDelete ? 0b1000 : 0)
-        call.arguments.append(UInt8(bits))
-        try MethodEncoder.table(queue.arguments, depth: 1, into: call.arguments)
-        return call
+    static func declare(_ exchange: AMQPExchange, passive: Bool = false) throws(AMQPError) -> Call {
+        try Call(AMQP_EXCHANGE_DECLARE_METHOD, AMQP_EXCHANGE_DECLARE_OK_METHOD) {
+            amqp_exchange_declare_t(
+                ticket: 0, exchange: $0.shortString(exchange.name, "the exchange's name"),
+                type: $0.shortString(exchange.kind, "the exchange's kind"), passive: passive.amqp,
+                durable: exchange.durable.amqp, auto_delete: exchange.autoDelete.amqp, internal: 0, nowait: 0,
+                arguments: $0.table(exchange.arguments))
+        }
     }
 
-    package static func bind(_ binding: AMQPBinding) throws(EncodingFailure) -> Call {
-        let call: Call
-        let destination: String
+    static func declare(_ queue: AMQPQueue, passive: Bool = false) throws(AMQPError) -> Call {
+        try Call(AMQP_QUEUE_DECLARE_METHOD, AMQP_QUEUE_DECLARE_OK_METHOD) {
+            amqp_queue_declare_t(
+                ticket: 0, queue: $0.shortString(queue.name, "the queue's name"), passive: passive.amqp,
+                durable: queue.durable.amqp, exclusive: queue.exclusive.amqp, auto_delete: queue.autoDelete.amqp,
+                nowait: 0, arguments: $0.table(queue.arguments))
+        }
+    }
+
+    static func bind(_ binding: AMQPBinding) throws(AMQPError) -> Call {
         switch binding.destination {
         case .queue(let name):
-            call = Call(MethodID.queueBind, MethodID.queueBindOk)
-            destination = name
+            try Call(AMQP_QUEUE_BIND_METHOD, AMQP_QUEUE_BIND_OK_METHOD) {
+                amqp_queue_bind_t(
+                    ticket: 0, queue: $0.shortString(name, "the binding's destination"),
+                    exchange: $0.shortString(binding.exchange, "the exchange's name"),
+                    routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), nowait: 0,
+                    arguments: $0.table(binding.arguments))
+            }
         case .exchange(let name):
-            call = Call(MethodID.exchangeBind, MethodID.exchangeBindOk)
-            destination = name
+            try Call(AMQP_EXCHANGE_BIND_METHOD, AMQP_EXCHANGE_BIND_OK_METHOD) {
+                amqp_exchange_bind_t(
+                    ticket: 0, destination: $0.shortString(name, "the binding's destination"),
+                    source: $0.shortString(binding.exchange, "the exchange's name"),
+                    routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), nowait: 0,
+                    arguments: $0.table(binding.arguments))
+            }
         }
-        call.arguments.append(UInt16(0))
-        try MethodEncoder.shortString(destination, "the binding's destination", into: call.arguments)
-        try MethodEncoder.shortString(binding.exchange, "the exchange's name", into: call.arguments)
-        try MethodEncoder.shortString(binding.routingKey, "the binding's routing key", into: call.arguments)
-        call.arguments.append(UInt8(0))
-        try MethodEncoder.table(binding.arguments, depth: 1, into: call.arguments)
-        return call
     }
 
-    package static func purge(queue: String) throws(EncodingFailure) -> Call {
-        let call = Call(MethodID.queuePurge, MethodID.queuePurgeOk)
-        call.arguments.append(UInt16(0))
-        try MethodEncoder.shortString(queue, "the queue's name", into: call.arguments)
-        call.arguments.append(UInt8(0))
-        return call
+    static func purge(queue: String) throws(AMQPError) -> Call {
+        try Call(AMQP_QUEUE_PURGE_METHOD, AMQP_QUEUE_PURGE_OK_METHOD) {
+            amqp_queue_purge_t(ticket: 0, queue: $0.shortString(queue, "the queue's name"), nowait: 0)
+        }
     }
 
-    package static func delete(queue: String) throws(EncodingFailure) -> Call {
-        let call = Call(MethodID.queueDelete, MethodID.queueDeleteOk)
-        call.arguments.append(UInt16(0))
-        try MethodEncoder.shortString(queue, "the queue's name", into: call.arguments)
-        call.arguments.append(UInt8(0))
-        return call
+    static func delete(queue: String) throws(AMQPError) -> Call {
+        try Call(AMQP_QUEUE_DELETE_METHOD, AMQP_QUEUE_DELETE_OK_METHOD) {
+            amqp_queue_delete_t(
+                ticket: 0, queue: $0.shortString(queue, "the queue's name"), if_unused: 0, if_empty: 0, nowait: 0)
+        }
     }
 
-    package static func delete(exchange: String) throws(EncodingFailure) -> Call {
-        let call = Call(MethodID.exchangeDelete, MethodID.exchangeDeleteOk)
-        call.arguments.append(UInt16(0))
-        try MethodEncoder.shortString(exchange, "the exchange's name", into: call.arguments)
-        call.arguments.append(UInt8(0))
-        return call
+    static func delete(exchange: String) throws(AMQPError) -> Call {
+        try Call(AMQP_EXCHANGE_DELETE_METHOD, AMQP_EXCHANGE_DELETE_OK_METHOD) {
+            amqp_exchange_delete_t(
+                ticket: 0, exchange: $0.shortString(exchange, "the exchange's name"), if_unused: 0, nowait: 0)
+        }
     }
 }

@@ -32,7 +32,7 @@ package struct ContentHeader: Equatable {
 package struct ChannelClosure: Equatable {
     package var code: Int
     package var reason: String
-    /// The method that caused the error, as in ``MethodID``; 0 if the broker names none.
+    /// The method that caused the error, with its class in the upper half; 0 if the broker names none.
     package var method: UInt32
 
     package init(code: Int, reason: String, method: UInt32) {

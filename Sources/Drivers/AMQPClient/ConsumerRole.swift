@@ -152,7 +152,7 @@ final class ConsumerRole: LinkRole {
             // The limit applies to subscriptions made after it.
             if prefetch != lanes[lane].prefetch { try link.call(.limitPrefetch(prefetch), channel: channel) }
             lanes[lane].consumerTag = try link.call(
-                try encoded { () throws(EncodingFailure) in try .consume(subscription) }, channel: channel
+                .consume(subscription), channel: channel
             ) { answer in
                 answer.decoded?.assumingMemoryBound(to: amqp_basic_consume_ok_t.self).pointee.consumer_tag.repairedText
                     ?? ""
@@ -329,10 +329,8 @@ final class ConsumerRole: LinkRole {
     }
 
     private func end(_ link: Link, _ now: Instant, lane: Int) throws(AMQPError) {
-        try encoded { () throws(EncodingFailure) in
-            try MethodEncoder.cancel(
-                consumerTag: lanes[lane].consumerTag, channel: UInt16(lane + 1), into: link.outbound)
-        }
+        MethodEncoder.send(
+            try .cancel(consumerTag: lanes[lane].consumerTag), channel: UInt16(lane + 1), into: link.outbound)
         lanes[lane].status = .stopping(now.adding(configuration.stallTimeout))
     }
 

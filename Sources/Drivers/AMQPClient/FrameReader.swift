@@ -9,9 +9,9 @@ struct FrameReader {
     private var texts = TextCache()
 
     mutating func read(_ frame: borrowing amqp_frame_t) throws(AMQPError) -> InboundFrame {
-        switch frame.frame_type {
-        case FrameKind.method: return try method(frame.payload.method)
-        case FrameKind.header:
+        switch Int32(frame.frame_type) {
+        case AMQP_FRAME_METHOD: return try method(frame.payload.method)
+        case AMQP_FRAME_HEADER:
             guard let decoded = frame.payload.properties.decoded,
                 frame.payload.properties.class_id == MethodEncoder.contentClass
             else { throw AMQPError(.protocolViolation, "The broker sent a content header of an unknown class.") }
@@ -19,7 +19,7 @@ struct FrameReader {
                 header(
                     decoded.assumingMemoryBound(to: amqp_basic_properties_t.self).pointee,
                     bodyBytes: frame.payload.properties.body_size))
-        case FrameKind.body: return .body(frame.payload.body_fragment.raw)
+        case AMQP_FRAME_BODY: return .body(frame.payload.body_fragment.raw)
         default: return .other(0)
         }
     }
@@ -28,41 +28,41 @@ struct FrameReader {
         guard let decoded = method.decoded else { return .other(method.id) }
         func body<Body>(_ type: Body.Type) -> UnsafeMutablePointer<Body> { decoded.assumingMemoryBound(to: type) }
         switch method.id {
-        case MethodID.basicDeliver:
+        case AMQP_BASIC_DELIVER_METHOD:
             let deliver = body(amqp_basic_deliver_t.self)
             return .content(
                 ContentStart(
                     origin: .delivery(tag: deliver.pointee.delivery_tag, redelivered: deliver.pointee.redelivered != 0),
                     exchange: texts.text(deliver.pointee.exchange), routingKey: texts.text(deliver.pointee.routing_key))
             )
-        case MethodID.basicGetOk:
+        case AMQP_BASIC_GET_OK_METHOD:
             let got = body(amqp_basic_get_ok_t.self).pointee
             return .content(
                 ContentStart(
                     origin: .got(tag: got.delivery_tag, redelivered: got.redelivered != 0),
                     exchange: texts.text(got.exchange), routingKey: texts.text(got.routing_key)))
-        case MethodID.basicReturn:
+        case AMQP_BASIC_RETURN_METHOD:
             let returned = body(amqp_basic_return_t.self).pointee
             return .content(
                 ContentStart(
                     origin: .returned(code: Int(returned.reply_code), reason: returned.reply_text.repairedText),
                     exchange: texts.text(returned.exchange), routingKey: texts.text(returned.routing_key)))
-        case MethodID.basicAck:
+        case AMQP_BASIC_ACK_METHOD:
             let ack = body(amqp_basic_ack_t.self).pointee
             return .confirm(tag: ack.delivery_tag, multiple: ack.multiple != 0, positive: true)
-        case MethodID.basicNack:
+        case AMQP_BASIC_NACK_METHOD:
             let nack = body(amqp_basic_nack_t.self).pointee
             return .confirm(tag: nack.delivery_tag, multiple: nack.multiple != 0, positive: false)
-        case MethodID.basicCancel:
+        case AMQP_BASIC_CANCEL_METHOD:
             return .cancelledByBroker(consumerTag: body(amqp_basic_cancel_t.self).pointee.consumer_tag.repairedText)
-        case MethodID.basicCancelOk: return .cancelOk
-        case MethodID.channelClose: return .channelClose(Self.closure(body(amqp_channel_close_t.self).pointee))
-        case MethodID.connectionClose:
+        case AMQP_BASIC_CANCEL_OK_METHOD: return .cancelOk
+        case AMQP_CHANNEL_CLOSE_METHOD: return .channelClose(Self.closure(body(amqp_channel_close_t.self).pointee))
+        case AMQP_CONNECTION_CLOSE_METHOD:
             let close = body(amqp_connection_close_t.self).pointee
             return .connectionClose(code: Int(close.reply_code), reason: close.reply_text.repairedText)
-        case MethodID.connectionBlocked:
+        case AMQP_CONNECTION_BLOCKED_METHOD:
             return .blocked(reason: body(amqp_connection_blocked_t.self).pointee.reason.repairedText)
-        case MethodID.connectionUnblocked: return .unblocked
+        case AMQP_CONNECTION_UNBLOCKED_METHOD: return .unblocked
         default: return .other(method.id)
         }
     }
@@ -74,24 +74,25 @@ struct FrameReader {
     }
 
     private mutating func header(_ raw: amqp_basic_properties_t, bodyBytes: UInt64) -> ContentHeader {
-        let flags = UInt16(truncatingIfNeeded: raw._flags)
-        func has(_ flag: UInt16) -> Bool { flags & flag != 0 }
+        func has(_ flag: Int32) -> Bool { raw._flags & amqp_flags_t(flag) != 0 }
         var flaws: AMQPDeliveryFlaws = []
-        var properties = AMQPProperties(persistent: has(PropertyFlag.deliveryMode) && raw.delivery_mode == 2)
-        if has(PropertyFlag.contentType) { properties.contentType = texts.text(raw.content_type, &flaws) }
-        if has(PropertyFlag.contentEncoding) { properties.contentEncoding = texts.text(raw.content_encoding, &flaws) }
-        if has(PropertyFlag.headers), raw.headers.num_entries > 0 {
+        var properties = AMQPProperties(persistent: has(AMQP_BASIC_DELIVERY_MODE_FLAG) && raw.delivery_mode == 2)
+        if has(AMQP_BASIC_CONTENT_TYPE_FLAG) { properties.contentType = texts.text(raw.content_type, &flaws) }
+        if has(AMQP_BASIC_CONTENT_ENCODING_FLAG) {
+            properties.contentEncoding = texts.text(raw.content_encoding, &flaws)
+        }
+        if has(AMQP_BASIC_HEADERS_FLAG), raw.headers.num_entries > 0 {
             properties.headers = table(raw.headers, depth: 1, &flaws)
         }
-        if has(PropertyFlag.priority) { properties.priority = raw.priority }
-        if has(PropertyFlag.correlationID) { properties.correlationID = raw.correlation_id.text(&flaws) }
-        if has(PropertyFlag.replyTo) { properties.replyTo = texts.text(raw.reply_to, &flaws) }
-        if has(PropertyFlag.expiration) { properties.expiration = raw.expiration.text(&flaws) }
-        if has(PropertyFlag.messageID) { properties.messageID = raw.message_id.text(&flaws) }
-        if has(PropertyFlag.timestamp) { properties.timestamp = raw.timestamp }
-        if has(PropertyFlag.type) { properties.type = texts.text(raw.type, &flaws) }
-        if has(PropertyFlag.userID) { properties.userID = texts.text(raw.user_id, &flaws) }
-        if has(PropertyFlag.appID) { properties.appID = texts.text(raw.app_id, &flaws) }
+        if has(AMQP_BASIC_PRIORITY_FLAG) { properties.priority = raw.priority }
+        if has(AMQP_BASIC_CORRELATION_ID_FLAG) { properties.correlationID = raw.correlation_id.text(&flaws) }
+        if has(AMQP_BASIC_REPLY_TO_FLAG) { properties.replyTo = texts.text(raw.reply_to, &flaws) }
+        if has(AMQP_BASIC_EXPIRATION_FLAG) { properties.expiration = raw.expiration.text(&flaws) }
+        if has(AMQP_BASIC_MESSAGE_ID_FLAG) { properties.messageID = raw.message_id.text(&flaws) }
+        if has(AMQP_BASIC_TIMESTAMP_FLAG) { properties.timestamp = raw.timestamp }
+        if has(AMQP_BASIC_TYPE_FLAG) { properties.type = texts.text(raw.type, &flaws) }
+        if has(AMQP_BASIC_USER_ID_FLAG) { properties.userID = texts.text(raw.user_id, &flaws) }
+        if has(AMQP_BASIC_APP_ID_FLAG) { properties.appID = texts.text(raw.app_id, &flaws) }
         return ContentHeader(bodyBytes: bodyBytes, properties: properties, flaws: flaws)
     }
 

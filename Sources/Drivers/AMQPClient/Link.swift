@@ -84,7 +84,7 @@ final class Link {
                 try reader.read(frame), maxBodyBytes: configuration.maxBodyBytes)
             if case .none = action {
                 // Everything has been copied. The two small frames before a body are released together with it, to save calls.
-                if frame.frame_type == FrameKind.body { connection.releaseBuffers(channel: channel) }
+                if frame.frame_type == AMQP_FRAME_BODY { connection.releaseBuffers(channel: channel) }
                 continue
             }
             connection.releaseBuffers(channel: channel)
@@ -113,7 +113,7 @@ final class Link {
         for (channel, machine) in machines.enumerated() {
             guard case .header(let start) = machine, case .delivery(let tag, _) = start.origin else { continue }
             MethodEncoder.reject(tag, requeue: false, channel: UInt16(channel), into: outbound)
-            MethodEncoder.closeConnection(into: outbound)
+            MethodEncoder.send(try .closeConnection(), channel: 0, into: outbound)
             try flushAll(within: configuration.stallTimeout)
             connection.awaitClose(within: configuration.stallTimeout)
             throw AMQPError(
@@ -185,7 +185,7 @@ final class Link {
     func get(_ call: Call, channel: UInt16) throws(AMQPError) -> AssembledContent? {
         var read: Result<InboundFrame, AMQPError> = .success(.other(0))
         try self.call(call, channel: channel) { answer in
-            self.frame.frame_type = FrameKind.method
+            self.frame.frame_type = UInt8(AMQP_FRAME_METHOD)
             self.frame.payload.method = answer
             do throws(AMQPError) { read = .success(try self.reader.read(self.frame)) } catch { read = .failure(error) }
         }
@@ -212,7 +212,7 @@ final class Link {
     /// answers the second request.
     func alarm(channel: UInt16, probe: UInt16) throws(AMQPError) -> String? {
         MethodEncoder.beginMessage(channel: channel, into: outbound)
-        MethodEncoder.openChannel(probe, into: outbound)
+        MethodEncoder.send(try .openChannel(), channel: probe, into: outbound)
         try flushAll(within: configuration.stallTimeout)
         while try nextFrame(within: configuration.stallTimeout) {
             switch (try reader.read(frame), frame.channel) {

@@ -1,3 +1,4 @@
+import CRabbitMQ
 import DequeModule
 import Logging
 
@@ -133,7 +134,8 @@ final class PublisherRole: LinkRole {
         logger.warning("the broker closed the publishing channel", metadata: ["error": "\(error)"])
         let parts = closure.reason.split(separator: "'", omittingEmptySubsequences: false)
         let isRefusal = closure.code == ReplyCode.notFound || closure.code == ReplyCode.accessRefused
-        var culprit = isRefusal && closure.method == MethodID.basicPublish && parts.count > 2 ? String(parts[1]) : nil
+        var culprit =
+            isRefusal && closure.method == AMQP_BASIC_PUBLISH_METHOD && parts.count > 2 ? String(parts[1]) : nil
         // In permission errors the broker calls the default exchange "amq.default".
         if culprit == "amq.default" { culprit = "" }
         tracker.reset { ticket in

@@ -16,8 +16,10 @@ struct RabbitConnection: ~Copyable {
     static let maxInboundFrameBytes = 2 << 20
     /// After a silence this long, the broker has processed everything that was sent.
     private static let silence: Duration = .seconds(1)
-    /// Page size of the memory pools for decoding our own calls.
+    /// Page size of the memory pool for decoding our own frames.
     private static let poolPageBytes = 4096
+    /// The broker's answer to ``Call/closeConnection()``, as a complete frame.
+    private static let connectionCloseOk: [UInt8] = [1, 0, 0, 0, 0, 0, 4, 0, 10, 0, 51, UInt8(AMQP_FRAME_END)]
 
     private let state: amqp_connection_state_t
     private let control: SocketControl
@@ -121,18 +123,9 @@ struct RabbitConnection: ~Copyable {
         var rpc = configuration.stallTimeout.timeval
         amqp_set_rpc_timeout(state, &rpc)
 
-        let properties = try Self.clientProperties(configuration)
         let seconds = Int32(clamping: configuration.heartbeat.components.seconds)
-        var pool = amqp_pool_t()
-        init_amqp_pool(&pool, Self.poolPageBytes)
-        defer { empty_amqp_pool(&pool) }
-        var table = amqp_table_t()
-        var offset = 0
-        let encoded = amqp_bytes_t(
-            len: properties.count, bytes: UnsafeMutableRawPointer(mutating: properties.unread.baseAddress))
-        guard amqp_decode_table(encoded, &pool, &table, &offset) == 0 else {
-            throw AMQPError(.invalidURL, "The connection name is too long. Shorten it.")
-        }
+        var pool = FieldPool()
+        var table = pool.table(Self.clientProperties(configuration))
         let state = state
         // The library's timeout covers only reading. The watchdog covers a broker that does not read.
         let reply = try Watchdog.shared.guarding(control, for: configuration.connectTimeout * 2) {
@@ -140,7 +133,7 @@ struct RabbitConnection: ~Copyable {
                 state, configuration.virtualHost, Self.maxChannels, Int32(configuration.frameMax), seconds, &table,
                 configuration.user, configuration.password)
         }
-        _ = properties
+        pool.recycle()
         guard reply.reply_type == AMQP_RESPONSE_NORMAL else { throw loginFailure(reply, configuration) }
         frameMax = Int(amqp_get_frame_max(state))
         heartbeat = .seconds(Int(amqp_get_heartbeat(state)))
@@ -156,41 +149,36 @@ struct RabbitConnection: ~Copyable {
     /// created, and never changes. The library creates a pool at the first frame of a channel, so we feed it an empty body frame.
     private func preparePools(_ channels: Int) {
         for channel in 1...UInt16(channels) {
-            var bytes = [FrameKind.body, UInt8(channel >> 8), UInt8(channel & 0xFF), 0, 0, 0, 0, FrameKind.endMarker]
+            var bytes = [
+                UInt8(AMQP_FRAME_BODY), UInt8(channel >> 8), UInt8(channel & 0xFF), 0, 0, 0, 0, UInt8(AMQP_FRAME_END),
+            ]
             var frame = amqp_frame_t()
             let taken = bytes.withUnsafeMutableBytes { bytes in
-                amqp_handle_input(state, amqp_bytes_t(len: bytes.count, bytes: bytes.baseAddress), &frame)
+                amqp_handle_input(state, amqp_bytes_t(bytes[...]), &frame)
             }
-            assert(Int(taken) == bytes.count && frame.frame_type == FrameKind.body)
+            assert(Int(taken) == bytes.count && frame.frame_type == AMQP_FRAME_BODY)
         }
     }
 
-    private static func clientProperties(_ configuration: AMQPConfiguration) throws(AMQPError) -> WireBuffer {
-        let buffer = WireBuffer()
-        do {
-            try MethodEncoder.table(
-                [
-                    "product": .string("GAIA Fleet"), "platform": .string("Swift"),
-                    "connection_name": .string(configuration.connectionName),
-                    "capabilities": .table([
-                        // Without this the broker does not report that a consumed queue was deleted.
-                        "consumer_cancel_notify": .bool(true),
-                        "connection.blocked": .bool(true),
-                        "publisher_confirms": .bool(true),
-                        "basic.nack": .bool(true),
-                        "exchange_exchange_bindings": .bool(true),
-                        "authentication_failure_close": .bool(true),
-                    ]),
-                ], depth: 1, into: buffer)
-        } catch {
-            throw AMQPError(.invalidURL, "The connection's properties cannot be encoded: \(error.reason).")
-        }
-        return buffer
+    private static func clientProperties(_ configuration: AMQPConfiguration) -> [String: AMQPValue] {
+        [
+            "product": .string("GAIA Fleet"), "platform": .string("Swift"),
+            "connection_name": .string(configuration.connectionName),
+            "capabilities": .table([
+                // Without this the broker does not report that a consumed queue was deleted.
+                "consumer_cancel_notify": .bool(true),
+                "connection.blocked": .bool(true),
+                "publisher_confirms": .bool(true),
+                "basic.nack": .bool(true),
+                "exchange_exchange_bindings": .bool(true),
+                "authentication_failure_close": .bool(true),
+            ]),
+        ]
     }
 
     private func loginFailure(_ reply: amqp_rpc_reply_t, _ configuration: AMQPConfiguration) -> AMQPError {
         let virtualHost = configuration.virtualHost
-        guard reply.reply_type == AMQP_RESPONSE_SERVER_EXCEPTION, reply.reply.id == MethodID.connectionClose,
+        guard reply.reply_type == AMQP_RESPONSE_SERVER_EXCEPTION, reply.reply.id == AMQP_CONNECTION_CLOSE_METHOD,
             let decoded = reply.reply.decoded
         else {
             let text = String(cString: amqp_error_string2(reply.library_error))
@@ -272,21 +260,12 @@ struct RabbitConnection: ~Copyable {
         let limit = limit ?? stallTimeout
         var rpc = limit.timeval
         amqp_set_rpc_timeout(state, &rpc)
-        var pool = amqp_pool_t()
-        init_amqp_pool(&pool, Self.poolPageBytes)
-        defer { empty_amqp_pool(&pool) }
-        let encoded = amqp_bytes_t(
-            len: call.arguments.count, bytes: UnsafeMutableRawPointer(mutating: call.arguments.unread.baseAddress))
-        var decoded: UnsafeMutableRawPointer?
-        guard amqp_decode_method(call.method, &pool, encoded, &decoded) == 0 else {
-            throw AMQPError(.protocolViolation, "librabbitmq cannot decode a call that we encoded.")
-        }
         var replies = call.replies + [0]
         let state = state
         let reply = try Watchdog.shared.guarding(control, for: limit * 2) {
-            amqp_simple_rpc(state, channel, call.method, &replies, decoded)
+            amqp_simple_rpc(state, channel, call.method, &replies, call.fields)
         }
-        // `decoded` points into the encoded bytes until here.
+        // The fields point into the call's pool until here.
         withExtendedLifetime(call) {}
         defer { amqp_maybe_release_buffers(state) }
         switch reply.reply_type {
@@ -305,11 +284,11 @@ struct RabbitConnection: ~Copyable {
 
     private func serverException(_ method: amqp_method_t, channel: UInt16) -> AMQPError {
         guard let decoded = method.decoded else { return lost(AMQP_STATUS_SOCKET_CLOSED.rawValue) }
-        if method.id == MethodID.channelClose {
+        if method.id == AMQP_CHANNEL_CLOSE_METHOD {
             let closure = FrameReader.closure(decoded.assumingMemoryBound(to: amqp_channel_close_t.self).pointee)
             var ok = amqp_channel_close_ok_t()
             // If this fails, the next call fails too and reports it.
-            amqp_send_method(state, channel, MethodID.channelCloseOk, &ok)
+            amqp_send_method(state, channel, AMQP_CHANNEL_CLOSE_OK_METHOD, &ok)
             return closure.error(endpoint)
         }
         let close = decoded.assumingMemoryBound(to: amqp_connection_close_t.self).pointee
@@ -322,7 +301,7 @@ struct RabbitConnection: ~Copyable {
 
     func answerConnectionClose() {
         var ok = amqp_connection_close_ok_t()
-        amqp_send_method(state, 0, MethodID.connectionCloseOk, &ok)
+        amqp_send_method(state, 0, AMQP_CONNECTION_CLOSE_OK_METHOD, &ok)
     }
 
     // MARK: Sending
@@ -354,13 +333,13 @@ struct RabbitConnection: ~Copyable {
         return total
     }
 
-    /// Waits until the broker has processed everything up to ``MethodEncoder/closeConnection(into:)``. Does not use the library,
+    /// Waits until the broker has processed everything up to ``Call/closeConnection()``. Does not use the library,
     /// which cannot read any further. Input is dropped. With TLS the answer cannot be read, so silence counts as the end.
     func awaitClose(within limit: Duration) {
         var bytes = [UInt8](repeating: 0, count: 64 << 10)
         var end: [UInt8] = []
         let deadline = Instant.now().adding(limit)
-        while end != MethodEncoder.connectionCloseOk {
+        while end != Self.connectionCloseOk {
             var descriptor = pollfd(fd: self.descriptor, events: Int16(POLLIN), revents: 0)
             let left = min(deadline - .now(), Self.silence.nanoseconds)
             guard left > 0 else { return }
@@ -369,7 +348,7 @@ struct RabbitConnection: ~Copyable {
             guard ready > 0 else { return }
             let count = recv(self.descriptor, &bytes, bytes.count, Int32(MSG_DONTWAIT))
             guard count > 0 else { return }
-            end = Array((end + bytes[..<count]).suffix(MethodEncoder.connectionCloseOk.count))
+            end = Array((end + bytes[..<count]).suffix(Self.connectionCloseOk.count))
         }
     }
 
@@ -382,7 +361,9 @@ struct RabbitConnection: ~Copyable {
         // The library would block if the socket is full, so check before each frame.
         while !buffer.isEmpty, Poll.isWritable(descriptor) {
             let bytes = buffer.unread
-            let size = FrameKind.overheadBytes + Int(bytes.loadUnaligned(fromByteOffset: 3, as: UInt32.self).bigEndian)
+            let size =
+                MethodEncoder.frameOverheadBytes
+                + Int(bytes.loadUnaligned(fromByteOffset: 3, as: UInt32.self).bigEndian)
             var frame = amqp_frame_t()
             try Self.decode(UnsafeRawBufferPointer(rebasing: bytes[..<size]), &pool, &frame)
             let state = state
@@ -399,10 +380,7 @@ struct RabbitConnection: ~Copyable {
         _ bytes: UnsafeRawBufferPointer, _ pool: inout amqp_pool_t, _ frame: inout amqp_frame_t
     ) throws(AMQPError) {
         func part(from offset: Int) -> amqp_bytes_t {
-            let part = bytes[offset..<bytes.count - 1]
-            return amqp_bytes_t(
-                len: part.count,
-                bytes: UnsafeMutableRawPointer(mutating: UnsafeRawBufferPointer(rebasing: part).baseAddress))
+            amqp_bytes_t(UnsafeMutableRawBufferPointer(mutating: bytes)[offset..<bytes.count - 1])
         }
         func integer<Value: FixedWidthInteger>(_ offset: Int, _ type: Value.Type) -> Value {
             bytes.loadUnaligned(fromByteOffset: offset, as: type).bigEndian
@@ -411,17 +389,17 @@ struct RabbitConnection: ~Copyable {
         frame.channel = integer(1, UInt16.self)
         var decoded: UnsafeMutableRawPointer?
         var status: Int32 = 0
-        switch frame.frame_type {
-        case FrameKind.method:
+        switch Int32(frame.frame_type) {
+        case AMQP_FRAME_METHOD:
             let id = integer(7, UInt32.self)
             status = amqp_decode_method(id, &pool, part(from: 11), &decoded)
             frame.payload.method = amqp_method_t(id: id, decoded: decoded)
-        case FrameKind.header:
+        case AMQP_FRAME_HEADER:
             status = amqp_decode_properties(MethodEncoder.contentClass, &pool, part(from: 19), &decoded)
             frame.payload.properties.class_id = MethodEncoder.contentClass
             frame.payload.properties.body_size = integer(11, UInt64.self)
             frame.payload.properties.decoded = decoded
-        case FrameKind.body: frame.payload.body_fragment = part(from: 7)
+        case AMQP_FRAME_BODY: frame.payload.body_fragment = part(from: 7)
         default: break
         }
         guard status == 0 else {

@@ -1,13 +1,9 @@
-import CRabbitMQ
-
 extension Link {
     /// Checks that a queue exists. Throws kind `channelClosed` with code 404 if it does not.
     @discardableResult
     func check(queue: String, channel: UInt16) throws(AMQPError) -> AMQPQueueStatus? {
         try openChannel(channel)
-        let passiveDeclaration = try encoded { () throws(EncodingFailure) in
-            try Call.declare(AMQPQueue(name: queue), passive: true)
-        }
+        let passiveDeclaration = try Call.declare(AMQPQueue(name: queue), passive: true)
         do throws(AMQPError) {
             let status = try queueStatus(passiveDeclaration, channel: channel)
             try closeChannel(channel)
@@ -94,25 +90,23 @@ extension AMQPTopology {
 
     /// In dependency order.
     func parts() throws(AMQPError) -> [Part] {
-        try encoded { () throws(EncodingFailure) in
-            var parts: [Part] = []
-            for exchange in exchanges {
-                parts.append(
-                    Part(
-                        name: "the exchange \(exchange.name)", declaration: try .declare(exchange),
-                        passiveDeclaration: try .declare(exchange, passive: true)))
-            }
-            for queue in queues {
-                parts.append(
-                    Part(
-                        name: "the queue \(queue.name)", declaration: try .declare(queue),
-                        passiveDeclaration: try .declare(queue, passive: true)))
-            }
-            for binding in bindings {
-                parts.append(Part(name: "the binding of \(binding.exchange)", declaration: try .bind(binding)))
-            }
-            return parts
+        var parts: [Part] = []
+        for exchange in exchanges {
+            parts.append(
+                Part(
+                    name: "the exchange \(exchange.name)", declaration: try .declare(exchange),
+                    passiveDeclaration: try .declare(exchange, passive: true)))
         }
+        for queue in queues {
+            parts.append(
+                Part(
+                    name: "the queue \(queue.name)", declaration: try .declare(queue),
+                    passiveDeclaration: try .declare(queue, passive: true)))
+        }
+        for binding in bindings {
+            parts.append(Part(name: "the binding of \(binding.exchange)", declaration: try .bind(binding)))
+        }
+        return parts
     }
 }
 
@@ -147,14 +141,5 @@ extension AMQPError {
         guard case .channelClosed(code: ReplyCode.notFound, _) = kind else { return duringSetup }
         return AMQPError(
             .topologyMissing, "\(name) is missing and this user may not declare it. Declare it as another user.")
-    }
-}
-
-/// Converts encoding failures of configured names and arguments. They are permanent, since only the program can fix them.
-func encoded<Result>(_ body: () throws(EncodingFailure) -> Result) throws(AMQPError) -> Result {
-    do throws(EncodingFailure) {
-        return try body()
-    } catch {
-        throw AMQPError(.protocolViolation, "A name or argument cannot be sent: \(error.reason).", isPermanent: true)
     }
 }

@@ -6,6 +6,8 @@ package final class WireBuffer {
     /// A larger buffer is freed once it is empty.
     private static let retainedCapacity = 1 << 20
 
+    /// Holds the fields of the message that is being encoded.
+    var pool = FieldPool()
     private var base: UnsafeMutableRawPointer
     private var capacity: Int
     private var start = 0
@@ -47,7 +49,7 @@ package final class WireBuffer {
         end = start + count
     }
 
-    package func reserve(_ bytes: Int) {
+    private func reserve(_ bytes: Int) {
         guard end + bytes > capacity else { return }
         if start > 0, count + bytes <= capacity / 2 {
             base.copyMemory(from: base + start, byteCount: count)
@@ -64,37 +66,10 @@ package final class WireBuffer {
         start = 0
     }
 
-    package func append(_ value: UInt8) {
-        reserve(1)
-        base.storeBytes(of: value, toByteOffset: end, as: UInt8.self)
-        end += 1
-    }
-
-    package func append(_ value: UInt16) { appendInteger(value) }
-    package func append(_ value: UInt32) { appendInteger(value) }
-    package func append(_ value: UInt64) { appendInteger(value) }
-
-    private func appendInteger<Value: FixedWidthInteger>(_ value: Value) {
-        let size = MemoryLayout<Value>.size
-        reserve(size)
-        (base + end).storeBytes(of: value.bigEndian, as: Value.self)
-        end += size
-    }
-
-    package func append(_ bytes: UnsafeRawBufferPointer) {
-        guard let source = bytes.baseAddress, bytes.count > 0 else { return }
-        reserve(bytes.count)
-        (base + end).copyMemory(from: source, byteCount: bytes.count)
-        end += bytes.count
-    }
-
-    package func append(_ bytes: [UInt8]) {
-        bytes.withUnsafeBytes { append($0) }
-    }
-
-    /// Overwrites four bytes that were appended when `count` was `position`.
-    package func patch(_ value: UInt32, at position: Int) {
-        precondition(position + 4 <= count, "a patch must be inside the buffer")
-        (base + start + position).storeBytes(of: value.bigEndian, as: UInt32.self)
+    /// - Parameter write: writes at most `bytes` bytes, and returns their number.
+    package func append(atMost bytes: Int, _ write: (UnsafeMutableRawBufferPointer) -> Int) {
+        reserve(bytes)
+        let written = write(UnsafeMutableRawBufferPointer(start: base + end, count: bytes))
+        end += written
     }
 }

@@ -49,20 +49,32 @@ import Testing
         #expect(
             reason { $0.properties.headers["h"] = .bytes([UInt8](repeating: 0, count: 9000)) }?.contains("8192") == true
         )
+        #expect(reason { $0.properties.headers[long] = .null }?.contains("name is 256 bytes") == true)
         var deep = AMQPValue.int(1)
         for _ in 0..<100 { deep = .array([deep]) }
         #expect(reason { $0.properties.headers["h"] = deep }?.contains("64 levels") == true)
         #expect(reason { _ in } == nil)
     }
 
-    @Test func `a buffer keeps its bytes when it grows, is read and is patched`() {
+    @Test func `the size of a header is its size on the wire`() {
+        let headers: [String: AMQPValue] = [
+            "": .null, "s": .string("abc"), "a": .array([.int(1), .table([:])]),
+            String(repeating: "x", count: 256): .null,
+        ]
+        #expect(MethodEncoder.sizes(of: headers).sorted { $0.name < $1.name }.map(\.bytes) == [2, 21, 10, nil])
+    }
+
+    @Test func `a buffer keeps its bytes when it grows, is read and is truncated`() {
         let buffer = WireBuffer()
         var expected: [UInt8] = []
         var random = SplitMix64(seed: 1)
         for round in 0..<2000 {
             let chunk = [UInt8](
                 repeating: UInt8(truncatingIfNeeded: round), count: Int.random(in: 0...400, using: &random))
-            buffer.append(chunk)
+            buffer.append(atMost: chunk.count) { room in
+                room.copyBytes(from: chunk)
+                return chunk.count
+            }
             expected += chunk
             let eaten = Int.random(in: 0...min(expected.count, 350), using: &random)
             buffer.consume(eaten)
@@ -71,9 +83,7 @@ import Testing
         }
         #expect(bytes(buffer) == expected)
         let mark = buffer.count
-        buffer.append(UInt32(0))
-        buffer.patch(0x0102_0304, at: mark)
-        #expect(bytes(buffer).suffix(4) == [1, 2, 3, 4])
+        MethodEncoder.heartbeat(into: buffer)
         buffer.truncate(toCount: mark)
         #expect(bytes(buffer) == expected)
     }

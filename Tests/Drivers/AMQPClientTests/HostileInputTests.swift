@@ -2,6 +2,11 @@ import AMQPClient
 import RawAMQP
 import Testing
 
+// The flags of properties in a content header.
+private let contentTypeFlag: UInt16 = 1 << 15
+private let headersFlag: UInt16 = 1 << 13
+private let messageIDFlag: UInt16 = 1 << 7
+
 /// Malicious or broken messages must not harm the consumer.
 @Suite(.timeLimit(.minutes(30))) struct HostileInputTests {
     private let topology = AMQPTopology(queues: [AMQPQueue(name: "q")])
@@ -31,7 +36,7 @@ import Testing
             header.reserveCapacity(depth * 6 + 4)
             for level in 0..<depth { header += bigEndian((depth - level) * 6) + [0, UInt8(ascii: "F")] }
             header += bigEndian(0)
-            let delivery = try await receive(configuration, flags: PropertyFlag.headers, properties: header)
+            let delivery = try await receive(configuration, flags: headersFlag, properties: header)
             #expect(delivery.flaws == .headersTooDeep)
             #expect(delivery.body == [1, 2])
         }
@@ -43,7 +48,7 @@ import Testing
             var array: [UInt8] = []
             for level in 0..<depth { array += [UInt8(ascii: "A")] + bigEndian((depth - 1 - level) * 5) }
             let header = bigEndian(array.count + 2) + [1, UInt8(ascii: "h")] + array
-            let delivery = try await receive(configuration, flags: PropertyFlag.headers, properties: header)
+            let delivery = try await receive(configuration, flags: headersFlag, properties: header)
             #expect(delivery.flaws == .headersTooDeep)
         }
     }
@@ -72,7 +77,7 @@ import Testing
     @Test func `invalid UTF-8 is repaired and flagged`() async throws {
         try await SharedBroker.withVirtualHost { configuration in
             let delivery = try await receive(
-                configuration, flags: PropertyFlag.contentType | PropertyFlag.messageID,
+                configuration, flags: contentTypeFlag | messageIDFlag,
                 properties: [3, 0x61, 0xFF, 0x62, 4] + Array("good".utf8))
             #expect(delivery.properties.contentType == "a\u{FFFD}b")
             #expect(delivery.properties.messageID == "good")

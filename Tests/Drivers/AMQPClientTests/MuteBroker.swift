@@ -1,4 +1,4 @@
-import AMQPClient
+import RawAMQP
 import SystemThreads
 import TestSupport
 
@@ -22,45 +22,31 @@ final class MuteBroker: Sendable {
     private static func serve(_ connection: LoopbackSocket) throws {
         _ = try connection.receive(exactly: 8)
         // connection.start: version 0-9, no properties, mechanisms, locales.
-        try answer(connection, 0x000A_000A, 0) { out in
-            out.append([0, 9])
-            out.append(UInt32(0))
-            MethodEncoder.longString("PLAIN", into: out)
-            MethodEncoder.longString("en_US", into: out)
-        }
+        try answer(connection, 10, 10, on: 0, [0, 9] + Wire.int32(0) + Wire.long("PLAIN") + Wire.long("en_US"))
         while true {
-            let head = try connection.receive(exactly: FrameKind.headBytes)
+            let head = try connection.receive(exactly: 7)
             let size = head[3...6].reduce(0) { $0 << 8 | Int($1) }
             let payload = try connection.receive(exactly: size + 1)
-            guard head[0] == FrameKind.method else { continue }
-            let channel = UInt16(head[1]) << 8 | UInt16(head[2])
-            switch payload[..<4].reduce(UInt32(0), { $0 << 8 | UInt32($1) }) {
-            case 0x000A_000B:
-                try answer(connection, 0x000A_001E, 0) { out in
-                    out.append(UInt16(100))
-                    out.append(UInt32(131_072))
-                    out.append(UInt16(0))
-                }
-            case 0x000A_0028: try answer(connection, 0x000A_0029, 0) { $0.append(UInt8(0)) }
-            case MethodID.channelOpen: try answer(connection, MethodID.channelOpenOk, channel) { $0.append(UInt32(0)) }
-            case MethodID.confirmSelect: try answer(connection, MethodID.confirmSelectOk, channel) { _ in }
-            case MethodID.channelClose: try answer(connection, MethodID.channelCloseOk, channel) { _ in }
-            case MethodID.connectionClose:
-                try answer(connection, MethodID.connectionCloseOk, 0) { _ in }
-                return
+            guard head[0] == 1 else { continue }
+            let channel = head[2]
+            // The class and the method.
+            switch (payload[1], payload[3]) {
+            // connection.start-ok, connection.open, channel.open, confirm.select, channel.close and connection.close.
+            case (10, 11): try answer(connection, 10, 30, on: 0, Wire.int16(100) + Wire.int32(131_072) + Wire.int16(0))
+            case (10, 40): try answer(connection, 10, 41, on: 0, [0])
+            case (20, 10): try answer(connection, 20, 11, on: channel, Wire.int32(0))
+            case (85, 10): try answer(connection, 85, 11, on: channel)
+            case (20, 40): try answer(connection, 20, 41, on: channel)
+            case (10, 50): return try answer(connection, 10, 51, on: 0)
             default: break
             }
         }
     }
 
     private static func answer(
-        _ connection: LoopbackSocket, _ id: UInt32, _ channel: UInt16, _ arguments: (WireBuffer) -> Void
+        _ connection: LoopbackSocket, _ group: UInt8, _ method: UInt8, on channel: UInt8, _ arguments: [UInt8] = []
     ) throws {
-        let out = WireBuffer()
-        let mark = MethodEncoder.beginFrame(FrameKind.method, channel: channel, in: out)
-        out.append(id)
-        arguments(out)
-        MethodEncoder.endFrame(mark, in: out)
-        try connection.send(Array(out.unread))
+        let head: [UInt8] = [1, 0, channel] + Wire.int32(UInt32(4 + arguments.count))
+        try connection.send(head + [0, group, 0, method] + arguments + [0xCE])
     }
 }
