@@ -99,6 +99,7 @@ let support = Group(name: "Support")
 let arguments: Target.Dependency = .product(name: "ArgumentParser", package: "swift-argument-parser")
 let coreMetrics: Target.Dependency = .product(name: "CoreMetrics", package: "swift-metrics")
 let deque: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
+let heap: Target.Dependency = .product(name: "HeapModule", package: "swift-collections")
 let lifecycle: Target.Dependency = .product(name: "ServiceLifecycle", package: "swift-service-lifecycle")
 let log: Target.Dependency = .product(name: "Logging", package: "swift-log")
 let metrics: Target.Dependency = .product(name: "Metrics", package: "swift-metrics")
@@ -229,7 +230,7 @@ let package = Package(
         drivers.library("AMQPClient", ["CRabbitMQ", "SystemThreads", deque, log]),
         drivers.library("PostgresClient", ["CPostgres", "SystemThreads", deque, log]),
         drivers.library("AddressPolicy"),
-        drivers.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque]),
+        drivers.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque, heap]),
         drivers.library("RootedFiles", ["CFiles", "Digests", "SystemThreads", deque]),
         drivers.library("ProcessRunner", ["CLinux", "Spawning", "SystemThreads"], isTestable: true),
 
@@ -298,7 +299,7 @@ let package = Package(
             "FleetSimulationTests",
             [
                 "FleetWorker", "FleetCoordination", "FleetDispatcher", "FleetStore", "FleetBroker", "FleetModel",
-                "FleetTestKit", "AMQPClient", "PostgresClient", coreMetrics, log,
+                "FleetTestKit", "AMQPClient", "PostgresClient", coreMetrics, heap, log,
             ]),
 
         // MARK: Subsystems: job types and their handlers. None knows a queue.

@@ -21,7 +21,7 @@
 ///        receiver behind ────────────▶  the transfer pauses until the receiver has caught up
 ///
 ///  task cancelled ──▶ Inbox ──eventfd──▶  the transfer is removed and its connection closed
-///  request.timeout ────────────────────▶  DeadlineHeap: includes waiting, DNS and every hop
+///  request.timeout ────────────────────▶  a heap of deadlines: includes waiting, DNS and every hop
 ///  close() ────────────────────────────▶  all transfers end with .closed; the thread is joined
 /// ```
 ///

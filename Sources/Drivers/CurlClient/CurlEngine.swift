@@ -1,6 +1,7 @@
 internal import AddressPolicy
 internal import CCurl
 internal import Glibc
+internal import HeapModule
 internal import SystemThreads
 
 /// The work of the client's thread. It owns every curl handle and all running transfers.
@@ -14,6 +15,13 @@ final class CurlEngine {
     /// libcurl may set its timer again while it is handled. After this many times in one turn, the other work continues.
     private static let maxTimersPerTurn = 4
 
+    private struct Deadline: Comparable {
+        let time: Nanoseconds
+        let transfer: UInt64
+
+        static func < (left: Deadline, right: Deadline) -> Bool { left.time < right.time }
+    }
+
     private let shared: Shared
     private let configuration: CurlConfiguration
     private let idleTimeout: Nanoseconds
@@ -24,7 +32,8 @@ final class CurlEngine {
 
     private var transfers: [UInt64: Transfer] = [:]
     private var admission: Admission
-    private var deadlines = DeadlineHeap<Transfer>()
+    /// Also has the deadlines of transfers that have ended, until ``expire()`` removes them.
+    private var deadlines = Heap<Deadline>()
     private var load = RecentLoad()
     private var keptConnections = minKeptConnections
     private var idleSince: Nanoseconds?
@@ -90,7 +99,7 @@ final class CurlEngine {
 
     private func sleepTime() -> Nanoseconds? {
         if !callbackEvents.received.isEmpty { return 0 }
-        let wakes = [watcher.timerDue, deadlines.nearest, idleSince.map { $0 + idleTimeout }].compactMap { $0 }
+        let wakes = [watcher.timerDue, deadlines.min?.time, idleSince.map { $0 + idleTimeout }].compactMap { $0 }
         return wakes.min().map { max(0, $0 - monotonicNow()) }
     }
 
@@ -110,7 +119,7 @@ final class CurlEngine {
         for submission in messages.submissions {
             let transfer = Transfer(submission)
             transfers[transfer.id] = transfer
-            deadlines.insert(transfer)
+            deadlines.insert(Deadline(time: transfer.deadline, transfer: transfer.id))
             admission.arrive(transfer.id, host: transfer.hop.url.origin, needsLookup: transfer.hop.url.needsLookup)
         }
         let now = monotonicNow()
@@ -252,9 +261,12 @@ final class CurlEngine {
 
     private func expire() {
         let now = monotonicNow()
-        while let transfer = deadlines.popDue(now) {
+        // Removing takes a pass over the whole heap, so wait until most of it is outdated.
+        if deadlines.count > 2 * transfers.count { deadlines.removeAll { transfers[$0.transfer] == nil } }
+        while let next = deadlines.min, next.time <= now {
+            guard let transfer = transfers[deadlines.removeMin().transfer] else { continue }
             guard let reason = transfer.expired(now) else {
-                deadlines.insert(transfer)
+                deadlines.insert(Deadline(time: transfer.deadline, transfer: transfer.id))
                 continue
             }
             end(
@@ -269,7 +281,6 @@ final class CurlEngine {
     /// Ends a transfer. Only this method removes it from `transfers`, so each continuation is resumed once.
     private func end(_ transfer: Transfer, _ result: Result<CurlResponse, CurlError>) {
         guard transfers.removeValue(forKey: transfer.id) != nil else { preconditionFailure("a transfer ends once") }
-        deadlines.remove(transfer)
         if let stream = transfer.answer.stream, let easy = transfer.easy {
             // The transfer has ended, so pausing it or an error no longer matters.
             do throws(CurlError) { _ = try transfer.handOver(easy, to: stream) } catch {}

@@ -1,7 +1,7 @@
 internal import CCurl
 
 /// A request with all its hops. Only the client's thread uses it.
-final class Transfer: DeadlineHeapElement {
+final class Transfer {
     /// waiting ⇄ running. Each redirect leads back to waiting.
     private enum Phase {
         case waiting
@@ -14,7 +14,6 @@ final class Transfer: DeadlineHeapElement {
     /// When to check it next: at its timeout, or when it may have been idle for too long.
     private(set) var deadline: Nanoseconds
     let connectTimeout: Nanoseconds
-    var heapIndex = -1
     private let end: Nanoseconds
     private let idleTimeout: Nanoseconds?
     /// When the hop last started or continued after a pause.
@@ -75,7 +74,7 @@ final class Transfer: DeadlineHeapElement {
         return easy.unpause()
     }
 
-    /// The reason if the transfer has timed out. Otherwise sets a later deadline and returns nil, so it must not be in a heap.
+    /// The reason if the transfer has timed out. Otherwise sets a later deadline and returns nil.
     func expired(_ now: Nanoseconds) -> String? {
         if end <= now { return "timed out after \(request.timeout) \(progress)" }
         guard let idleTimeout, let limit = request.idleTimeout else { return nil }

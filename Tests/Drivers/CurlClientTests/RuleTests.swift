@@ -124,37 +124,6 @@ struct AdmissionTests {
     }
 }
 
-@Suite("Deadline heap")
-struct DeadlineHeapTests {
-    private final class Item: DeadlineHeapElement {
-        let deadline: Int64
-        var heapIndex = -1
-        init(_ deadline: Int64) { self.deadline = deadline }
-    }
-
-    @Test("Due elements are returned in order, and removed ones never")
-    func order() {
-        var heap = DeadlineHeap<Item>()
-        let items = (0..<1000).map { _ in Item(Int64.random(in: 0..<500)) }
-        for item in items { heap.insert(item) }
-        let gone = items.shuffled().prefix(400)
-        for item in gone {
-            heap.remove(item)
-            heap.remove(item)
-        }
-        #expect(heap.count == 600)
-        var last: Int64 = -1
-        var given = 0
-        while let item = heap.popDue(249) {
-            #expect(item.deadline >= last && item.deadline <= 249 && item.heapIndex == -1)
-            last = item.deadline
-            given += 1
-        }
-        #expect(given == items.filter { $0.deadline <= 249 }.count - gone.filter { $0.deadline <= 249 }.count)
-        #expect(heap.nearest.map { $0 > 249 } ?? true)
-    }
-}
-
 @Suite("Retry-After")
 struct RetryAfterTests {
     @Test(
