@@ -111,6 +111,7 @@ let hummingbird: [Target.Dependency] = [
     .product(name: "HTTPTypes", package: "swift-http-types"),
     .product(name: "NIOCore", package: "swift-nio"),
 ]
+let sockets: [Target.Dependency] = ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") }
 let webSockets: [Target.Dependency] = ["NIOHTTP1", "NIOPosix", "NIOWebSocket"].map {
     .product(name: $0, package: "swift-nio")
 }
@@ -304,8 +305,8 @@ let package = Package(
 
         // MARK: Subsystems: job types and their handlers. None knows a queue.
 
-        subsystems.library("DevTools", ["CLinux", "JSONText", "SystemThreads"], isTestable: true),
-        subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"], isTestable: true),
+        subsystems.library("DevTools", ["JSONText"] + sockets, isTestable: true),
+        subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"] + sockets, isTestable: true),
         subsystems.library(
             "BrowserPool", ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", metrics],
             isTestable: true),

@@ -93,11 +93,3 @@ int gaia_peer_user(uint16_t their_port, uint16_t our_port, uint32_t *user) {
     if (ask_kernel(their_port, our_port, user) == 0) return 0;
     return look_in_table(their_port, our_port, user);
 }
-
-int gaia_accept(int listener, uint16_t *their_port) {
-    struct sockaddr_in address;
-    socklen_t length = sizeof address;
-    int descriptor = accept4(listener, (struct sockaddr *)&address, &length, SOCK_CLOEXEC | SOCK_NONBLOCK);
-    if (descriptor >= 0) *their_port = ntohs(address.sin_port);
-    return descriptor;
-}

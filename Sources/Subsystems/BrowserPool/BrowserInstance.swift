@@ -45,7 +45,7 @@ final class BrowserInstance: Sendable {
         }
         let channel = InheritedSocket(adopting: ends[1])
         let settings = environment.settings
-        connection = try DevToolsConnection(
+        connection = DevToolsConnection(
             adopting: ends[0], limits: DevToolsLimits(commandTimeout: settings.commandTimeout))
         command = ProcessCommand(
             environment.shell,

@@ -1,7 +1,6 @@
-import CLinux
-import Glibc
+import NIOCore
+import NIOPosix
 import Synchronization
-import SystemThreads
 
 /// A receiver of events.
 enum Subscriber: Sendable {
@@ -9,7 +8,7 @@ enum Subscriber: Sendable {
     case observer(@Sendable (DevToolsEventMessage) -> Void)
 }
 
-/// The shared state of a connection and its thread. It exists until the thread has ended.
+/// The state that a connection shares with its event loop. It exists until the socket is closed.
 final class ConnectionCore: Sendable {
     private struct Interest: Hashable {
         var session: String?
@@ -25,11 +24,10 @@ final class ConnectionCore: Sendable {
         /// The sessions whose pages have crashed, until they are closed.
         var crashed: Set<String> = []
         var closers: [UInt64: (session: String?, continuation: CheckedContinuation<DevToolsError, Never>)] = [:]
-        /// Bytes that could not be sent yet, because the browser does not read. They start at `unsentStart`.
-        var unsent: [UInt8] = []
-        var unsentStart = 0
-        /// When the thread wakes up next by itself.
-        var wakesAt: ContinuousClock.Instant?
+        /// Bytes that could not be sent yet, because the browser does not read.
+        var unsentBytes = 0
+        /// Set for the earliest deadline of the pending calls, or earlier.
+        var timer: (due: ContinuousClock.Instant, task: Scheduled<Void>)?
 
         /// Why the connection or this session cannot be used any more.
         func loss(of session: String?) -> DevToolsError? {
@@ -40,32 +38,23 @@ final class ConnectionCore: Sendable {
     private let state = Mutex(State())
     private let ids = Atomic<Int>(0)
     private let tickets = Atomic<UInt64>(0)
-    private let socket: Int32
-    /// Wakes the thread after a change.
-    private let wakeup: Wakeup
+    private let loop = MultiThreadedEventLoopGroup.singleton.next()
+    private let channel: EventLoopPromise<any Channel>
     private let limits: DevToolsLimits
 
     private static let readBytes = 1 << 20
     private static let crash = DevToolsError(.crashed, "the page's process crashed")
 
-    init(_ socket: Int32, _ limits: DevToolsLimits) throws(DevToolsError) {
-        self.socket = socket
+    init(_ socket: Int32, _ limits: DevToolsLimits) {
         self.limits = limits
-        guard let wakeup = Wakeup(), fcntl(socket, F_SETFL, fcntl(socket, F_GETFL) | O_NONBLOCK) == 0 else {
-            Glibc.close(socket)
-            throw DevToolsError(
-                .closed, "no descriptor is left for the connection to the browser; raise the limit of open files")
-        }
-        self.wakeup = wakeup
-    }
-
-    /// The thread holds a reference, so it has ended and nothing uses the socket.
-    deinit { Glibc.close(socket) }
-
-    func start() {
-        do { try SystemThread.start("devtools") { self.serve() } } catch {
-            preconditionFailure("cannot start a thread for a browser's connection: \(error)")
-        }
+        channel = loop.makePromise()
+        ClientBootstrap(group: loop)
+            .channelOption(.recvAllocator, value: FixedSizeRecvByteBufferAllocator(capacity: Self.readBytes))
+            .channelInitializer { channel in
+                channel.eventLoop.makeCompletedFuture { try channel.pipeline.syncOperations.addHandler(Reader(self)) }
+            }
+            .withConnectedSocket(socket).cascade(to: channel)
+        channel.futureResult.whenFailure { self.close("the connection to the browser cannot be used: \($0)") }
     }
 
     func nextID() -> Int { ids.add(1, ordering: .relaxed).newValue }
@@ -89,7 +78,7 @@ final class ConnectionCore: Sendable {
             guard write(bytes, &state) else { return Self.overloaded(call.method) }
             state.statistics.sent += 1
             state.pending.add(id, call)
-            if state.wakesAt.map({ call.deadline < $0 }) ?? true { wakeup.signal() }
+            expire(at: call.deadline, &state)
             return nil
         }
         if let refusal { call.continuation.resume(returning: .failure(refusal)) }
@@ -106,36 +95,16 @@ final class ConnectionCore: Sendable {
         call?.continuation.resume(returning: .failure(error))
     }
 
-    /// Sends what the socket accepts now; the thread sends the rest. Returns false if too much is waiting.
+    /// Returns false if too much is waiting.
     private func write(_ bytes: [UInt8], _ state: inout State) -> Bool {
-        guard state.unsent.count - state.unsentStart + bytes.count <= limits.unsentBytesMax else { return false }
-        if !state.unsent.isEmpty {
-            state.unsent += bytes
-            return true
-        }
-        let count = bytes.withUnsafeBytes { Glibc.send(socket, $0.baseAddress, $0.count, Int32(MSG_NOSIGNAL)) }
-        // The thread notices all other errors when it reads.
-        let written = max(0, count)
-        if written < bytes.count {
-            state.unsent = Array(bytes[written...])
-            state.unsentStart = 0
-            wakeup.signal()
+        guard state.unsentBytes + bytes.count <= limits.unsentBytesMax else { return false }
+        state.unsentBytes += bytes.count
+        // Always queued, even on the event loop: that keeps the order, and the caller holds the lock. An error closes the channel.
+        loop.execute {
+            self.channel.futureResult.flatMap { $0.writeAndFlush(ByteBuffer(bytes: bytes)) }
+                .whenComplete { [count = bytes.count] _ in self.state.withLock { $0.unsentBytes -= count } }
         }
         return true
-    }
-
-    private func flush(_ state: inout State) {
-        // The connection may have been closed meanwhile.
-        if state.unsent.isEmpty { return }
-        let count = state.unsent.withUnsafeBytes { buffer in
-            let rest = UnsafeRawBufferPointer(rebasing: buffer[state.unsentStart...])
-            return Glibc.send(socket, rest.baseAddress, rest.count, Int32(MSG_NOSIGNAL))
-        }
-        if count > 0 { state.unsentStart += count }
-        if state.unsentStart == state.unsent.count {
-            state.unsent = []
-            state.unsentStart = 0
-        }
     }
 
     private static func overloaded(_ method: String) -> DevToolsError {
@@ -177,7 +146,7 @@ final class ConnectionCore: Sendable {
                 return ([PendingCall](), [Subscriber](), [CheckedContinuation<DevToolsError, Never>]())
             }
             state.closed = error
-            (state.unsent, state.unsentStart) = ([], 0)
+            state.timer?.task.cancel()
             defer {
                 state.subscribers = [:]
                 state.subscriberCount = 0
@@ -188,8 +157,8 @@ final class ConnectionCore: Sendable {
                 state.closers.values.map(\.continuation)
             )
         }
-        shutdown(socket, Int32(SHUT_RDWR))
-        wakeup.signal()
+        // Queued, so that the commands that were posted before are sent first.
+        loop.execute { self.channel.futureResult.whenSuccess { $0.close(promise: nil) } }
         for call in calls {
             call.continuation.resume(returning: .failure(DevToolsError(.closed, "\(call.method): \(reason)")))
         }
@@ -215,51 +184,46 @@ final class ConnectionCore: Sendable {
         }
     }
 
-    // MARK: The thread
+    // MARK: The event loop
 
-    private func serve() {
-        var frames = MessageFrames(bytesMax: limits.messageBytesMax)
-        let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.readBytes, alignment: 16)
-        defer { buffer.deallocate() }
-        while true {
-            let (isClosed, hasUnsent, wait) = state.withLock { state -> (Bool, Bool, Int32) in
-                state.wakesAt = state.pending.soonest
-                let wait = state.wakesAt.map { Self.milliseconds(from: .now, to: $0) } ?? -1
-                return (state.closed != nil, !state.unsent.isEmpty, wait)
-            }
-            if isClosed { return }
-            var entries = [
-                pollfd(fd: socket, events: Int16(hasUnsent ? POLLIN | POLLOUT : POLLIN), revents: 0),
-                pollfd(fd: wakeup.descriptor, events: Int16(POLLIN), revents: 0),
-            ]
-            _ = poll(&entries, 2, wait)
-            if entries[1].revents != 0 { wakeup.clear() }
-            if entries[0].revents & Int16(POLLOUT) != 0 { state.withLock { flush(&$0) } }
-            if entries[0].revents & ~Int16(POLLOUT) != 0 {
-                let count = recv(socket, buffer.baseAddress, buffer.count, 0)
-                if count == 0 || (count < 0 && errno != EAGAIN && errno != EINTR) {
-                    return close("the browser exited or closed the connection")
-                }
-                if count > 0 { deliver(frames.take(UnsafeRawBufferPointer(rebasing: buffer[..<count]))) }
-            }
-            expire()
+    private final class Reader: ChannelInboundHandler {
+        typealias InboundIn = ByteBuffer
+        private let core: ConnectionCore
+        private var frames: MessageFrames
+
+        init(_ core: ConnectionCore) {
+            self.core = core
+            frames = MessageFrames(bytesMax: core.limits.messageBytesMax)
+        }
+
+        func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+            core.deliver(unwrapInboundIn(data).withUnsafeReadableBytes { frames.take($0) })
+        }
+
+        func channelInactive(context: ChannelHandlerContext) {
+            core.close("the browser exited or closed the connection")
         }
     }
 
+    private func expire(at deadline: ContinuousClock.Instant, _ state: inout State) {
+        if let timer = state.timer, timer.due <= deadline { return }
+        state.timer?.task.cancel()
+        state.timer = (deadline, loop.scheduleTask(in: TimeAmount(deadline - .now)) { self.expire() })
+    }
+
     private func expire() {
-        let due = state.withLock { state in state.pending.takeDue(.now) }
+        let due = state.withLock { state in
+            state.timer?.task.cancel()
+            state.timer = nil
+            let due = state.pending.takeDue(.now)
+            if let next = state.pending.soonest { expire(at: next, &state) }
+            return due
+        }
         for call in due {
             call.continuation.resume(
                 returning: .failure(
                     DevToolsError(.timeout, "\(call.method): the browser did not answer within \(call.limit)")))
         }
-    }
-
-    /// Rounded up, so that the deadline has passed when the thread wakes.
-    private static func milliseconds(from now: ContinuousClock.Instant, to instant: ContinuousClock.Instant) -> Int32 {
-        let (seconds, attoseconds) = (instant - now).components
-        guard seconds >= 0 else { return 0 }
-        return Int32(min(seconds, 86_400) * 1_000 + attoseconds / 1_000_000_000_000_000 + 1)
     }
 
     // MARK: Delivering

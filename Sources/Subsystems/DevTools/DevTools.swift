@@ -7,7 +7,7 @@
 ///  session.send(command) ──JSON, NUL──▶ socket ──▶ browser
 ///       ▲                                             │
 ///       │ answer                                      ▼
-///  PendingCalls ◀── MessageScanner ◀── MessageFrames ◀── one thread per connection (poll)
+///  PendingCalls ◀── MessageScanner ◀── MessageFrames ◀── an event loop of NIO
 ///  EventQueue   ◀──┘  finds the parts of a message; the receiver decodes them
 ///       └──batches──▶ DevToolsEvents, one bounded queue per subscriber
 /// ```

@@ -1,19 +1,13 @@
-import CLinux
-import Glibc
-import Synchronization
-
-/// A connection to one browser: one socket, one thread, any number of sessions.
+/// A connection to one browser: one socket, any number of sessions.
 package final class DevToolsConnection: Sendable {
     package let limits: DevToolsLimits
     let core: ConnectionCore
 
     /// - Parameter socket: a connected stream socket, whose other end the browser has as descriptors 3 and 4. The connection
     ///   closes it.
-    /// - Throws: ``DevToolsError/Reason/closed`` if no descriptor is left.
-    package init(adopting socket: Int32, limits: DevToolsLimits = DevToolsLimits()) throws(DevToolsError) {
+    package init(adopting socket: Int32, limits: DevToolsLimits = DevToolsLimits()) {
         self.limits = limits
-        core = try ConnectionCore(socket, limits)
-        core.start()
+        core = ConnectionCore(socket, limits)
     }
 
     deinit { core.close("the connection to the browser was released") }

@@ -60,7 +60,7 @@ package struct DevToolsSession: Sendable {
         events([Event.method], capacity: capacity, overflow: overflow)
     }
 
-    /// Calls `body` with each event, in order, on the connection's thread. It must return quickly, because it delays all other
+    /// Calls `body` with each event, in order, on the connection's event loop. It must return quickly, because it delays all other
     /// messages. It can send commands with ``post(_:)``. The subscription ends when the returned value is released.
     package func observe(_ methods: [String], _ body: @escaping @Sendable (DevToolsEventMessage) -> Void)
         -> EventSubscription

@@ -1,5 +1,5 @@
 import AddressPolicy
-import Glibc
+import NIOCore
 import Synchronization
 
 /// A SOCKS 5 port on 127.0.0.1, with its own policy, limits and report.
@@ -14,23 +14,19 @@ package final class EgressListener: Sendable {
     package let port: UInt16
     package let policy: AddressPolicy
     package let limits: EgressLimits
-    let id: UInt64
-    let descriptor: Int32
+    private let loop: EgressLoop
     private let state = Mutex(State())
     private let onRefusal: @Sendable () -> Void
-    private let onClose: @Sendable () -> Void
 
     init(
-        id: UInt64, descriptor: Int32, port: UInt16, policy: AddressPolicy, limits: EgressLimits,
-        onRefusal: @escaping @Sendable () -> Void, onClose: @escaping @Sendable () -> Void
+        port: UInt16, policy: AddressPolicy, limits: EgressLimits, loop: EgressLoop,
+        onRefusal: @escaping @Sendable () -> Void
     ) {
-        self.id = id
-        self.descriptor = descriptor
         self.port = port
         self.policy = policy
         self.limits = limits
         self.onRefusal = onRefusal
-        self.onClose = onClose
+        self.loop = loop
     }
 
     /// For the browser's option `--proxy-server`.
@@ -39,9 +35,9 @@ package final class EgressListener: Sendable {
     package var report: EgressReport { state.withLock { $0.report } }
 
     /// Closes its connections and frees its port, shortly after this returns.
-    package func close() { onClose() }
+    package func close() { loop.eventLoop.execute { self.loop.close(self) } }
 
-    // MARK: Called by the proxy's thread
+    // MARK: Called on the proxy's event loop
 
     /// Counts a new connection; false if the limit is reached.
     func addConnection() -> Bool {

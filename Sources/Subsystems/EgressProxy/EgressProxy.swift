@@ -1,6 +1,5 @@
 import AddressPolicy
-import CLinux
-import Glibc
+import NIOCore
 import Synchronization
 
 /// # EgressProxy
@@ -29,7 +28,7 @@ import Synchronization
 /// machine can connect to it too. The proxy asks the kernel which user opened a connection, and closes those of other users.
 package final class EgressProxy: Sendable {
     private let loop: EgressLoop
-    private let ids = Atomic<UInt64>(0)
+    private let isClosed = Mutex(false)
 
     /// - Parameters:
     ///   - user: the id of the user that browsers run as. Only its connections are accepted.
@@ -45,35 +44,35 @@ package final class EgressProxy: Sendable {
 
     init(user: UInt32, connectionsMax: Int, names: NameResolver) {
         loop = EgressLoop(user: user, connectionsMax: connectionsMax, names: names)
-        startThread(named: "egress") { [loop] in loop.run() }
     }
 
-    deinit { loop.inbox.post(.close(nil)) }
+    deinit { loop.eventLoop.execute { [loop] in loop.closeAll() } }
 
     /// Opens a listener on a free port.
     ///
-    /// - Parameter onRefusal: called on the proxy's thread when the policy refuses a connection.
+    /// - Parameter onRefusal: called on the proxy's event loop when the policy refuses a connection.
     /// - Throws: ``EgressError`` if no port or descriptor is left.
     package func openListener(
         policy: AddressPolicy, limits: EgressLimits = EgressLimits(), onRefusal: @escaping @Sendable () -> Void = {}
     ) throws(EgressError) -> EgressListener {
-        let (descriptor, port) = try Sockets.listen()
-        let id = ids.add(1, ordering: .relaxed).newValue
-        let inbox = loop.inbox
-        let listener = EgressListener(
-            id: id, descriptor: descriptor, port: port, policy: policy, limits: limits, onRefusal: onRefusal,
-            onClose: { inbox.post(.closeListener(id)) })
-        if !inbox.post(.openListener(listener)) {
-            Glibc.close(descriptor)
-            throw EgressError("the proxy is closed")
+        try isClosed.withLock { (isClosed) throws(EgressError) in
+            if isClosed { throw EgressError("the proxy is closed") }
+            let (descriptor, port) = try EgressLoop.listen()
+            let listener = EgressListener(port: port, policy: policy, limits: limits, loop: loop, onRefusal: onRefusal)
+            // Under the lock, so that a later `close()` finds the listener.
+            loop.eventLoop.execute { [loop] in loop.open(listener, descriptor: descriptor) }
+            return listener
         }
-        return listener
     }
 
-    /// Closes all listeners and returns when the thread has ended.
+    /// Closes all listeners and their connections.
     package func close() async {
+        isClosed.withLock { $0 = true }
         await withCheckedContinuation { continuation in
-            if !loop.inbox.post(.close(continuation)) { continuation.resume() }
+            loop.eventLoop.execute { [loop] in
+                loop.closeAll()
+                continuation.resume()
+            }
         }
     }
 }
@@ -81,15 +80,4 @@ package final class EgressProxy: Sendable {
 package struct EgressError: Error, Sendable, Hashable, CustomStringConvertible {
     package let description: String
     init(_ description: String) { self.description = description }
-}
-
-/// A request to the proxy's thread.
-enum EgressMessage: Sendable {
-    case openListener(EgressListener)
-    case closeListener(UInt64)
-    /// The addresses of the host for a waiting connection.
-    case resolved(UInt64, [IPAddress])
-    /// The addresses of the outbound proxy for a waiting connection.
-    case proxyResolved(UInt64, [IPAddress])
-    case close(CheckedContinuation<Void, Never>?)
 }

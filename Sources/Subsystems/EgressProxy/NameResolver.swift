@@ -80,7 +80,7 @@ final class NameResolver: Sendable {
 }
 
 /// Without its threads the proxy would silently block everything, so a failure to start one is fatal.
-func startThread(named name: String, _ body: @escaping @Sendable () -> Void) {
+private func startThread(named name: String, _ body: @escaping @Sendable () -> Void) {
     do { try SystemThread.start(name, body) } catch {
         preconditionFailure("cannot start a thread of the egress proxy: \(error)")
     }

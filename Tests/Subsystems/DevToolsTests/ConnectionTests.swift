@@ -132,7 +132,7 @@ struct ConnectionTests {
         let limits = DevToolsLimits(unsentBytesMax: 4 << 20, commandTimeout: .milliseconds(100))
         var ends: [Int32] = [-1, -1]
         #expect(makeSocketPair(&ends))
-        let connection = try DevToolsConnection(adopting: ends[0], limits: limits)
+        let connection = DevToolsConnection(adopting: ends[0], limits: limits)
         let text = String(repeating: "x", count: 1 << 20)
         var reasons: Set<DevToolsError.Reason> = []
         for _ in 0..<8 {

@@ -33,7 +33,7 @@ final class FakeBrowser: Sendable {
         guard socketpair(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0, &ends) == 0 else {
             throw POSIXError(.EMFILE)
         }
-        let connection = try DevToolsConnection(adopting: ends[0], limits: limits)
+        let connection = DevToolsConnection(adopting: ends[0], limits: limits)
         let browser = FakeBrowser(ends[1], answer)
         Thread.detachNewThread { browser.serve() }
         defer {

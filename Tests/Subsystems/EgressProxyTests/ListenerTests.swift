@@ -213,6 +213,42 @@ struct ListenerTests {
         }
     }
 
+    @Test(
+        "A client that sends without waiting and closes its side gets the whole answer",
+        arguments: [false, true])
+    func halfClosed(isTunnel: Bool) async throws {
+        try await withProxy { proxy in
+            let server = try LoopbackSocket.listening()
+            var policy = try allowingLoopback()
+            if isTunnel {
+                policy.proxy = try OutboundProxy(host: "127.0.0.1", port: server.port, credentials: nil, direct: [])
+            }
+            let listener = try proxy.openListener(policy: policy, limits: patient)
+            try await onThread {
+                let client = try LoopbackSocket.connected(to: listener.port)
+                let host: [UInt8] = isTunnel ? [93, 184, 216, 34] : [127, 0, 0, 1]
+                try client.send([5, 1, 0, 5, 1, 0, 1] + host + [UInt8(server.port >> 8), UInt8(server.port & 0xFF)])
+                let replies = [5, 0] + SocksHandshake.Reply.succeeded.bytes
+                if isTunnel { #expect(try client.receive(exactly: replies.count) == replies) }
+                let request = (0..<20_000).map { UInt8(truncatingIfNeeded: $0) }
+                try client.send(request)
+                client.endSending()
+                let remote = try #require(try server.accept())
+                if isTunnel {
+                    let target = "93.184.216.34:\(server.port)"
+                    let head = Array("CONNECT \(target) HTTP/1.1\r\nHost: \(target)\r\n\r\n".utf8)
+                    #expect(try remote.receive() == head)
+                    try remote.send(Array("HTTP/1.1 200 OK\r\n\r\n".utf8))
+                }
+                #expect(try remote.receiveToEnd() == request)
+                try remote.send([1, 2, 3])
+                remote.endSending()
+                #expect(try client.receiveToEnd() == (isTunnel ? [] : replies) + [1, 2, 3])
+            }
+            try await eventually("the connection is closed") { listener.report.open == 0 }
+        }
+    }
+
     @Test("Each listener has a limit on connections, and so has the proxy")
     func connections() async throws {
         try await PageServer.with {

@@ -12,9 +12,6 @@ extern "C" {
 /// the connection is gone).
 int gaia_peer_user(uint16_t their_port, uint16_t our_port, uint32_t *_Nonnull user);
 
-/// Accepts a connection, close-on-exec and non-blocking, and returns the port at its other end. Returns -1 and errno on failure.
-int gaia_accept(int listener, uint16_t *_Nonnull their_port);
-
 #ifdef __cplusplus
 }
 #endif
