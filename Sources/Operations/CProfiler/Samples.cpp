@@ -16,6 +16,14 @@ __attribute__((constructor)) static void sample_heap(void) {
     if (bytes != nullptr && getenv("TCMALLOC_SAMPLE_PARAMETER") == nullptr) *bytes = 2 << 20;
 }
 
+extern "C" void _swift_stdlib_overrideUnsafeArgvArgc(char **arguments, int count);
+
+// Swift looks for the program's arguments next to the environment. tcmalloc sets a variable when it is loaded, which moves the
+// environment, so Swift would find no arguments.
+__attribute__((constructor)) static void keep_arguments(int count, char **arguments) {
+    _swift_stdlib_overrideUnsafeArgvArgc(arguments, count);
+}
+
 int gaia_profile_file(void) { return memfd_create("profile", MFD_CLOEXEC); }
 
 int gaia_heap_samples(void *context, void (*each)(void *, size_t, const uintptr_t *, size_t)) {
