@@ -3,22 +3,6 @@ import FleetBroker
 import FleetModel
 import Logging
 
-/// The outcome of enqueueing one job.
-package struct EnqueueReport: Sendable {
-    /// A status as in the dispatcher's answers, such as `queued`.
-    package let status: String
-    package let message: String?
-    /// Set if the result was asked for and the fleet has the job.
-    package fileprivate(set) var result: PendingResult?
-
-    package init(status: String, message: String? = nil) { (self.status, self.message) = (status, message) }
-
-    /// Whether the fleet has the job.
-    package var isSafe: Bool { ["queued", "scheduled", "duplicate"].contains(status) }
-    /// Whether sending the job again would not help.
-    package var isFinal: Bool { ["conflict", "invalid"].contains(status) }
-}
-
 /// Keeps the order of groups when jobs are sent in several parts. If a job must be sent again, the later jobs of its group are not
 /// sent: they would overtake it.
 package struct GroupGaps {
@@ -28,13 +12,12 @@ package struct GroupGaps {
 
     /// - Returns: a report for each job, in the same order.
     package mutating func send(
-        _ documents: [JobDocument], with send: ([JobDocument]) async throws -> [EnqueueReport]
-    ) async throws -> [EnqueueReport] {
+        _ documents: [JobDocument], with send: ([JobDocument]) async throws -> [EnqueueResult]
+    ) async throws -> [EnqueueResult] {
         let isHeld = documents.map { $0.isImmediate && $0.job.groupIdentity.map(groups.contains) == true }
         var sent = try await send(zip(documents, isHeld).filter { !$1 }.map(\.0))[...]
-        let held = EnqueueReport(
-            status: "failed", message: "an earlier job of its group was not enqueued; send both again")
-        let reports = isHeld.map { $0 ? held : sent.removeFirst() }
+        let held = "an earlier job of its group was not enqueued; send both again"
+        let reports = zip(documents, isHeld).map { $1 ? EnqueueResult($0.job, .failed, held) : sent.removeFirst() }
         for (document, report) in zip(documents, reports)
         where document.isImmediate && !report.isSafe && !report.isFinal {
             if let group = document.job.groupIdentity { groups.insert(group) }
@@ -122,64 +105,75 @@ package final class BrokerTransport: JobTransport {
     // MARK: Sending
 
     package func send(_ documents: [JobDocument]) async throws -> [PendingResult] {
-        var reports = try await enqueue(documents, withResults: true, within: timeout)
-        // The connection was lost before the confirm. The keys make a second try harmless.
-        let open = reports.indices.filter { reports[$0].status == "unknown" }
-        if !open.isEmpty, !Task.isCancelled {
-            let again = try await enqueue(open.map { documents[$0] }, withResults: true, within: timeout)
-            for (index, report) in zip(open, again) { reports[index] = report }
+        let (reports, results) = try await expectingResults(of: documents, within: timeout) { documents in
+            var reports = try await enqueue(documents, within: timeout)
+            // The connection was lost before the confirm. The keys make a second try harmless.
+            let open = reports.indices.filter { reports[$0].status == .unknown }
+            if !open.isEmpty, !Task.isCancelled {
+                let again = try await enqueue(open.map { documents[$0] }, within: timeout)
+                for (index, report) in zip(open, again) { reports[index] = report }
+            }
+            return reports
         }
         try Self.requireSafe(documents, reports)
-        return reports.compactMap(\.result)
+        return results
     }
 
     package func put(schedule: JobDocument) async throws {
         try Self.requireSafe([schedule], try await request([schedule], within: timeout))
     }
 
-    private static func requireSafe(_ documents: [JobDocument], _ reports: [EnqueueReport]) throws {
+    private static func requireSafe(_ documents: [JobDocument], _ reports: [EnqueueResult]) throws {
         var reasons: [JobIdentity: String] = [:]
         for (document, report) in zip(documents, reports) where !report.isSafe {
             if report.isFinal {
                 throw FleetClientError.rejected(
-                    document.job.identity, reason: report.status, message: report.message ?? "")
+                    document.job.identity, reason: report.status.rawValue, message: report.message ?? "")
             }
-            reasons[document.job.identity] = report.message ?? report.status
+            reasons[document.job.identity] = report.message ?? report.status.rawValue
         }
         guard reasons.isEmpty else { throw FleetClientError.notSent(reasons) }
     }
 
-    /// - Parameters:
-    ///   - withResults: whether to replace the jobs' `reply_to` and `correlation_id`, so that their results come here.
-    ///   - limit: how long to wait for the reply queue, and for the dispatcher.
-    /// - Returns: a report for each job, in the same order.
-    package func enqueue(
-        _ documents: [JobDocument], withResults: Bool, within limit: Duration
-    ) async throws -> [EnqueueReport] {
+    /// Replaces the jobs' `reply_to` and `correlation_id`, so that their results come here, and sends them with `send`.
+    ///
+    /// - Returns: a report for each job, and the results of those that the fleet has.
+    package func expectingResults(
+        of documents: [JobDocument], within limit: Duration, send: ([JobDocument]) async throws -> [EnqueueResult]
+    ) async throws -> (reports: [EnqueueResult], results: [PendingResult]) {
         try await awaitQueue(within: limit)
-        var documents = documents
-        let tickets = withResults ? documents.map { pending.expect($0.job.key) } : []
-        for (index, ticket) in tickets.enumerated() {
-            documents[index] = documents[index].with { ($0.replyTo, $0.correlationID) = (queue.name, ticket.id) }
+        let tickets = documents.map { pending.expect($0.job.key) }
+        let documents = zip(documents, tickets).map { document, ticket in
+            document.with { ($0.replyTo, $0.correlationID) = (queue.name, ticket.id) }
         }
+        let reports = try await send(documents)
+        var results: [PendingResult] = []
+        for (index, ticket) in tickets.enumerated() where reports[index].isSafe {
+            // A repeat does not start a delayed job early, because the ledger has the job by now.
+            pending.confirmed(ticket, again: documents[index].job.message())
+            results.append { [pending] limit in try await pending.reply(to: ticket, within: limit) }
+        }
+        return (reports, results)
+    }
+
+    /// - Parameter limit: how long to wait for the reply queue, and for the dispatcher.
+    /// - Returns: a report for each job, in the same order.
+    package func enqueue(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueResult] {
+        try await awaitQueue(within: limit)
         // Only the dispatcher can refuse a job together with its upstream job.
         let dependencies = RequestDependencies(documents)
         let isDirect = documents.indices.map { documents[$0].isDirect && !dependencies.isUpstream($0) }
         var now = await producer.enqueue(zip(documents, isDirect).filter(\.1).map(\.0.job))[...]
         var later = try await request(zip(documents, isDirect).filter { !$1 }.map(\.0), within: limit)[...]
-        var reports = isDirect.map { $0 ? EnqueueReport(now.removeFirst()) : later.removeFirst() }
-        for (index, ticket) in tickets.enumerated() where reports[index].isSafe {
-            // A repeat does not start a delayed job early, because the ledger has the job by now.
-            pending.confirmed(ticket, again: documents[index].job.message())
-            reports[index].result = { [pending] limit in try await pending.reply(to: ticket, within: limit) }
+        return zip(documents, isDirect).map {
+            $1 ? EnqueueResult($0.job, outcome: now.removeFirst()) : later.removeFirst()
         }
-        return reports
     }
 
     /// Asks the dispatcher to enqueue the jobs, in as many requests as their size needs. Each request has the time limit, and the trace
     /// context of its first job.
-    package func request(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueReport] {
-        try await EnqueueReport.inParts(documents, jobsMax: EnqueueRequest.jobsMax, bytesMax: Self.requestBytes) {
+    package func request(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueResult] {
+        try await EnqueueResult.inParts(documents, jobsMax: EnqueueRequest.jobsMax, bytesMax: Self.requestBytes) {
             try await requestPart($0, within: limit)
         }
     }
@@ -187,15 +181,15 @@ package final class BrokerTransport: JobTransport {
     /// Larger requests are split. This is a quarter of the largest message that RabbitMQ 4 takes by default.
     private static let requestBytes = 4 << 20
 
-    private func requestPart(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueReport] {
+    private func requestPart(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueResult] {
         guard let first = documents.first else { return [] }
         let body = "{\"jobs\":[" + documents.map(\.line).joined(separator: ",") + "]}"
         let (outcome, answer) = try await ask(Array(body.utf8), traceparent: first.job.traceparent, within: limit)
-        guard let answer else { return documents.map { _ in EnqueueReport(outcome) } }
+        guard let answer else { return documents.map { EnqueueResult($0.job, outcome: outcome) } }
         guard let jobs = answer["jobs"]?.elements, jobs.count == documents.count else {
-            return documents.map { _ in EnqueueReport(status: "failed", message: Self.refusal(answer)) }
+            return documents.map { EnqueueResult($0.job, .failed, Self.refusal(answer)) }
         }
-        return jobs.map { EnqueueReport(answer: $0) }
+        return zip(documents, jobs).map { EnqueueResult($0.job, answer: $1) }
     }
 
     package func send(_ signal: JobSignal) async throws {
@@ -251,23 +245,18 @@ package final class BrokerTransport: JobTransport {
     }
 }
 
-extension EnqueueReport {
-    /// Reads what the fleet has answered for one job.
-    package init(answer: RawJSON) {
-        self.init(status: answer["status"]?.string ?? "unknown", message: answer["message"]?.string)
-    }
-
+extension EnqueueResult {
     /// Sends jobs in as many requests as their size needs.
     package static func inParts(
-        _ documents: [JobDocument], jobsMax: Int, bytesMax: Int, send: ([JobDocument]) async throws -> [EnqueueReport]
-    ) async throws -> [EnqueueReport] {
+        _ documents: [JobDocument], jobsMax: Int, bytesMax: Int, send: ([JobDocument]) async throws -> [EnqueueResult]
+    ) async throws -> [EnqueueResult] {
         let sizes = documents.map(\.line.utf8.count)
         if documents.count <= jobsMax, sizes.reduce(0, +) <= bytesMax {
             return try await send(documents)
         }
         // The fleet sees one part at a time. So upstream jobs go first, and their refusals are passed on here.
         var dependencies = RequestDependencies(documents)
-        var reports = [EnqueueReport?](repeating: nil, count: documents.count)
+        var reports = [EnqueueResult?](repeating: nil, count: documents.count)
         var open = dependencies.upstreamFirst[...]
         var gaps = GroupGaps()
         while !open.isEmpty {
@@ -290,21 +279,17 @@ extension EnqueueReport {
                 reports[line] = report
                 guard !report.isSafe else { continue }
                 for refusal in dependencies.refuseDependents(of: line) {
-                    reports[refusal.line] = EnqueueReport(
-                        status: report.isFinal ? "invalid" : "failed", message: refusal.message)
+                    reports[refusal.line] = EnqueueResult(
+                        documents[refusal.line].job, report.isFinal ? .invalid : .failed, refusal.message)
                 }
             }
         }
         let cycle = "the job is part of a cycle, or waits for one; remove the cycle from 'after'"
-        return reports.map { $0 ?? EnqueueReport(status: "invalid", message: cycle) }
+        return zip(documents, reports).map { $1 ?? EnqueueResult($0.job, .invalid, cycle) }
     }
 
-    fileprivate init(_ outcome: EnqueueOutcome) {
-        switch outcome {
-        case .queued: self.init(status: "queued")
-        case .failed(let reason): self.init(status: "failed", message: reason)
-        case .unknown(let reason):
-            self.init(status: "unknown", message: "it may or may not be enqueued; send it again: \(reason)")
-        }
+    fileprivate init(_ job: Job, outcome: EnqueueOutcome) {
+        self.init(job, .queued)
+        note(outcome)
     }
 }

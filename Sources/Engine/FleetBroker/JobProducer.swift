@@ -126,3 +126,15 @@ package enum EnqueueOutcome: Sendable, Equatable {
         }
     }
 }
+
+extension EnqueueResult {
+    /// Notes what the broker has answered for the job, or for the request that has it.
+    package mutating func note(_ outcome: EnqueueOutcome) {
+        switch outcome {
+        case .queued: break
+        case .failed(let reason): (status, message) = (.failed, reason)
+        case .unknown(let reason):
+            (status, message) = (.unknown, "the job may be enqueued or not; send the request again: \(reason)")
+        }
+    }
+}

@@ -32,6 +32,8 @@ final class EnqueueService: Sendable {
 
     /// How long to wait for broker or database before the jobs of a request are reported as failed.
     static let patience: Duration = .seconds(30)
+    /// How long immediate jobs wait for the ledger. They must reach their queues also while the database is unreachable.
+    private static let ledgerWait: Duration = .seconds(5)
 
     init(
         store: FleetStore, publisher: AMQPPublisher, consumer: AMQPConsumer, name: String, payloadBytesMax: Int,
@@ -40,7 +42,8 @@ final class EnqueueService: Sendable {
         (self.store, self.metrics) = (store, metrics)
         deadLetters = DeadLettering(store: store, publisher: publisher, name: name, logger: logger)
         enqueuer = Enqueuer(
-            store: store, publisher: publisher, payloadBytesMax: payloadBytesMax, check: check, patience: Self.patience)
+            ledger: store, publisher: publisher, payloadBytesMax: payloadBytesMax, check: check,
+            patience: Self.patience, uncheckedAfter: Self.ledgerWait)
         self.publisher = publisher
         self.consumer = consumer
         self.logger = logger
@@ -115,7 +118,7 @@ final class EnqueueService: Sendable {
         defer { span.end() }
         let lines = await enqueuer.enqueue(
             jobs, producer: delivery.properties.appID,
-            traceparent: tracer.traceparent(of: span.context) ?? traceparent, repeats: .published)
+            traceparent: tracer.traceparent(of: span.context) ?? traceparent)
         metrics.answered(lines)
         let body = "{\"jobs\":[" + lines.map(\.document).joined(separator: ",") + "]}"
         let flawed = lines.filter { !$0.isSafe }

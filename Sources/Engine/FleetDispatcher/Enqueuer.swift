@@ -4,97 +4,10 @@ import FleetModel
 import FleetObservability
 import FleetStore
 import PostgresClient
+import Synchronization
 import Tracing
 
-/// The result for one job of an enqueue request.
-package struct EnqueueResult: Sendable, Equatable {
-    package enum Status: String, Sendable, CaseIterable {
-        /// The job can run now. The broker has confirmed it, or the ledger has it.
-        case queued
-        /// The delayed or waiting job, or the schedule, is in the ledger.
-        case scheduled
-        /// The same job was enqueued before, or the same schedule exists.
-        case duplicate
-        /// The key belongs to another job.
-        case conflict
-        /// The job cannot run, for example because the fleet does not know its type.
-        case invalid
-        /// The job was not enqueued. Send the request again later.
-        case failed
-        /// The connection was lost before the broker confirmed, so the job may be enqueued or not. Send the request again; the
-        /// key makes that harmless.
-        case unknown
-    }
-
-    package let key: String
-    package let type: String
-    package fileprivate(set) var status: Status
-    /// The reason, if the status alone does not say it.
-    package fileprivate(set) var message: String?
-    /// The next tick of a schedule, as ISO 8601 in UTC.
-    package fileprivate(set) var nextAt: String?
-
-    package init(key: String, type: String, status: Status, message: String? = nil) {
-        (self.key, self.type, self.status, self.message) = (key, type, status, message)
-    }
-
-    /// The answer for a job that could not be read.
-    package init(_ error: InvalidJobDocument) {
-        self.init(key: "", type: "", status: .invalid, message: error.description)
-    }
-
-    /// Why the job was refused, for programs. Nil if it was not.
-    package var code: String? {
-        switch status {
-        case .queued, .scheduled, .duplicate: nil
-        case .conflict: "key_conflict"
-        case .invalid: "invalid_job"
-        case .failed: "not_enqueued"
-        case .unknown: "not_confirmed"
-        }
-    }
-
-    /// Whether the job is stored in the broker or the ledger.
-    package var isSafe: Bool { code == nil }
-
-    /// JSON text of one object, the same over AMQP, over HTTP and from commands.
-    package var document: String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("key", key)
-        json.member("type", type)
-        json.member("status", status.rawValue)
-        if let code { json.member("code", code) }
-        if let message { json.member("message", message) }
-        if let nextAt { json.member("next_at", nextAt) }
-        json.endObject()
-        return json.text
-    }
-}
-
 extension EnqueueResult {
-    /// The answers for immediate jobs whose key the ledger or an earlier job of the request has. Nil for a new job.
-    ///
-    /// - Parameter standing: from ``FleetStore/compareWithLedger(_:)``.
-    package static func repeats(among documents: [JobDocument], standing: [ScheduleAnswer?]) -> [EnqueueResult?] {
-        var first: [JobIdentity: JobDocument] = [:]
-        return zip(documents, standing).map { document, answer -> EnqueueResult? in
-            var line = EnqueueResult(key: document.job.key, type: document.job.type.name, status: .queued)
-            if let answer {
-                line.note(answer, of: document)
-            } else if let earlier = first[document.job.identity] {
-                let isSame = earlier.job.type == document.job.type && RawJSON.areSame(earlier.payload, document.payload)
-                line.status = isSame ? .duplicate : .conflict
-                line.message =
-                    isSame ? "the request has this job twice" : "another job in this request has the same key"
-            } else {
-                first[document.job.identity] = document
-                return nil
-            }
-            return line
-        }
-    }
-
     fileprivate mutating func note(_ answer: ScheduleAnswer, of document: JobDocument) {
         switch answer {
         case .scheduled: status = .scheduled
@@ -120,47 +33,67 @@ extension JobDocument {
     }
 }
 
-/// Enqueues the jobs of a request, which came over AMQP or HTTP. Immediate jobs are published to the broker. Delayed jobs and
+/// What an ``Enqueuer`` reads from the ledger.
+package protocol LedgerReader: Sendable {
+    /// The types that the fleet knows. The reader may leave out those that are not wanted.
+    func knownTypes(for wanted: Set<JobType>) async throws -> KnownTypes
+    /// The records of the known types, and the definitions that the reader has of them.
+    func typeDetails() async throws -> (records: [JobTypeRecord], definitions: [JobDefinition])
+    func schemas(of type: JobType) async throws -> [String]
+    func compareWithLedger(_ documents: [JobDocument]) async throws -> [ScheduleAnswer?]
+}
+
+extension FleetStore: LedgerReader {
+    package func knownTypes(for _: Set<JobType>) async throws -> KnownTypes { try await knownTypes() }
+    package func typeDetails() async throws -> (records: [JobTypeRecord], definitions: [JobDefinition]) {
+        (try await jobTypes(), [])
+    }
+}
+
+/// Enqueues the jobs of `gaia enqueue`, and of requests over HTTP and AMQP. Immediate jobs are published to the broker. Delayed jobs and
 /// schedules are written to the ledger. Jobs that no worker could run are refused. It returns after broker or ledger have
-/// confirmed.
+/// confirmed. A repeat is answered from the ledger, and is published again only if its `reply_to` must get the result.
 ///
 /// A job is refused if it waits for a refused job of the same request. So an immediate job that others in the request wait for is
 /// written to the ledger too, in one transaction with them: only the ledger can tell that its key is taken, and can take it.
 ///
 /// So is a job with a priority, a group or an expiry: see `JobDocument.isDirect`.
-package struct Enqueuer: Sendable {
-    /// What to do with an immediate job that the ledger already has.
-    package enum Repeats: Sendable {
-        /// Publish it like any other, without reading the ledger. A worker finds out that it is a repeat, and sends the stored
-        /// result to its `reply_to`.
-        case published
-        /// Answer from the ledger. Publish the repeat only if it has a `reply_to` that must get the result.
-        ///
-        /// - Parameter newTo: the `reply_to` for new immediate jobs that have none.
-        case answered(newTo: String? = nil)
-    }
+package final class Enqueuer: Sendable {
+    /// Sends jobs that have passed the checks. It returns a result for each, in the same order.
+    package typealias Relay = ([JobDocument]) async throws -> [EnqueueResult]
 
-    private let store: FleetStore
+    private let ledger: any LedgerReader
     private let publisher: AMQPPublisher?
     private let payloadBytesMax: Int
     private let patience: Duration
     private let known: KnownTypesCache
+    private let uncheckedAfter: Duration?
+    /// When the ledger last failed to compare jobs. Without a pause, each further request would wait for it again.
+    private let ledgerFailedAt = Mutex<ContinuousClock.Instant?>(nil)
+    private static let ledgerPause: Duration = .seconds(10)
 
     /// The most schedules in one request. Each needs its own statements.
     package static let schedulesMax = 100
 
     /// - Parameters:
-    ///   - publisher: nil if the requests have only schedules.
+    ///   - ledger: a `FleetStore`, unless each request has a relay.
+    ///   - publisher: nil if the requests have a relay, or only schedules.
     ///   - patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
     ///     time limit for the broker.
+    ///   - uncheckedAfter: if the ledger does not answer in this time, immediate jobs are published anyway, and a worker finds the
+    ///     repeats among them. With nil, they fail.
     package init(
-        store: FleetStore, publisher: AMQPPublisher?, payloadBytesMax: Int, check: JobCheck, patience: Duration
+        ledger: any LedgerReader, publisher: AMQPPublisher?, payloadBytesMax: Int, check: JobCheck, patience: Duration,
+        uncheckedAfter: Duration? = nil
     ) {
-        self.store = store
-        self.publisher = publisher
-        self.payloadBytesMax = payloadBytesMax
-        self.patience = patience
-        known = KnownTypesCache(store: store, check: check)
+        (self.ledger, self.publisher, self.payloadBytesMax) = (ledger, publisher, payloadBytesMax)
+        (self.patience, self.uncheckedAfter) = (patience, uncheckedAfter)
+        known = KnownTypesCache(ledger: ledger, check: check)
+    }
+
+    private var store: FleetStore {
+        guard let store = ledger as? FleetStore else { preconditionFailure("without a store, a request needs a relay") }
+        return store
     }
 
     /// Reads the known job types, so that requests can be served while the database is unreachable.
@@ -182,24 +115,26 @@ package struct Enqueuer: Sendable {
     /// - Parameters:
     ///   - producer: the sender, which is stored with the jobs.
     ///   - traceparent: the trace context of the request, for the jobs that have none.
+    ///   - newTo: the `reply_to` for new immediate jobs that have none.
+    ///   - relay: for a process that cannot write to the ledger. It must pass the jobs that need the ledger on to the dispatcher.
     /// - Returns: a result for each job, in the same order.
     package func enqueue(
         _ jobs: [Result<JobDocument, InvalidJobDocument>], producer: String?, traceparent: String? = nil,
-        repeats: Repeats
-    ) async -> [EnqueueResult] {
+        newTo: String? = nil, relay: Relay? = nil
+    ) async rethrows -> [EnqueueResult] {
         var lines: [EnqueueResult] = []
         var (now, later, schedules): ([Entry], [Entry], [Entry]) = ([], [], [])
         // Invalid jobs are reported below.
         var dependencies = RequestDependencies(jobs.map { try? $0.get() })
         let end = ContinuousClock.now + patience
-        let (refusals, unknownUpstream) = await refusals(jobs, repeats, until: end)
+        let (refusals, unknownUpstream) = await refusals(jobs, isRelayed: relay != nil, until: end)
         var flaws = await known.refusals(of: jobs.compactMap { try? $0.get() })[...]
         for (index, element) in jobs.enumerated() {
             switch element {
             case .failure(let error):
                 lines.append(EnqueueResult(error))
             case .success(let document):
-                var line = EnqueueResult(key: document.job.key, type: document.job.type.name, status: .queued)
+                var line = EnqueueResult(document.job, .queued)
                 let entry = (
                     index,
                     document.with {
@@ -211,7 +146,7 @@ package struct Enqueuer: Sendable {
                 if let flaw = document.flaw(inSizeOver: payloadBytesMax) ?? document.job.flawInOrder ?? flaw {
                     line.status = .invalid
                     line.message = flaw
-                } else if let refusal = refusals[document.job.type] {
+                } else if let refusal = refusals[document.job.type], relay == nil || document.isImmediate {
                     line.status = refusal.status
                     line.message = refusal.message
                 } else if !unknownUpstream.isEmpty,
@@ -235,6 +170,16 @@ package struct Enqueuer: Sendable {
                 lines.append(line)
             }
         }
+        for case .failure(let error) in jobs { refuse(dependencies.refuseDependents(of: error), as: .invalid, &lines) }
+        if relay != nil {
+            refuseDependents(of: Array(lines.indices), &dependencies, &lines)
+            let others = (later + schedules).filter { lines[$0.line].isSafe }
+            let open = (await look(now, newTo: newTo, until: end, &lines) + others).sorted { $0.line < $1.line }
+            let results = try await relay?(open.map(\.document)) ?? []
+            // A repeat that was published again stays a duplicate.
+            for (entry, result) in zip(open, results) where result.status != .queued { lines[entry.line] = result }
+            return lines
+        }
         for (index, schedule) in schedules.enumerated() {
             if let error = await put(schedule, until: end, &lines), ContinuousClock.now >= end {
                 // The database is unreachable. Do not wait again for each of the others.
@@ -242,13 +187,8 @@ package struct Enqueuer: Sendable {
                 break
             }
         }
-        for case .failure(let error) in jobs { refuse(dependencies.refuseDependents(of: error), as: .invalid, &lines) }
-        switch repeats {
-        case .published: await schedule(later, newTo: nil, &dependencies, until: end, &lines)
-        case .answered(let newTo):
-            await schedule(later, newTo: newTo, &dependencies, until: end, &lines)
-            now = await look(now, newTo: newTo, until: end, &lines)
-        }
+        await schedule(later, newTo: newTo, &dependencies, until: end, &lines)
+        now = await look(now, newTo: newTo, until: end, &lines)
         await publish(now, &lines)
         return lines
     }
@@ -259,17 +199,19 @@ package struct Enqueuer: Sendable {
     private static let suggestionsMax = 20
 
     /// The types whose jobs are refused, and why; and the subsystems of upstream jobs that do not exist.
+    ///
+    /// - Parameter isRelayed: whether the dispatcher checks scheduled jobs and upstream jobs. It may know more types.
     private func refusals(
-        _ jobs: [Result<JobDocument, InvalidJobDocument>], _ repeats: Repeats, until end: ContinuousClock.Instant
+        _ jobs: [Result<JobDocument, InvalidJobDocument>], isRelayed: Bool, until end: ContinuousClock.Instant
     ) async -> ([JobType: (status: EnqueueResult.Status, message: String)], Set<String>) {
         var refusals: [JobType: (status: EnqueueResult.Status, message: String)] = [:]
         var wanted: Set<JobType> = []
         var (upstream, unknownUpstream): (Set<String>, Set<String>) = ([], [])
         for case .success(let document) in jobs {
-            wanted.insert(document.job.type)
-            upstream.formUnion(document.after.lazy.map(\.subsystem))
+            if !isRelayed || document.isImmediate { wanted.insert(document.job.type) }
+            if !isRelayed { upstream.formUnion(document.after.lazy.map(\.subsystem)) }
         }
-        let toleratesAge = if case .published = repeats { true } else { false }
+        let toleratesAge = uncheckedAfter != nil
         // The other jobs need the database anyway.
         let isAnyDirect = jobs.contains { (try? $0.get())?.isDirect == true }
         do {
@@ -371,7 +313,7 @@ package struct Enqueuer: Sendable {
     private func refuseDependents(
         of candidates: [Int], _ dependencies: inout RequestDependencies, _ lines: inout [EnqueueResult]
     ) {
-        for line in candidates where [.conflict, .invalid].contains(lines[line].status) {
+        for line in candidates where lines[line].isFinal {
             refuse(dependencies.refuseDependents(of: line), as: .invalid, &lines)
         }
         for line in candidates where !lines[line].isSafe {
@@ -398,23 +340,55 @@ package struct Enqueuer: Sendable {
         _ now: [Entry], newTo: String?, until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
     ) async -> [Entry] {
         if now.isEmpty { return [] }
-        let standing: [ScheduleAnswer?]
-        do {
-            standing = try await patiently(until: end) { try await self.store.compareWithLedger(now.map(\.document)) }
-        } catch {
+        let standing: [ScheduleAnswer?]?
+        do { standing = try await compare(now.map(\.document), until: end) } catch {
             fail(now, error, &lines)
             return []
         }
         var open: [Entry] = []
-        for (entry, known) in zip(now, EnqueueResult.repeats(among: now.map(\.document), standing: standing)) {
-            guard let known else {
-                open.append((entry.line, entry.document.with { $0.replyTo = $0.replyTo ?? newTo }))
+        var first: [JobIdentity: JobDocument] = [:]
+        for (index, (line, document)) in now.enumerated() {
+            if let answer = standing?[index] {
+                lines[line].note(answer, of: document)
+            } else if let earlier = first[document.job.identity] {
+                let isSame = earlier.job.type == document.job.type && RawJSON.areSame(earlier.payload, document.payload)
+                lines[line].status = isSame ? .duplicate : .conflict
+                lines[line].message =
+                    isSame ? "the request has this job twice" : "another job in this request has the same key"
+            } else {
+                first[document.job.identity] = document
+                if standing == nil { lines[line].message = Self.unchecked }
+                open.append((line, document.with { $0.replyTo = $0.replyTo ?? newTo }))
                 continue
             }
-            lines[entry.line] = known
-            if known.isSafe, entry.document.job.replyTo != nil { open.append(entry) }
+            if lines[line].isSafe, document.job.replyTo != nil { open.append((line, document)) }
         }
         return open
+    }
+
+    private static let unchecked = "the ledger could not be read, so a worker checks whether the key is taken"
+
+    /// - Returns: nil if the ledger does not answer, and the jobs can be published without it.
+    private func compare(_ documents: [JobDocument], until end: ContinuousClock.Instant) async throws
+        -> [ScheduleAnswer?]?
+    {
+        guard let limit = uncheckedAfter else {
+            return try await patiently(until: end) { try await self.ledger.compareWithLedger(documents) }
+        }
+        if let failedAt = ledgerFailedAt.withLock({ $0 }), .now - failedAt < Self.ledgerPause { return nil }
+        let standing = await withTaskGroup(of: [ScheduleAnswer?]?.self) { group in
+            // `try?`: the results say that the keys were not checked.
+            group.addTask { try? await self.ledger.compareWithLedger(documents) }
+            group.addTask {
+                // Cancellation ends the sleep when the ledger has answered.
+                try? await Task.sleep(for: limit)
+                return nil
+            }
+            defer { group.cancelAll() }
+            return await group.next().flatMap { $0 }
+        }
+        if standing == nil { ledgerFailedAt.withLock { $0 = .now } }
+        return standing
     }
 
     private func publish(_ now: [Entry], _ lines: inout [EnqueueResult]) async {
@@ -428,17 +402,7 @@ package struct Enqueuer: Sendable {
         }
         let outcomes = await publisher.publish(jobs.map { $0.message(publishedAt: time) })
         for (span, outcome) in zip(spans, outcomes) { JobSpan.end(span, EnqueueOutcome(outcome)) }
-        for (entry, outcome) in zip(now, outcomes) {
-            switch EnqueueOutcome(outcome) {
-            case .queued: break
-            case .failed(let reason):
-                lines[entry.line].status = .failed
-                lines[entry.line].message = reason
-            case .unknown(let reason):
-                lines[entry.line].status = .unknown
-                lines[entry.line].message = "the job may be enqueued or not; send the request again: \(reason)"
-            }
-        }
+        for (entry, outcome) in zip(now, outcomes) { lines[entry.line].note(EnqueueOutcome(outcome)) }
     }
 
     // MARK: The database

@@ -4,7 +4,7 @@ import Synchronization
 
 /// A cache of the job types that the fleet knows, so that enqueue requests do not need a query each.
 final class KnownTypesCache: Sendable {
-    private let store: FleetStore
+    private let ledger: any LedgerReader
     private let state = Mutex<(types: KnownTypes, readAt: ContinuousClock.Instant)?>(nil)
     private let checking: Mutex<(check: JobCheck, readAt: ContinuousClock.Instant?)>
 
@@ -13,8 +13,8 @@ final class KnownTypesCache: Sendable {
     /// The lifetime for jobs of a subsystem without known types, whose first worker can register them at any moment.
     private static let lifetimeWithoutTypes: Duration = .milliseconds(200)
 
-    init(store: FleetStore, check: JobCheck) {
-        self.store = store
+    init(ledger: any LedgerReader, check: JobCheck) {
+        self.ledger = ledger
         checking = Mutex((check, nil))
     }
 
@@ -22,7 +22,7 @@ final class KnownTypesCache: Sendable {
     func refusals(of documents: [JobDocument]) async -> [String?] {
         let check = checking.withLock { $0.check }
         // Without the database, any release may run by now, so the worker decides: the schema `true` allows everything.
-        return await check.refusals(of: documents) { (try? await store.schemas(of: $0)) ?? ["true"] }
+        return await check.refusals(of: documents) { (try? await ledger.schemas(of: $0)) ?? ["true"] }
     }
 
     func add(_ definitions: [JobDefinition]) { checking.withLock { $0.check.add(definitions) } }
@@ -31,12 +31,13 @@ final class KnownTypesCache: Sendable {
     var last: KnownTypes { state.withLock { $0?.types } ?? KnownTypes() }
 
     @discardableResult
-    func refresh() async throws -> KnownTypes {
-        let types = try await store.knownTypes()
+    func refresh(for wanted: Set<JobType> = []) async throws -> KnownTypes {
+        let types = try await ledger.knownTypes(for: wanted)
         // Schemas are large, and each request with a misspelt type leads here.
         if types != last || checking.withLock({ $0.readAt.map { .now - $0 >= Self.lifetime } ?? true }) {
-            let records = try await store.jobTypes()
+            let (records, definitions) = try await ledger.typeDetails()
             checking.withLock {
+                $0.check.add(definitions)
                 $0.check.follow(records)
                 $0.readAt = .now
             }
@@ -60,6 +61,6 @@ final class KnownTypesCache: Sendable {
                 wanted.allSatisfy { types.types.contains($0.name) } ? Self.lifetime : Self.lifetimeWithoutTypes
             if toleratesAge || .now - readAt < lifetime { return types }
         }
-        return try await refresh()
+        return try await refresh(for: Set(wanted))
     }
 }

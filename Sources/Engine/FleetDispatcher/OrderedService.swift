@@ -41,7 +41,7 @@ struct OrderedService: Sendable {
         self.publisher = publisher
         self.configuration = configuration
         self.logger = logger
-        known = KnownTypesCache(store: store, check: configuration.jobCheck)
+        known = KnownTypesCache(ledger: store, check: configuration.jobCheck)
         deadLetters = DeadLettering(store: store, publisher: publisher, name: configuration.name, logger: logger)
     }
 

@@ -1,4 +1,5 @@
 import CoreMetrics
+import FleetModel
 
 /// Counts enqueue requests, and their jobs by status.
 struct RequestMetrics: Sendable {

@@ -133,7 +133,7 @@ package final class JobAPI: WebPart {
         async -> [EnqueueResult]
     {
         let lines = await context.enqueuer.enqueue(
-            jobs, producer: Self.producer, traceparent: call.traceparent, repeats: .answered(newTo: queue))
+            jobs, producer: Self.producer, traceparent: call.traceparent, newTo: queue)
         for case (.success(let document), let line) in zip(jobs, lines) {
             // A repeat with `reply_to` is published again.
             let isPublishedAgain = line.status == .duplicate && document.cron == nil && document.job.replyTo != nil

@@ -2,7 +2,6 @@ import AMQPClient
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
-import FleetDispatcher
 import FleetHost
 import FleetModel
 import Foundation
@@ -114,11 +113,12 @@ struct EnqueueCommand: AsyncParsableCommand {
         -> Bool
     {
         let job = document.job
-        let named = document.with { $0.producer = "gaia enqueue" }
         let (report, result) =
-            wait ? try await sendAndWait(named, sender, settings) : (try await sender.send([named])[0], nil)
+            wait ? try await sendAndWait(document, sender, settings) : (try await sender.send([document])[0], nil)
         guard let result else {
-            print(job, report)
+            let words: PrintableText =
+                "\(job.identity) \(report.status.rawValue)" + (report.message.map { ": \($0)" } ?? "")
+            Terminal.print(json ? PrintableText(json: report.document) : words)
             return report.isSafe
         }
         // Print the output or the error unchanged.
@@ -129,7 +129,7 @@ struct EnqueueCommand: AsyncParsableCommand {
     }
 
     private func sendAndWait(_ document: JobDocument, _ sender: any JobSender, _ settings: FleetConfiguration)
-        async throws -> (report: EnqueueReport, result: RawJSON?)
+        async throws -> (report: EnqueueResult, result: RawJSON?)
     {
         // The end of the wait cancels it.
         async let _ = sayIfUnserved(document.job.type.subsystem, settings)
@@ -148,15 +148,6 @@ struct EnqueueCommand: AsyncParsableCommand {
             guard !Task.isCancelled, case let needs?? = settings.features.workerNeeds[subsystem] else { return }
             Terminal.error("gaia: still waiting; only a worker that has \(needs) serves \(subsystem)")
         }
-    }
-
-    private func print(_ job: Job, _ report: EnqueueReport) {
-        guard json else {
-            return Terminal.print("\(job.identity) \(report.status)" + (report.message.map { ": \($0)" } ?? ""))
-        }
-        let status = EnqueueResult.Status(rawValue: report.status) ?? .unknown
-        let line = EnqueueResult(key: job.key, type: job.type.name, status: status, message: report.message)
-        Terminal.print(PrintableText(json: line.document))
     }
 
     private func document() throws -> JobDocument {
@@ -230,13 +221,13 @@ struct EnqueueCommand: AsyncParsableCommand {
             ) { try await gaps.send($0, with: sender.send) }
             defer { documents = [] }
             for ((number, document), outcome) in zip(documents, outcomes) {
-                counts[outcome.status, default: 0] += 1
+                counts[outcome.status.rawValue, default: 0] += 1
                 if !outcome.isSafe {
                     isComplete = false
                     if upstream?.contains(document.job.identity) ?? true, document.cron == nil {
                         refused.append((document.job.identity, outcome.isFinal))
                     }
-                    Terminal.error("line \(number): \(outcome.status): \(outcome.message ?? "")")
+                    Terminal.error("line \(number): \(outcome.status.rawValue): \(outcome.message ?? "")")
                 }
             }
             // Stop here, because each further batch would also wait for the timeout.
@@ -255,7 +246,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         while let line = try lines.next() {
             if line.bytes.allSatisfy({ $0 == 0x20 || $0 == 0x09 || $0 == 0x0D }) { continue }
             do {
-                let document = try JobDocument(line.bytes).joining(runName).with { $0.producer = "gaia enqueue" }
+                let document = try JobDocument(line.bytes).joining(runName)
                 // A job of a group must keep its place in the file.
                 if let upstream,
                     !document.after.isEmpty || document.job.group == nil && upstream.contains(document.job.identity)
@@ -284,6 +275,31 @@ struct EnqueueCommand: AsyncParsableCommand {
             Terminal.print(text.isEmpty ? "no jobs" : text.joined(separator: ", "))
         }
         return isComplete
+    }
+}
+
+extension [JobDocument] {
+    /// Sends the jobs that wait for no job that was refused earlier in their file.
+    ///
+    /// - Parameters:
+    ///   - invalid: the jobs that could not be read.
+    ///   - refused: the other refused jobs, and whether each was refused for good.
+    fileprivate func sendAccepted(
+        invalid: [InvalidJobDocument], refused: [(job: JobIdentity, isFinal: Bool)],
+        _ send: ([JobDocument]) async throws -> [EnqueueResult]
+    ) async throws -> [EnqueueResult] {
+        var dependencies = RequestDependencies(self)
+        var reports = [EnqueueResult?](repeating: nil, count: count)
+        func note(_ refusals: [RequestDependencies.Refusal], as status: EnqueueResult.Status) {
+            for refusal in refusals {
+                reports[refusal.line] = EnqueueResult(self[refusal.line].job, status, refusal.message)
+            }
+        }
+        for job in invalid { note(dependencies.refuseDependents(of: job), as: .invalid) }
+        for (job, isFinal) in refused where isFinal { note(dependencies.refuseDependents(of: job), as: .invalid) }
+        for (job, _) in refused { note(dependencies.refuseDependents(of: job), as: .failed) }
+        var sent = try await send(zip(self, reports).filter { $1 == nil }.map(\.0))[...]
+        return reports.map { $0 ?? sent.removeFirst() }
     }
 }
 

@@ -13,24 +13,24 @@ struct RemoteSender: JobSender {
     private static let jobsMax = 1_000
     private static let requestBytes = 2 << 20
 
-    func send(_ documents: [JobDocument]) async throws -> [EnqueueReport] {
-        try await EnqueueReport.inParts(documents, jobsMax: Self.jobsMax, bytesMax: Self.requestBytes) { part in
+    func send(_ documents: [JobDocument]) async throws -> [EnqueueResult] {
+        try await EnqueueResult.inParts(documents, jobsMax: Self.jobsMax, bytesMax: Self.requestBytes) { part in
             if part.isEmpty { return [] }
             let answer = try await post("{\"jobs\":[" + part.map(\.line).joined(separator: ",") + "]}")
             guard let jobs = (answer["jobs"] ?? answer).elements, jobs.count == part.count else {
                 throw ProcessFailure(.unavailable, "the answer does not list the jobs; check GAIA_URL")
             }
-            return jobs.map { EnqueueReport(answer: $0) }
+            return zip(part, jobs).map { EnqueueResult($0.job, answer: $1) }
         }
     }
 
-    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: RawJSON?) {
+    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueResult, result: RawJSON?) {
         let end = ContinuousClock.now + timeout
         var answer = try await post(document.line, wait: RemoteFleet.wait(until: end))
         // A user's token gets a key of its own.
         let job = JobIdentity(subsystem: document.job.type.subsystem, key: answer["key"]?.string ?? document.job.key)
         if answer["state"] == nil {
-            let report = EnqueueReport(answer: answer)
+            let report = EnqueueResult(document.job, answer: answer)
             guard report.isSafe else { return (report, nil) }
             guard let record = try await fleet.awaitEnd(of: job, until: end) else {
                 throw FleetClientError.timedOut(job)
@@ -44,7 +44,7 @@ struct RemoteSender: JobSender {
             error: state == .succeeded ? nil : answer["errors"]?.elements?.last?.text)
         // An output can also be missing because it is hidden.
         if answer["details_removed"] == nil { result.isOutputRemoved = false }
-        return (EnqueueReport(status: "queued"), try ResultMessage(result.document, of: job).data)
+        return (EnqueueResult(document.job, .queued), try ResultMessage(result.document, of: job).data)
     }
 
     /// - Returns: the answer, or what a refusal says about its jobs.

@@ -146,12 +146,12 @@ struct ClientTests {
                 job: Job(type: Work.type, key: key, payload: [], group: JobGroup(group)), payload: "{}", delay: nil)
         }
         var sent: [String] = []
-        let reports = try await EnqueueReport.inParts(documents, jobsMax: 2, bytesMax: .max) { part in
+        let reports = try await EnqueueResult.inParts(documents, jobsMax: 2, bytesMax: .max) { part in
             sent += part.map(\.job.key)
-            return part.map { EnqueueReport(status: $0.job.key == "a1" ? "unknown" : "queued") }
+            return part.map { EnqueueResult($0.job, $0.job.key == "a1" ? .unknown : .queued) }
         }
         #expect(sent == ["a1", "b1", "b2"])
-        #expect(reports.map(\.status) == ["unknown", "queued", "failed", "queued"])
+        #expect(reports.map(\.status) == [.unknown, .queued, .failed, .queued])
     }
 
     @Test("Each way in which a job can fail has its own error")

@@ -74,6 +74,9 @@ struct RefusedUpstreamTests {
                 try await fleet.enqueue(Work("a"), key: key)
                 _ = try await fleet.mailbox.result(of: key)
             }
+            // Jobs that nothing waits for get the same answers by every way.
+            let alone = [("charge", "b"), ("same", "a"), ("alone", "a"), ("alone", "b")].map { workJSON($0, $1) }
+            #expect(try await send(alone, by: entrance, web) == ["conflict", "accepted", "accepted", "conflict"])
             let upstream: [(key: String, jobs: [String], statuses: [String])] = [
                 ("charge", [workJSON("charge", "b")], ["conflict"]),
                 ("late", [Self.job("late", after: "same")], ["conflict"]),

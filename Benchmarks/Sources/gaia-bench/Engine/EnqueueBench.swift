@@ -63,7 +63,7 @@ struct EnqueueBench: Benchmark {
                     let reports = try await session.withFreshDeadline.request(
                         numbers.map { JobDocument(job: JobKind.noop.job(keys, $0), payload: "{}", delay: nil) })
                     if let open = reports.first(where: { !$0.isSafe }) {
-                        throw failure("a job was not enqueued: \(open.message ?? open.status)")
+                        throw failure("a job was not enqueued: \(open.message ?? open.status.rawValue)")
                     }
                 }
             }

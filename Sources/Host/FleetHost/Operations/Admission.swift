@@ -139,8 +139,7 @@ extension OperationContext {
         check.follow(try await store.jobTypes().filter { $0.type == document.job.type })
         let schemas = try await store.schemas(of: document.job.type)
         if let reason = await check.refusals(of: [document], schemas: { _ in schemas })[0] {
-            let job = document.job
-            throw EnqueueResult(key: job.key, type: job.type.name, status: .invalid, message: reason).problem
+            throw EnqueueResult(document.job, .invalid, reason).problem
         }
         return check.knows(document.job.type)
     }

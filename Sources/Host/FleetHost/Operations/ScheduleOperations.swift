@@ -206,10 +206,10 @@ package struct SetSchedule: FleetOperation, NamesSchedule {
         let features = context.settings.features
         let admitted = try context.caller.map { try features.admit(document, from: $0) } ?? document
         let enqueuer = Enqueuer(
-            store: context.store, publisher: nil, payloadBytesMax: context.settings.shared.payloadBytesMax,
+            ledger: context.store, publisher: nil, payloadBytesMax: context.settings.shared.payloadBytesMax,
             check: features.jobCheck, patience: Self.patience)
         enqueuer.add(try await features.definitions())
-        let line = await enqueuer.enqueue([.success(admitted)], producer: nil, repeats: .answered())[0]
+        let line = await enqueuer.enqueue([.success(admitted)], producer: nil)[0]
         guard line.isSafe else { throw line.problem }
         return Answer(status: line.status.rawValue, message: line.message, nextAt: line.nextAt)
     }
