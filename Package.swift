@@ -130,7 +130,7 @@ let feature: [Target.Dependency] =
 
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
 let featureTargets: [Target] = [
-    features.library("JobsAPIFeature", feature, texts: ["openapi.json"]),
+    features.library("JobsAPIFeature", feature),
     features.tests("JobsAPITests", ["FleetStore", "WebTestKit"]),
 
     features.library(
@@ -138,16 +138,16 @@ let featureTargets: [Target] = [
         feature + webSockets + [
             "FleetBrokerHealth", deque, .product(name: "HummingbirdCore", package: "hummingbird"),
             .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
-        ], texts: ["openapi.json", "gaia-live.js"]),
+        ], texts: ["gaia-live.js"]),
     features.tests("LiveTests", ["FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("PullWorkersFeature", feature + ["CurlClient"], texts: ["Queries", "Schema", "openapi.json"]),
+    features.library("PullWorkersFeature", feature + ["CurlClient"], texts: ["Queries", "Schema"]),
     features.tests("PullWorkersTests", ["PullWorkersFeature", "SessionsFeature", "FleetStore", "WebTestKit"]),
 
     features.library(
         "SessionsFeature",
         feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "SystemThreads"],
-        texts: ["Queries", "Schema", "openapi.json"]),
+        texts: ["Queries", "Schema"]),
     features.tests("SessionsTests", ["SessionsFeature", "FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
     features.library(
@@ -157,7 +157,7 @@ let featureTargets: [Target] = [
             "Spawning",
         ]
             + [.product(name: "NIOPosix", package: "swift-nio")],
-        texts: ["openapi.json", "haproxy.cfg", "Queries", "Schema"]),
+        texts: ["haproxy.cfg", "Queries", "Schema"]),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDoctor"], texts: ["Pages/Assets"]),
@@ -165,7 +165,7 @@ let featureTargets: [Target] = [
 
     features.library(
         "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics],
-        texts: ["Queries", "Schema", "openapi.json"], isTestable: true),
+        texts: ["Queries", "Schema"], isTestable: true),
     features.tests(
         "MemoryTests", ["MemoryFeature", "WebTestKit", metricsTestKit], exclude: ["Resources"]),
 
@@ -422,7 +422,7 @@ let package = Package(
             process + hummingbird + [
                 "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
                 "CurlClient", "Digests", coreMetrics, tracing,
-            ], texts: ["Queries", "Schema", "openapi.json"]),
+            ], texts: ["Queries", "Schema"]),
         web.library(
             "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],
             texts: ["Assets"]),

@@ -1,5 +1,5 @@
 # The messages of docs/reference/asyncapi.yaml. asyncapi.py adds the rest, and test_asyncapi.py compares it with a real fleet.
-# A schema that is missing here comes from the openapi.json files.
+# A schema that is missing here comes from the HTTP API (JobSchemas.swift).
 
 # Not part of the document.
 shared:

@@ -106,7 +106,7 @@ public indirect enum JSONSchema: Sendable, Equatable {
         return .object(tree)
     }
 
-    private var tree: [String: JSONValue] {
+    package var tree: [String: JSONValue] {
         var tree: [String: JSONValue] = [:]
         func describe(_ type: String, _ description: String?) {
             tree["type"] = .string(type)

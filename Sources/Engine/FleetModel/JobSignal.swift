@@ -60,7 +60,7 @@ package struct JobSignal: Sendable, Equatable {
 }
 
 /// The ledger has the signal.
-package enum SignalAnswer: String, Sendable, Codable {
+package enum SignalAnswer: String, Sendable, Codable, CaseIterable {
     case sent
     /// It had it before.
     case duplicate

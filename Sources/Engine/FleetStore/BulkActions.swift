@@ -4,7 +4,7 @@ import PostgresClient
 /// Replays, cancels or drops the jobs that match a filter. Schema/bulk.sql has the rules, and gaia.bulk_action explains the fields.
 package struct BulkAction: Sendable {
     package enum Verb: String, Codable, Sendable, CaseIterable { case replay, cancel, drop }
-    package enum State: String, Codable, Sendable { case counting, ready, running, failed, done, stopped }
+    package enum State: String, Codable, Sendable, CaseIterable { case counting, ready, running, failed, done, stopped }
 
     /// The most actions that run at the same time, and the most that one actor has counted and not started.
     package static let runningMax = 20

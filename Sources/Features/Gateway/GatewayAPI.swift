@@ -29,18 +29,18 @@ package final class GatewayAPI: WebPart {
         (jobs, features, logger) = (context.part(JobAPI.self), context.settings.features, context.logger)
     }
 
-    package var openAPI: String? { EmbeddedText.openapi_json }
-
     package var routes: [RouteGroup] {
         var routes = [
-            Route(.get, "status", needs: .grant(Grant("route", "/api/status"))) { _ in
+            Route(.get, "status", needs: .grant(Grant("route", "/api/status")), about: .showGatewayStatus) { _ in
                 .json(.ok, try await self.status.value())
             }
         ]
         if let jobs {
             routes += [
-                Route(.post, "run/{type}", needs: .scoped("route"), query: ["wait"]) { try await self.run($0, jobs) },
-                Route(.get, "jobs/{subsystem}/{key}", needs: .scoped("route"), query: ["wait"]) {
+                Route(.post, "run/{type}", needs: .scoped("route"), about: .runRouteJob) {
+                    try await self.run($0, jobs)
+                },
+                Route(.get, "jobs/{subsystem}/{key}", needs: .scoped("route"), about: .showRouteJob) {
                     try await self.show($0, jobs)
                 },
             ]

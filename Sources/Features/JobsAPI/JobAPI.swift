@@ -44,15 +44,13 @@ package final class JobAPI: WebPart {
     /// The queue for the results of jobs that requests of this process wait for.
     package var replyQueue: String { replies.name }
 
-    package var openAPI: String? { EmbeddedText.openapi_json }
-
     package var routes: [RouteGroup] {
         let slashInKey = "the path of a job is /v1/jobs/SUBSYSTEM/KEY; write a '/' in its key as %2F"
         let jobs = RouteGroup(
             "/v1/jobs", notFound: { $0.count > 2 ? slashInKey : nil },
             [
-                Route(.post, needs: .scoped("enqueue"), query: ["wait"]) { try await self.enqueue($0) },
-                Route(.get, "{subsystem}/{key}", needs: .scoped("read", "view"), query: ["wait"]) {
+                Route(.post, needs: .scoped("enqueue"), about: .enqueue) { try await self.enqueue($0) },
+                Route(.get, "{subsystem}/{key}", needs: .scoped("read", "view"), about: .show) {
                     try await self.show($0)
                 },
             ])
@@ -322,5 +320,45 @@ package final class JobAPI: WebPart {
 
     package func record(_ identity: JobIdentity) async throws -> JobRecord? {
         try await retryingOnce { try await store.job(identity.key, subsystem: identity.subsystem) }.first
+    }
+}
+
+extension RouteDescription {
+    private static let wait: APIMembers = [
+        "wait": .wait(
+            "How many seconds to wait for the job to end, at most. 0 means an immediate response. The setting `http.wait_ms` can limit this further. The connection is closed after the response."
+        )
+    ]
+
+    fileprivate static let enqueue = RouteDescription(
+        "enqueue", .jobs,
+        "Enqueue one or more jobs, delayed jobs or schedules. The body is one job, or an object with the member `jobs`. The response comes when the broker has confirmed immediate jobs, and when delayed jobs and schedules are in the ledger. With `wait` (only for one job) it comes when the job has ended, and is the job's record.",
+        query: wait,
+        body: .anyOf([.job, .schedule, .jobList]).with(
+            "examples",
+            json: """
+                [
+                  {"type": "gaia.noop.v1", "key": "hello-1", "payload": {}},
+                  {"type": "gaia.noop.v1", "key": "hello-2", "payload": {}, "delay_ms": 300000},
+                  {"type": "gaia.noop.v1", "key": "morning", "payload": {}, "cron": {"every": "30 7 * * mon-fri", "zone": "Europe/Berlin"}},
+                  {"jobs": [{"type": "gaia.noop.v1", "key": "hello-3", "payload": {}}, {"type": "gaia.noop.v1", "key": "hello-4", "payload": {}}]}
+                ]
+                """), answerHeaders: ["Location": .location],
+        statuses: [
+            200: .anyOf(
+                [.enqueueResult, .jobRecord],
+                "The same job was enqueued before. With `wait`: the job has ended, and this is its record."),
+            202: .anyOf([.enqueueResult, .enqueueResults], "All jobs are enqueued."),
+            207: .enqueueResults.described(
+                "At least one of several jobs is not enqueued. The status of each job says why."),
+            409: "The key belongs to another job.",
+            422:
+                "The body is JSON, but the job or its payload is not valid. For an unknown type, `detail` suggests the closest known type.",
+        ])
+
+    fileprivate static var show: RouteDescription {
+        var about = ShowJob.about
+        about.query = wait
+        return about
     }
 }

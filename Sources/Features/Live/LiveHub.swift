@@ -208,26 +208,22 @@ package final class LiveHub: WebPart {
 
     // MARK: HTTP requests
 
-    package var openAPI: String? { EmbeddedText.openapi_json }
-
     package var upgrade: Listener.Upgrade? { { WebSocketChannel(http: $0, hub: self) } }
 
     package var routes: [RouteGroup] {
-        let publish = Route(.post, needs: .scoped("publish"), query: ["topic"]) { try await self.publish($0) }
-        let follow = Route(
-            .get, needs: .scoped("topic"), query: ["topic", "after", "access_token"], answersHead: false
-        ) {
+        let publish = Route(.post, needs: .scoped("publish"), about: .publishEvent) { try await self.publish($0) }
+        let follow = Route(.get, needs: .scoped("topic"), about: .followEvents, answersHead: false) {
             try self.eventStream($0)
         }
-        let list = Route(.get, needs: .grant(.operate), query: ["after", "limit", "user"]) {
+        let list = Route(.get, needs: .grant(.operate), about: .listConnections) {
             try await self.connections($0.target)
         }
         let script = ByteBuffer(string: EmbeddedText.gaia_live_js)
-        let module = Route(.get, needs: .anyone) { _ in
+        let module = Route(.get, needs: .anyone, about: .browserModule) { _ in
             .json(.ok, script, type: "text/javascript")
         }
         // ``WebSocketChannel`` takes the handshakes, and checks their tokens.
-        let noHandshake = Route(.get, needs: .anyone, query: ["access_token"]) { _ in
+        let noHandshake = Route(.get, needs: .anyone, about: .openWebSocket) { _ in
             throw Problem(.upgradeRequired, WebSocketChannel.advice)
         }
         return [

@@ -56,38 +56,41 @@ final class MemoryAPI: WebPart {
         await store.close()
     }
 
-    var openAPI: String? { EmbeddedText.openapi_json }
-
     fileprivate static let pathAdvice = "this path does not exist; end it with search, context or the id of a memory"
 
     var routes: [RouteGroup] {
         func route(
-            _ method: HTTPRequest.Method, _ path: String = "", query: [String] = [],
+            _ method: HTTPRequest.Method, _ path: String = "", about: RouteDescription,
             _ perform: @escaping @Sendable (HTTPCall, _ principal: String) async throws -> any Encodable
         ) -> Route {
-            Route(method, path, needs: .grant(.memory), query: query) { call in
+            Route(method, path, needs: .grant(.memory), about: about) { call in
                 try await retryingOnce {
                     try await Self.answer(call) { try await perform(call, call.caller.principal) }
                 }
             }
         }
-        let filters = ["user", "type", "tags", "session", "since", "until"]
         let store = store
         let routes = [
-            route(.post) { try await store.store($0.decode(StoreParameters.schema), as: $1) },
-            route(.delete, query: ["user"]) { ["deleted": try await store.delete(user: $0.filter().user, as: $1)] },
-            route(.get, query: filters + ["replaced", "after", "limit"]) { call, principal in
+            route(.post, about: .storeMemory) { try await store.store($0.decode(StoreParameters.schema), as: $1) },
+            route(.delete, about: .deleteMemories) {
+                ["deleted": try await store.delete(user: $0.filter().user, as: $1)]
+            },
+            route(.get, about: .listMemories) { call, principal in
                 let after = try call.number("after", 1...Int.max).map { Int64($0) }
                 return try await store.list(call.filter(), after: after, as: principal)
             },
-            route(.post, "search") { try await store.search($0.decode(SearchParameters.schema), as: $1) },
-            route(.get, "context", query: filters + ["about", "budget", "limit", "min_similarity"]) { call, principal in
+            route(.post, "search", about: .searchMemories) {
+                try await store.search($0.decode(SearchParameters.schema), as: $1)
+            },
+            route(.get, "context", about: .memoryContext) { call, principal in
                 let budget = try call.number("budget", MemoryContext.budgetRange) ?? MemoryContext.budgetDefault
                 return try await store.context(call.filter(), budget: budget, as: principal)
             },
-            route(.get, "{id}") { try await store.memory($0.memoryID(), as: $1) },
-            route(.patch, "{id}") { try await store.change($0.memoryID(), $0.decode(MemoryChange.schema), as: $1) },
-            route(.delete, "{id}") { ["deleted": try await store.delete($0.memoryID(), as: $1)] },
+            route(.get, "{id}", about: .getMemory) { try await store.memory($0.memoryID(), as: $1) },
+            route(.patch, "{id}", about: .changeMemory) {
+                try await store.change($0.memoryID(), $0.decode(MemoryChange.schema), as: $1)
+            },
+            route(.delete, "{id}", about: .deleteMemory) { ["deleted": try await store.delete($0.memoryID(), as: $1)] },
         ]
         return [RouteGroup("/memories", bodyLimit: bodyLimit, notFound: { _ in Self.pathAdvice }, routes)]
     }

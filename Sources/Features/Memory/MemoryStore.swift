@@ -225,7 +225,7 @@ package final class MemoryStore: Sendable {
     }
 }
 
-package struct MemoryPage: Encodable, Sendable {
+package struct MemoryPage: Codable, Sendable {
     package let memories: [Memory]
     /// Absent on the last page.
     package let next: Int64?

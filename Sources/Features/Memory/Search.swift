@@ -29,7 +29,7 @@ struct SearchHit: Sendable {
 }
 
 /// The answer to `GET /memories/context`.
-package struct MemoryContext: Encodable, Sendable {
+package struct MemoryContext: Codable, Sendable {
     /// One line for each memory, to put into a prompt.
     package internal(set) var text = ""
     /// An estimate for ``text``.

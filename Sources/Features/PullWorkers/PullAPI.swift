@@ -82,26 +82,24 @@ final class PullAPI: WebPart {
 
     // MARK: Routes
 
-    var openAPI: String? { EmbeddedText.openapi_json }
-
     var routes: [RouteGroup] {
         let verbs = PullVerb.allCases.map { verb in
             Route(
-                .post, "{worker}/\(verb)", needs: .scoped("work"),
-                query: verb == .claim || verb.members.contains("claim") ? ["wait"] : [],
+                .post, "{worker}/\(verb)", needs: .scoped("work"), about: verb.about,
                 bodyLimit: verb == .renew ? .small("; send fewer jobs at a time") : nil,
                 answer: Self.answering { try await self.perform(verb, $0, $1) })
         }
         let contextVerbs = ContextVerb.allCases.map { verb in
             Route(
-                .post, "{worker}/\(verb.rawValue)", needs: .scoped("work"), query: verb.canWait ? ["wait"] : [],
+                .post, "{worker}/\(verb.rawValue)", needs: .scoped("work"), about: verb.about,
                 answer: Self.answering { try await self.handlers.perform(verb, worker: Self.worker(of: $0), $0, $1) })
         }
         let step = Route(
-            .post, "{worker}/step", needs: .scoped("work"),
+            .post, "{worker}/step", needs: .scoped("work"), about: .writeStep,
             answer: Self.answering { try await self.handlers.step(worker: Self.worker(of: $0), $0, $1) })
         let registration = Route(
-            .post, needs: .scoped("work"), answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
+            .post, needs: .scoped("work"), about: .register,
+            answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
         return [
             RouteGroup(
                 "/v1/workers", isCrossOrigin: true,
@@ -141,7 +139,7 @@ final class PullAPI: WebPart {
     private func perform(_ verb: PullVerb, _ call: HTTPCall, _ credential: PullCredential) async throws -> Response {
         let id = try Self.worker(of: call)
         let body = try DocumentFields(
-            RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: ["epoch"] + verb.members)
+            RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: verb.body.memberNames)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
         let caller = PullCaller(credential, owner: WorkerEpoch(worker: id, epoch: Int32(epoch)))
         switch verb {
@@ -243,7 +241,7 @@ final class PullAPI: WebPart {
             try PulledOutcome($0, outcome(verb, of: $0, $1, call), note: $1.note("note") ?? $1.note("message"))
         }
         let next = try body.json("claim").map {
-            try DocumentFields($0, of: "'claim'", known: PullVerb.claim.members).request(by: caller)
+            try DocumentFields($0, of: "'claim'", known: APISchema.nextClaim.memberNames).request(by: caller)
         }
         if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
         let shared = next.flatMap { claims.isOnlyChosen($0.caller) ? nil : $0 }

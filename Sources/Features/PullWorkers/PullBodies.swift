@@ -6,31 +6,33 @@ import FleetWeb
 package enum PullVerb: String, Sendable, CaseIterable {
     case renew, claim, progress, complete, fail, snooze, suspend, release, leave
 
-    /// The members of its body, besides `epoch`.
-    var members: [String] {
+    var body: APISchema {
         switch self {
-        case .renew: ["busy_for_ms", "question"]
-        case .claim: ["request", "max"]
-        case .progress: ["jobs"]
-        case .complete, .fail, .snooze, .suspend, .release: ["jobs", "claim"]
-        case .leave: []
+        case .renew: .renewRequest
+        case .claim: .claimRequest
+        case .progress: .progressRequest
+        case .complete: .completeRequest
+        case .fail: .failRequest
+        case .snooze: .snoozeRequest
+        case .suspend, .release: .releaseRequest
+        case .leave: .leaveRequest
         }
     }
 
-    /// The members of each of its jobs, besides `id`, `token`, `log` and `log_offset`.
-    var jobMembers: [String] {
+    /// Each job in its body. Nil if it has none.
+    var job: APISchema? {
         switch self {
-        case .progress: ["fraction", "note"]
-        case .complete: ["output"]
-        case .fail: ["kind", "code", "message", "retry_after_ms", "limit", "units"]
-        case .snooze: ["for_ms", "note", "limit", "units"]
-        case .suspend, .release: ["note"]
-        case .renew, .claim, .leave: []
+        case .progress: .progressJob
+        case .complete: .completedJob
+        case .fail: .failedJob
+        case .snooze: .snoozedJob
+        case .suspend, .release: .releasedJob
+        case .renew, .claim, .leave: nil
         }
     }
 }
 
-/// The limits of the pull protocol, as in openapi.json.
+/// The limits of the pull protocol.
 package enum PullLimit {
     /// The slots of a worker, and the jobs in one request.
     package static let jobs = 1...100
@@ -109,7 +111,7 @@ extension DocumentFields {
     /// The member `jobs`: the claims that a request is about, each with its other members.
     func jobs(of verb: PullVerb) throws -> [(claim: ClaimID, fields: DocumentFields)] {
         var seen: Set<JobIdentity> = []
-        let (what, known) = ("a job in '\(verb.rawValue)'", ["id", "token", "log", "log_offset"] + verb.jobMembers)
+        let (what, known) = ("a job in '\(verb.rawValue)'", verb.job?.memberNames ?? [])
         return try required("jobs", list).map { json in
             let job = try DocumentFields(json, of: what, known: known)
             let claim = try job.claim()
@@ -185,12 +187,7 @@ extension PullProfile {
     ///
     /// - Parameter credential: has the subsystems, if the body names none.
     init(_ json: RawJSON, _ credential: PullCredential) throws {
-        let body = try DocumentFields(
-            json, of: "a registration",
-            known: [
-                "name", "host", "subsystems", "slots", "kind", "capabilities", "lesson", "hours", "zone", "previous",
-                "instance", "continues", "types", "release",
-            ])
+        let body = try DocumentFields(json, of: "a registration", known: APISchema.workerProfile.memberNames)
         let name = try body.required("name", body.name)
         let types = try body.list("types")?.map { try TypeEntry($0) }
         let typed = types?.map { String($0.name.prefix { $0 != "." }) }
@@ -218,7 +215,7 @@ extension PullProfile {
         zone = try body.name("zone") ?? zone
         previous = try body.integer("previous", 1...1 << 53).map { Int64($0) }
         hours = try (body.list("hours") ?? []).map { json in
-            let entry = try DocumentFields(json, of: "an entry of 'hours'", known: ["lesson", "from", "to"])
+            let entry = try DocumentFields(json, of: "an entry of 'hours'", known: APISchema.lessonHours.memberNames)
             return try Hours(
                 lesson: entry.required("lesson", entry.name), from: entry.time("from"), to: entry.time("to"))
         }
@@ -229,7 +226,7 @@ extension PullProfile.TypeEntry {
     /// Reads an entry of `types`.
     fileprivate init(_ json: RawJSON) throws {
         let entry = try DocumentFields(
-            json, of: "an entry of 'types'", known: ["name", "schema", "summary", "max_attempts", "repeatable"])
+            json, of: "an entry of 'types'", known: APISchema.workerType.memberNames)
         let name = try entry.required("name") { try entry.string($0) }
         do { self.init(try JobType(validating: name).name) } catch { throw InvalidJobDocument("'types': \(error)") }
         schema = entry.json("schema") ?? schema

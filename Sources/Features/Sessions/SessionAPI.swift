@@ -11,15 +11,13 @@ import PullWorkersFeature
 struct SessionAPI: WebPart {
     let store: FleetStore
 
-    var openAPI: String? { EmbeddedText.openapi_json }
-
     var routes: [RouteGroup] {
-        let list = Route(.get, needs: .scoped("work")) { call in
+        let list = Route(.get, needs: .scoped("work"), about: .sessions) { call in
             try Self.requireSession(call.caller)
             let sessions = try await retryingOnce { try await store.sessions(of: "session") }
             return .json(.ok, Array(try JSONEncoder().encode(["sessions": sessions])))
         }
-        let tasks = Route(.get, "tasks", needs: .scoped("work")) { call in
+        let tasks = Route(.get, "tasks", needs: .scoped("work"), about: .taskCounts) { call in
             try Self.requireSession(call.caller)
             let rows = try await retryingOnce {
                 try await store.pool.execute(SQL.taskCounts, [.int64(Int64(TaskCounts.countMax))])
@@ -36,4 +34,36 @@ struct SessionAPI: WebPart {
             try caller.require(Grant("work", subsystem))
         }
     }
+}
+
+extension APISchema {
+    static let session = APISchema.of(
+        SessionRecord.self,
+        [
+            "status": .workerStatus, "hours": .array(of: .lessonHours), "lease_ms": "What is left of its lease.",
+            "jobs.id": .jobID,
+        ]
+    ).named("Session")
+    static let taskCounts = APISchema.object(required: [
+        "running": .integer("A session has it."), "asking": .integer("Its session waits for a person."),
+        "ready": .integer("It waits for a session, its paths or a limit."),
+        "scheduled": .integer("It waits for a delay, a retry or a step."),
+        "later": .integer("Its delay ends in more than an hour."),
+        "waiting": .integer("It waits for upstream jobs or its group."),
+        "missing": .integer("It waits for a task that is not in the ledger."),
+        "stuck": .integer("No live session can take it."),
+        "blocked": .integer("An upstream job, or a job of its group, did not succeed."),
+        "discarded": .integer("It has failed for good."), "indeterminate": .integer("An operator must resolve it."),
+        "paused": .boolean(),
+    ]).named("TaskCounts")
+}
+
+extension RouteDescription {
+    static let sessions = RouteDescription(
+        "sessions", .workers, "List the live sessions and their tasks. It needs the grant `work:session`.",
+        returns: .object(required: ["sessions": .array(of: .session)]))
+
+    static let taskCounts = RouteDescription(
+        "taskCounts", .workers, "Count the tasks that are left. It needs the grant `work:session`.",
+        returns: .taskCounts)
 }

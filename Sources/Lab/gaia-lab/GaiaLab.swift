@@ -14,6 +14,6 @@ struct GaiaLab: Program {
         discussion: FleetCommands.exitStatuses,
         version: FleetModel.version,
         subcommands: [
-            DemoCommand.self, DevelopCommand.self, StackCommand.self, ChaosCommand.self,
+            DemoCommand.self, DevelopCommand.self, StackCommand.self, ChaosCommand.self, SchemasCommand.self,
         ])
 }

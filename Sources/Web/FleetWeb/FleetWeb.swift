@@ -12,5 +12,5 @@
 ///                              └─▶ Authenticator ─▶ Caller
 /// ```
 ///
-/// `openapi.json` has what all parts share. Each part adds its own paths, and a test checks that they match the routes.
+/// `/openapi.json` is generated from the routes, and from the ``RouteDescription`` of each.
 enum FleetWebOverview {}

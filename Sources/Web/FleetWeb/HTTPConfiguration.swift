@@ -38,7 +38,7 @@ package struct HTTPConfiguration: Sendable {
     /// How long a connection can be idle between requests, and how long the head of a request can take to arrive.
     package var idleTimeout: Duration = .seconds(60)
 
-    /// The values of `wait` that a client can send, in seconds, as in `openapi.json`.
+    /// The values of `wait` that a client can send, in seconds.
     package static let waitRange = 0...60
     /// The memory for the bodies of all current requests. Forms of the pages do not depend on `http.body_bytes`.
     package var bodyBudget: Int { 16 * max(settings.bodyBytesMax, 256 << 10) }

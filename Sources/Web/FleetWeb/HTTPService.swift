@@ -80,7 +80,7 @@ package final class HTTPService: Service {
         let channels = Set(context.parts.flatMap { $0.notifications.keys }).sorted()
         listener = PostgresListener(configuration: database, channels: channels, logger: logger)
         responder = Responder(
-            try Self.routes(describing: context.parts, configuration.grants) + context.parts.flatMap(\.routes),
+            Self.addingOwnRoutes(to: context.parts.flatMap(\.routes), configuration.grants),
             pages: context.parts.compactMap(\.pages), context)
     }
 
@@ -89,14 +89,16 @@ package final class HTTPService: Service {
     /// The services of the parts, and then this one. Services shut down in reverse order.
     package var services: [any Service] { context.parts.flatMap(\.services) + [self] }
 
-    /// The routes that exist without any part.
-    private static func routes(describing parts: [any WebPart], _ kinds: GrantKinds) throws -> [RouteGroup] {
-        let description = ByteBuffer(string: try OpenAPI.document(parts, kinds).text)
-        let health = Route(.get, needs: .anyone) { _ in .json(.ok, Array(#"{"status":"ok"}"#.utf8)) }
-        return [
-            RouteGroup("/healthz", [health]),
-            RouteGroup("/openapi.json", [Route(.get, needs: .anyone) { _ in .json(.ok, description) }]),
-        ]
+    /// Adds the routes that exist without any part.
+    private static func addingOwnRoutes(to groups: [RouteGroup], _ kinds: GrantKinds) -> [RouteGroup] {
+        func all(_ document: ByteBuffer) -> [RouteGroup] {
+            let health = Route(.get, needs: .anyone, about: .health) { _ in .json(.ok, Array(#"{"status":"ok"}"#.utf8))
+            }
+            let description = Route(.get, needs: .anyone, about: .describe) { _ in .json(.ok, document) }
+            return [RouteGroup("/healthz", [health]), RouteGroup("/openapi.json", [description])] + groups
+        }
+        // The document also describes its own route.
+        return all(ByteBuffer(string: OpenAPI(all(ByteBuffer()), kinds).text))
     }
 
     /// The routes of the parts.

@@ -37,23 +37,25 @@ package struct Route: Sendable {
     let path: String
     let needs: Need
     let query: [String]
+    let about: RouteDescription?
     let bodyLimit: BodyLimit?
     let answer: @Sendable (HTTPCall) async throws -> Response
 
     /// - Parameters:
     ///   - path: after the group's prefix. `{name}` matches one segment.
     ///   - needs: is checked before the query and the body.
-    ///   - query: the names of its query parameters. Others are an error, so that a misspelt name is noticed.
+    ///   - about: describes it in `/openapi.json`.
+    ///   - query: the names of its query parameters, besides those in `about`. Others are an error, so that a misspelt name is noticed.
     ///   - answersHead: whether a route for GET also answers HEAD.
     ///   - answer: throws a ``Problem`` for the client. An outage of the database becomes 503, and any other error 500.
     package init(
-        _ method: HTTPRequest.Method, _ path: String = "", needs: Need, query: [String] = [],
-        bodyLimit: BodyLimit? = nil,
+        _ method: HTTPRequest.Method, _ path: String = "", needs: Need, about: RouteDescription? = nil,
+        query: [String] = [], bodyLimit: BodyLimit? = nil,
         answersHead: Bool = true, answer: @escaping @Sendable (HTTPCall) async throws -> Response
     ) {
-        self.needs = needs
+        (self.needs, self.about, self.query) = (needs, about, (about?.query.names ?? []) + query)
         methods = method == .get && answersHead ? [.get, .head] : [method]
-        (self.path, self.query, self.bodyLimit, self.answer) = (path, query, bodyLimit, answer)
+        (self.path, self.bodyLimit, self.answer) = (path, bodyLimit, answer)
     }
 }
 

@@ -15,8 +15,6 @@ import ServiceLifecycle
 /// ```
 package protocol WebPart: Sendable {
     var routes: [RouteGroup] { get }
-    /// Its members of `/openapi.json`, as JSON text. They are merged with those of the other parts.
-    var openAPI: String? { get }
     /// The host sets this. Features add their pages with `Feature.pages`.
     var pages: (any Pages)? { get }
     /// Takes connections for another protocol, such as WebSockets. Only one part can do that.
@@ -40,7 +38,6 @@ package protocol WebPart: Sendable {
 
 extension WebPart {
     package var routes: [RouteGroup] { [] }
-    package var openAPI: String? { nil }
     package var pages: (any Pages)? { nil }
     package var upgrade: Listener.Upgrade? { nil }
     package var notifications: [String: AsyncSignal] { [:] }

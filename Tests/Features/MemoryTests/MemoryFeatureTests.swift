@@ -44,9 +44,6 @@ struct MemoryFeatureTests {
         }
     }
 
-    @Test("Requests generated from the OpenAPI document, valid and invalid, get the documented responses")
-    func generatedRequests() async throws { try await Schemathesis.check(tags: ["memories"], operations: 8) }
-
     @Test("Sessions with the same token share their memories, and others do not see them", .long)
     func sessions() async throws {
         try await PullFleet.use(settings: ["GAIA_PULL_LEASE_MS": "600000"]) {

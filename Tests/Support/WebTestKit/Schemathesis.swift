@@ -10,15 +10,24 @@ package enum Schemathesis {
     private static func python() async throws -> String {
         let named = ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"]
         for candidate in [named, "python3"].compactMap({ $0 }) {
-            if try await Program.run(candidate, ["-c", "import schemathesis"]).status.isSuccess { return candidate }
+            let search = "import importlib.util, sys; sys.exit(not importlib.util.find_spec('schemathesis'))"
+            if try await Program.run(candidate, ["-c", search]).status.isSuccess { return candidate }
         }
         throw WaitTimeout(
             "no Python with schemathesis. Run ./gaia test, or set GAIA_TEST_PYTHON")
     }
 
-    /// - Parameter operations: how many operations have one of the tags.
-    package static func check(tags: [String], operations: Int) async throws {
-        let isPull = tags.contains("workers")
+    /// - Parameters:
+    ///   - operations: how many operations have one of the tags.
+    ///   - isQuick: whether to send only one valid request for each operation.
+    package static func check(tags: [String], operations: Int, isQuick: Bool = false) async throws {
+        let isPull = tags[0] == "workers"
+        let isStateless = isPull || ["control", "runs", "bulk"].contains(tags[0])
+        let phases = isStateless ? "coverage,fuzzing" : "examples,coverage,fuzzing,stateful"
+        let effort =
+            isQuick
+            ? ["--phases", "fuzzing", "--mode", "positive", "--max-examples", "1"]
+            : ["--phases", phases, "--max-examples", "20"]
         let python = try await Self.python()
         let directory = temporaryDirectory("schemathesis")
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
@@ -26,8 +35,9 @@ package enum Schemathesis {
         // Some of the jobs are no-ops, which the built-in worker runs.
         try await PullFleet.use(settings: ["GAIA_HTTP_WAIT_MS": "20"]) { pull in
             let fleet = pull.web
-            let worker = try await pull.register("generated", #", "slots": 100"#)
-            _ = try await fleet.programs.serve("worker", "worker")
+            let client = isPull ? pull : PullFleet(web: fleet, secret: HTTPFleet.token)
+            let worker = try await client.register("generated", #", "slots": 100, "subsystems": ["demo", "session"]"#)
+            if !isQuick { _ = try await fleet.programs.serve("worker", "worker") }
             let run = try await Program.run(
                 python,
                 [
@@ -36,15 +46,13 @@ package enum Schemathesis {
                     "import os; os.chdir(os.environ['HOME']); from schemathesis.cli import schemathesis; schemathesis()",
                     "run",
                     "\(fleet.url)/openapi.json", "--header",
-                    "Authorization: Bearer \(isPull ? pull.secret : HTTPFleet.token)",
-                    "--include-tag-regex", "^(\(tags.joined(separator: "|")))$", "--phases",
-                    isPull || ["control", "runs", "bulk"].contains(tags[0])
-                        ? "coverage,fuzzing" : "examples,coverage,fuzzing,stateful",
-                    "--checks", "all", "--max-examples", "20", "--seed", "1", "--generation-database", "none",
+                    "Authorization: Bearer \(client.secret)",
+                    "--include-tag-regex", "^(\(tags.joined(separator: "|")))$",
+                    "--checks", "all", "--seed", "1", "--generation-database", "none",
                     "--request-timeout", "240", "--no-color",
                     // This check is about the speed of the machine.
                     "--suppress-health-check", "too_slow",
-                ],
+                ] + effort,
                 // All its files go there.
                 environment: [
                     "HOME": directory, "HYPOTHESIS_STORAGE_DIRECTORY": directory,

@@ -152,15 +152,12 @@ struct GrantTests {
     @Test("openapi.json has every route with its grants and no other, and the docs have every grant")
     func described() async throws {
         let documented = try DocumentedFeatures().names
-        // A new feature does not have to describe its routes yet.
-        let hasNewFeature = Features.standard.all.contains { !documented.contains($0.name) }
         try await use { server in
             let paths = try #require(
                 try await server.http.send("GET", server.url + "/openapi.json").json["paths"]?.members)
             for route in server.routes {
                 guard let needed = Self.needed(by: route) else { continue }
                 let operation = paths[route.path]?[route.method.lowercased()]
-                if operation == nil, hasNewFeature { continue }
                 let named = operation?["x-grants"]?.array?.map { String(($0.string ?? "").prefix { $0 != ":" }) }
                 #expect(named == needed && operation?["security"] == nil, "\(route.method) \(route.path)")
             }

@@ -9,11 +9,19 @@ import WebTestKit
 /// The OpenAPI document against the service itself.
 @Suite("HTTP API: OpenAPI document", .timeLimit(.minutes(30)))
 struct HTTPAPIContractTests {
+    @Test("A request generated for each operation gets a documented response")
+    func oneRequestEach() async throws {
+        let tags = [
+            "jobs", "schedules", "registry", "service", "workers", "handlers", "control", "runs", "bulk", "memories",
+        ]
+        try await Schemathesis.check(tags: tags, operations: 75, isQuick: true)
+    }
+
     @Test(
-        "Requests generated from the document, valid and invalid, get the documented responses",
+        "Requests generated from the document, valid and invalid, get the documented responses", .long,
         arguments: [
             (["jobs", "schedules", "registry", "service"], 20), (["workers", "handlers"], 20), (["control"], 17),
-            (["runs"], 4), (["bulk"], 6),
+            (["runs"], 4), (["bulk"], 6), (["memories"], 8),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
         try await Schemathesis.check(tags: tags, operations: operations)

@@ -49,12 +49,12 @@ final class RegistryAPI: Sendable {
     var routes: RouteGroup {
         let (reads, writes) = (Need.scoped("service", "view"), Need.scoped("service"))
         let all = [
-            Route(.get, needs: reads, query: ["wait"]) { try await self.show(nil, $0) },
-            Route(.get, "{service}", needs: reads, query: ["wait"]) { try await self.show(Self.service($0), $0) },
-            Route(.put, "{service}/{instance}", needs: writes) {
+            Route(.get, needs: reads, about: .listServices) { try await self.show(nil, $0) },
+            Route(.get, "{service}", needs: reads, about: .showService) { try await self.show(Self.service($0), $0) },
+            Route(.put, "{service}/{instance}", needs: writes, about: .putInstance) {
                 try await self.put(Self.service($0), Self.name($0), $0)
             },
-            Route(.delete, "{service}/{instance}", needs: writes) {
+            Route(.delete, "{service}/{instance}", needs: writes, about: .removeInstance) {
                 try await self.remove(Self.service($0), Self.name($0), $0)
             },
         ]
@@ -80,7 +80,7 @@ final class RegistryAPI: Sendable {
         do {
             let fields = try call.fields(
                 of: "an instance",
-                known: ["address", "port", "weight", "state", "metadata", "ttl_ms"])
+                known: APISchema.serviceInstance.memberNames)
             let ttl = try fields.integer("ttl_ms", Self.ttlRange) ?? Self.ttlDefault
             let instance = try instance(service, name, fields)
             let isStored = try await retryingOnce {

@@ -12,13 +12,13 @@ package enum ContextVerb: String, Sendable, CaseIterable {
     case upstream, enqueue, lock, unlock, spend, permit
     case returnPermit = "return-permit"
 
-    /// The members of its body, besides `epoch`, `id` and `token`.
-    var members: [String] {
+    var body: APISchema {
         switch self {
-        case .upstream: ["job", "from", "failed"]
-        case .enqueue: ["jobs", "after", "before", "always", "on_failure"]
-        case .lock, .unlock, .permit, .returnPermit: ["name", "use"]
-        case .spend: ["name", "units"]
+        case .upstream: .upstreamRequest
+        case .enqueue: .enqueueRequest
+        case .lock, .unlock: .lockRequest
+        case .permit, .returnPermit: .permitRequest
+        case .spend: .spendRequest
         }
     }
 
@@ -58,8 +58,7 @@ final class ContextAPI: Sendable {
     func perform(_ verb: ContextVerb, worker: Int64, _ call: HTTPCall, _ credential: PullCredential) async throws
         -> Response
     {
-        let body = try call.fields(
-            of: "the body of '\(verb.rawValue)'", known: ["epoch", "id", "token"] + verb.members)
+        let body = try call.fields(of: "the body of '\(verb.rawValue)'", known: verb.body.memberNames)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
         let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: Int32(epoch)))
         let claim = try body.claim()

@@ -9,18 +9,52 @@ import PostgresClient
 private enum StepAction: String, CaseIterable {
     case record, start, forget, sleep, signal, call
 
-    static let members = ["epoch", "id", "token", "name", "action"]
+    static let bodies = Dictionary(uniqueKeysWithValues: allCases.map { ($0, $0.body) })
 
-    /// The further members of its body.
-    var members: [String] {
-        switch self {
-        case .record: ["output", "took_ms"]
-        case .start, .forget: ["use"]
-        case .sleep: ["for_ms"]
-        case .signal: ["signal", "within_ms"]
-        case .call: ["job"]
+    private var body: APISchema {
+        let step = APISchema.fenced.adding(required: ["name": .stepName, "action": .choice([rawValue])])
+        return switch self {
+        case .record:
+            step.described("Records the result of a step.").adding(optional: [
+                "output": .any("At most 256 KiB of JSON."),
+                "took_ms": .integer("How long the step took.", in: 0...Int(JobDocument.delayMax.milliseconds)),
+            ]).acceptingNull
+        case .start:
+            step.described("Records the intent of a step that must not be repeated.").adding(optional: [
+                "use": .useNumber
+            ]).acceptingNull
+        case .forget:
+            step.described("Withdraws that intent: the step has had no effect.").adding(optional: ["use": .useNumber])
+                .acceptingNull
+        case .sleep:
+            step.described("Waits for a time.").adding(required: [
+                "for_ms": .integer("Counts from the first request.", in: 0...Int(JobDocument.delayMax.milliseconds))
+            ])
+        case .signal:
+            step.described("Waits for a signal.").adding(optional: [
+                "signal": .stepName.described("The default is the name of the step."),
+                "within_ms": .integer("The longest wait.", in: 0...Int(JobDocument.delayMax.milliseconds)),
+            ]).acceptingNull
+        case .call:
+            step.described("Runs a child job, and waits for its end.").adding(required: [
+                "job": .object(
+                    "As for `POST /v1/jobs`, without `delay_ms`, `cron` and `after`. `key` is optional.",
+                    required: ["type": .any(), "payload": .any()])
+            ])
         }
     }
+}
+
+extension RouteDescription {
+    static let writeStep = ofWorker(
+        "writeStep", .handlers, "Record a step, sleep, wait for a signal or call a job.",
+        body: .anyOf(StepAction.allCases.compactMap { StepAction.bodies[$0] }).named("StepRequest"),
+        returns: .stepResult,
+        statuses: [
+            200: "The step. A repeat changes nothing.",
+            422:
+                "Nothing has changed. `code` is `step.invalid` or `step.repeated`, or `invalid` for a member that is missing or unknown.",
+        ])
 }
 
 /// The steps, sleeps, signals and calls of pull workers. One statement checks the worker and writes the step, and many requests share it.
@@ -31,7 +65,8 @@ extension ContextAPI {
             let actions = StepAction.allCases.map(\.rawValue).joined(separator: ", ")
             throw InvalidJobDocument("the body of 'step' must be an object whose 'action' is one of \(actions)")
         }
-        let body = try DocumentFields(json, of: "the action '\(action)'", known: StepAction.members + action.members)
+        let body = try DocumentFields(
+            json, of: "the action '\(action)'", known: StepAction.bodies[action]?.memberNames ?? [])
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
         let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: Int32(epoch)))
         let (claim, name) = try (body.claim(), body.required("name") { try body.string($0) })

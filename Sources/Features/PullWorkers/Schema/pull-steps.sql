@@ -4,7 +4,7 @@
 create or replace function gaia.last_report(progress jsonb, steps integer, steps_started integer) returns text
 language sql immutable as $$ select steps::text || ' ' || steps_started::text || ' ' || coalesce(progress ->> 'at', '') $$;
 
--- `Step` in openapi.json.
+-- `StepResult` in openapi.json.
 create or replace function gaia.pulled_step(s gaia.step) returns json
 language plpgsql stable as $$
 declare

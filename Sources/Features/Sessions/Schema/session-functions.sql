@@ -325,7 +325,7 @@ exception when data_exception or program_limit_exceeded then
     return output;
 end $$;
 
--- `Briefing` in the openapi.json of pull workers. It is bounded, so that it does not fill a model's context.
+-- `Briefing` in openapi.json. It is bounded, so that it does not fill a model's context.
 create or replace function gaia.own_briefing(the_key text) returns json
 language plpgsql stable as $$
 begin

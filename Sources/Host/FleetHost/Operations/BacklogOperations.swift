@@ -13,7 +13,9 @@ package struct SetMode: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .put, "/v1/subsystems/{subsystem}/mode", needs: .grant(.operate), members: ["mode"])
+        .put, "/v1/subsystems/{subsystem}/mode", needs: .grant(.operate), .control,
+        "Set the mode of a subsystem. `fifo` is refused while pull workers, a schedule or a weight need `fair`.",
+        members: ["mode": .choice(["fair", "fifo"])], errors: [404, 409])
     let subsystem, mode: String
 
     package init(_ mode: SubsystemMode, of subsystem: String) {
@@ -57,7 +59,12 @@ package struct SetMode: FleetOperation {
 /// Sets the share of a subject. The answer is the request.
 package struct SetWeight: FleetOperation {
     package static let endpoint = Endpoint(
-        .post, "/v1/backlogs/{subsystem}/weights", needs: .grant(.operate), members: ["subject", "weight"])
+        .post, "/v1/backlogs/{subsystem}/weights", needs: .grant(.operate), .control,
+        "Set the weight of a subject. Every subject starts with the weight 1.",
+        members: [
+            "subject": .text("Empty for the jobs without a subject.", length: 0...255),
+            "weight": .number(in: 0.01...1_000),
+        ], errors: [404, 409])
     let subsystem, subject: String
     let weight: Double
 
@@ -100,7 +107,10 @@ package struct SetWeight: FleetOperation {
 
 /// Lets a group go on without the discarded job that blocks it. The answer is the request.
 package struct SkipJob: FleetOperation {
-    package static let endpoint = Endpoint(.post, "/v1/jobs/{subsystem}/{key}/skip", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .post, "/v1/jobs/{subsystem}/{key}/skip", needs: .grant(.operate), .control,
+        "Let a group go on without the discarded job that blocks it. The job stays among the discarded jobs.",
+        errors: [404, 409])
     let subsystem, key: String
 
     package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
@@ -124,7 +134,12 @@ package struct ListBacklogs: FleetOperation {
     package struct Answer: Codable, Sendable { package let backlogs: [BacklogView] }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/backlogs", needs: .grant(.view), members: ["subsystem", "subject"])
+        .get, "/v1/backlogs", needs: .grant(.view), .control,
+        "List the backlogs by subject, with their blocked groups. Counts stop at 10,000.",
+        members: [
+            "subsystem": .subsystem.described("Only this subsystem, with more subjects and groups, and its weights."),
+            "subject": .text("Only this subject.", length: 0...255),
+        ], notes: ["backlogs": .array(of: .backlog)], errors: [404, 409, 422])
     /// Each reads thousands of rows.
     private static let share = Share("requests for backlogs", total: 16, perPrincipal: 2, setting: "docs/security.md")
     let subsystem, subject: String?
@@ -229,4 +244,8 @@ extension OperationContext {
 private func checkSubject(_ subject: String) throws {
     if subject.utf8.count <= 255, !subject.utf8.contains(0) { return }
     throw Problem(.unprocessableContent, "a subject can have at most 255 bytes, and no NUL")
+}
+
+extension APISchema {
+    static let backlog = APISchema.of(BacklogView.self).named("Backlog")
 }

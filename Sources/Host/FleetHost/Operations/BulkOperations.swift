@@ -116,7 +116,22 @@ extension OperationContext {
 /// Counts the jobs for a new bulk action. It changes no job: ``StartBulkAction`` does.
 package struct CountBulkAction: FleetOperation {
     package static let endpoint = Endpoint(
-        .post, "/v1/bulk-actions", needs: .grant(.operate), members: ["verb", "filter", "all"])
+        .post, "/v1/bulk-actions", needs: .grant(.operate), .bulk,
+        "Count the jobs for a new bulk action. It changes no job. If the state is `counting`, ask again until it is `ready`.",
+        members: [
+            "verb": .cases(of: BulkAction.Verb.self), "all": "Whether to cancel clean-up jobs too.",
+            "filter": .object(
+                "The parameters of `GET /v1/jobs`.",
+                optional: [
+                    "key": .string(length: 1...Int.max), "subject": .string(length: 1...Int.max),
+                    "type": .string(length: 1...Int.max), "run": .string(length: 1...Int.max),
+                    "cause": .string(pattern: "^(d-)?[0-9a-f]{12}(-[0-9a-f]{8})?$"),
+                    "from": .string(length: 1...Int.max), "until": .string(length: 1...Int.max),
+                    "exact": .anyOf([.boolean(), .choice(["true", "false"])]),
+                    "state": .choice(JobState.allCases.map(\.rawValue) + APISchema.waits),
+                ]
+            ).closed,
+        ], returns: .bulkAction)
     let verb: String
     let filter: [String: JSONValue]
     let all: Bool?
@@ -161,7 +176,10 @@ package struct CountBulkAction: FleetOperation {
 }
 
 package struct ShowBulkAction: FleetOperation {
-    package static let endpoint = Endpoint(.get, "/v1/bulk-actions/{id}", needs: .scoped("view", "operate"))
+    package static let endpoint = Endpoint(
+        .get, "/v1/bulk-actions/{id}", needs: .scoped("view", "operate"), .bulk,
+        "Show the count and the progress. A count that nobody starts is kept for an hour.",
+        members: ["id": .string(length: 1...Int.max)], returns: .bulkAction, errors: [404])
     let id: String
 
     package init(_ id: String) { self.id = id }
@@ -172,7 +190,10 @@ package struct ShowBulkAction: FleetOperation {
 package struct ListBulkActions: FleetOperation {
     package struct Answer: Codable, Sendable { package let actions: [BulkView] }
 
-    package static let endpoint = Endpoint(.get, "/v1/bulk-actions", needs: .scoped("view", "operate"))
+    package static let endpoint = Endpoint(
+        .get, "/v1/bulk-actions", needs: .scoped("view", "operate"), .bulk,
+        "List bulk actions. Those that run or have failed, then the latest 30 that have ended.",
+        notes: ["actions": .array(of: .bulkAction)])
     private static let endedMax = 30
 
     package init() {}
@@ -185,7 +206,12 @@ package struct ListBulkActions: FleetOperation {
 /// Hands a counted action to the leading dispatcher. A repeat changes nothing.
 package struct StartBulkAction: FleetOperation {
     package static let endpoint = Endpoint(
-        .post, "/v1/bulk-actions/{id}/start", needs: .grant(.operate), members: ["limit", "past_failures", "reason"])
+        .post, "/v1/bulk-actions/{id}/start", needs: .grant(.operate), .bulk,
+        "Act on the jobs that were counted. A cancel also needs `cancel:TYPE` for each type. A repeat changes nothing, and gets 409.",
+        members: [
+            "id": .string(length: 1...Int.max), "limit": .integer("The most jobs to act on.", in: 1...1_000_000_000),
+            "past_failures": "Whether a replay goes on if jobs fail again.", "reason": .reason,
+        ], returns: .bulkAction, errors: [404, 409])
     let id: String
     let limit: Int?
     let pastFailures: Bool?
@@ -237,7 +263,10 @@ package struct StartBulkAction: FleetOperation {
 
 /// Lets a replay that has stopped at a failure go on, also past further failures.
 package struct ContinueBulkAction: FleetOperation {
-    package static let endpoint = Endpoint(.post, "/v1/bulk-actions/{id}/continue", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .post, "/v1/bulk-actions/{id}/continue", needs: .grant(.operate), .bulk,
+        "Go on with a failed replay. It then goes past further failures too.",
+        members: ["id": .string(length: 1...Int.max)], returns: .bulkAction, errors: [404, 409])
     let id: String
 
     package init(_ id: String) { self.id = id }
@@ -261,7 +290,10 @@ package struct ContinueBulkAction: FleetOperation {
 }
 
 package struct StopBulkAction: FleetOperation {
-    package static let endpoint = Endpoint(.post, "/v1/bulk-actions/{id}/stop", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .post, "/v1/bulk-actions/{id}/stop", needs: .grant(.operate), .bulk,
+        "Stop an action for good. Jobs that it has replayed still run.", members: ["id": .string(length: 1...Int.max)],
+        returns: .bulkAction, errors: [404, 409])
     let id: String
 
     package init(_ id: String) { self.id = id }
@@ -278,4 +310,21 @@ package struct StopBulkAction: FleetOperation {
     }
 
     package func outcome(of action: BulkView) -> String? { "Stopped. \(action.progress)" }
+}
+
+extension APISchema {
+    static let bulkAction = APISchema.of(
+        BulkView.self,
+        [
+            "filter": "In words.", "jobs": "The jobs that it acts on.", "states": "The counted jobs by state.",
+            "left_alone":
+                "The other matches: by state, or `clean-up`, `dropped`, `run-cancelled`, `no-step` or `unpatchable`.",
+            "longer_subjects": "Counted jobs whose subject is longer than that of the filter.",
+            "downstream": "At least this many other jobs are cancelled with them. Not counted for over 10,000 jobs.",
+            "is_cut": "Whether more jobs match than one action takes.", "changed": "Jobs that it has acted on.",
+            "skipped": "Jobs that had changed since the count.",
+            "failures": "Replayed jobs that were discarded again, or became indeterminate.",
+            "waiting": "Jobs that the wave waits for.",
+        ]
+    ).named("BulkAction")
 }

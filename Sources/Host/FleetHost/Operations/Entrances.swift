@@ -21,9 +21,11 @@ extension WebContext {
 
     private func group<Request: FleetOperation>(_: Request.Type) -> RouteGroup {
         let endpoint = Request.endpoint
-        let route = Route(endpoint.method, needs: endpoint.needs, query: endpoint.hasBody ? [] : endpoint.members) {
-            call in
-            let request = try Request(call)
+        let (schema, placeholders) = (APISchema.of(Request.self), endpoint.placeholders)
+        let members = endpoint.members.names.filter { !placeholders.contains($0) }
+        let numbers = members.filter { schema.member($0).isNumberOrBoolean }
+        let route = Route(endpoint.method, needs: endpoint.needs, about: Request.about) { call in
+            let request = try Request(call, members: members, numbers: numbers)
             do {
                 return try request.response(await retryingOnce { try await request.perform(in: operations(for: call)) })
             } catch {
@@ -35,19 +37,46 @@ extension WebContext {
 }
 
 extension FleetOperation {
-    fileprivate init(_ call: HTTPCall) throws {
+    /// What `/openapi.json` says about it.
+    package static var about: RouteDescription {
+        let (request, name, placeholders) = (APISchema.of(Self.self), "\(Self.self)", endpoint.placeholders)
+        var path: APIMembers = ["subsystem": .subsystem, "key": .key, "job": .key]
+        var (required, optional): (APIMembers, APIMembers) = ([:], [:])
+        for (name, note) in endpoint.members.entries {
+            let member = (name, request.member(name, note))
+            if placeholders.contains(name) {
+                path.entries.insert(member, at: 0)
+            } else if request.requiredNames.contains(name) {
+                required.entries.append(member)
+            } else {
+                optional.entries.append(member)
+            }
+        }
+        return RouteDescription(
+            endpoint.id ?? name.prefix(1).lowercased() + String(name.dropFirst()), endpoint.tag, endpoint.text,
+            path: path,
+            query: endpoint.hasBody ? [:] : required.adding(optional), required: required.names,
+            body: endpoint.hasBody ? .body(required: required, optional: optional) : nil,
+            returns: endpoint.returns ?? .of(Answer.self, endpoint.notes), answerHeaders: endpoint.answerHeaders,
+            statuses: endpoint.statuses, errors: endpoint.errors)
+    }
+
+    /// - Parameters:
+    ///   - members: those that are not in the path.
+    ///   - numbers: those that are numbers or Booleans.
+    fileprivate init(_ call: HTTPCall, members: [String], numbers: [String]) throws {
         let endpoint = Self.endpoint
         var json = JSONWriter()
         json.beginObject()
         for name in endpoint.placeholders { json.member(named: name, call.parameter(name)) }
         if endpoint.hasBody {
-            let fields = try call.fields(of: "this request", known: endpoint.members)
-            for name in endpoint.members {
+            let fields = try call.fields(of: "this request", known: members)
+            for name in members {
                 if let value = fields.json(name) { json.member(named: name, json: value.text) }
             }
         }
         for (name, text) in call.target.query {
-            if endpoint.numbers.contains(name), let value = Int(text).map({ "\($0)" }) ?? Bool(text).map({ "\($0)" }) {
+            if numbers.contains(name), let value = Int(text).map({ "\($0)" }) ?? Bool(text).map({ "\($0)" }) {
                 json.member(named: name, json: value)
             } else {
                 json.member(named: name, text)

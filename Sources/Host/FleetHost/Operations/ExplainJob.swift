@@ -16,7 +16,14 @@ package struct ExplainJob: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/job-explanations", needs: .grant(.view), members: ["key", "subsystem"])
+        .get, "/v1/job-explanations", needs: .grant(.view), .jobs,
+        "Explain what a job waits for. It also looks at the queues, for a job that the ledger does not have yet.",
+        id: "explain",
+        members: [
+            "key": "The idempotency key, or SUBSYSTEM/KEY.",
+            "subsystem": .subsystem.described("Only jobs of this subsystem."),
+        ], notes: ["explanations": .array(of: .explanation), "notes": "What was not searched."],
+        statuses: [200: "An explanation for each place where the job can be."], errors: [404])
     /// Each opens a connection to the broker.
     private static let share = Share(
         "requests for explanations", total: 16, perPrincipal: 2, setting: "docs/security.md")
@@ -156,4 +163,8 @@ private struct JobFinder {
         }
         return explanations
     }
+}
+
+extension APISchema {
+    static let explanation = APISchema.of(JobExplanation.self, ["cause": "One word, for scripts."]).named("Explanation")
 }

@@ -60,17 +60,33 @@ package struct Endpoint: Sendable {
     let method: HTTPRequest.Method
     let path: String
     let needs: Need
-    let members, numbers: [String]
+    let tag: APITag
+    let text: String
+    let id: String?
+    /// The members of the request that a client can send.
+    let members: APIMembers
+    let returns: APISchema?
+    let notes, answerHeaders: APIMembers
+    let statuses: [Int: APISchema]
+    let errors: [Int]
 
+    /// The types of the request and of the answer give their schemas. For the other parameters, see `RouteDescription`.
+    ///
     /// - Parameters:
     ///   - path: `{name}` stands for the member of the request with this name, which must be a string.
-    ///   - members: the other members. They are in the query for GET and DELETE, and otherwise in the body.
-    ///   - numbers: those in the query that are numbers or Booleans.
+    ///   - id: the default is the name of the operation's type.
+    ///   - members: each with a description, or with a schema that says more than its type. Those that are not in the path are in the
+    ///     query for GET and DELETE, and otherwise in the body.
+    ///   - returns: replaces the schema of the answer.
+    ///   - notes: about the members of the answer; see `APISchema.of`.
     package init(
-        _ method: HTTPRequest.Method, _ path: String, needs: Need, members: [String] = [], numbers: [String] = []
+        _ method: HTTPRequest.Method, _ path: String, needs: Need, _ tag: APITag, _ text: String, id: String? = nil,
+        members: APIMembers = [:], returns: APISchema? = nil, notes: APIMembers = [:], answerHeaders: APIMembers = [:],
+        statuses: [Int: APISchema] = [:], errors: [Int] = []
     ) {
-        (self.method, self.path, self.needs, self.numbers) = (method, path, needs, numbers)
-        self.members = members + numbers.filter { !members.contains($0) }
+        (self.method, self.path, self.needs, self.tag, self.text, self.id) = (method, path, needs, tag, text, id)
+        (self.members, self.returns, self.notes, self.answerHeaders) = (members, returns, notes, answerHeaders)
+        (self.statuses, self.errors) = (statuses, errors)
     }
 
     var hasBody: Bool { method != .get && method != .delete }

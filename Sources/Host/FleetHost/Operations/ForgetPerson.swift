@@ -18,7 +18,15 @@ package struct ForgetPerson: FleetOperation {
     }
 
     package static let grant = GrantKind("forget", help: "Erase a person's data.", roles: [.operator])
-    package static let endpoint = Endpoint(.post, "/v1/forget", needs: .grant(grant.whole), members: ["person"])
+    package static let endpoint = Endpoint(
+        .post, "/v1/forget", needs: .grant(grant.whole), .people,
+        "Erase a person's data, and cancel their jobs from now on.", id: "forget",
+        members: ["person": .text("At most 255 bytes.", length: 1...255)],
+        returns: .of(Answer.self, ["stores.count": "How many were removed."]).named("Erasure"),
+        statuses: [
+            200: "Everything that the fleet can remove is removed.",
+            409: "`incomplete`: something stays. The member `stores` says what, as in the response 200.",
+        ])
     package static let incomplete = "the erasure is incomplete; see what stays, then repeat it"
     /// How long it waits for another transaction.
     private static let patience: Duration = .seconds(10)
@@ -124,7 +132,9 @@ package struct LiftErasure: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .post, "/v1/forget/lift", needs: .grant(ForgetPerson.grant.whole), members: ["person"])
+        .post, "/v1/forget/lift", needs: .grant(ForgetPerson.grant.whole), .people,
+        "Accept data about an erased person again.", members: ["person": .text("At most 255 bytes.", length: 1...255)],
+        statuses: [200: "`lifted` is false if the person was not erased."])
 
     let person: String
 

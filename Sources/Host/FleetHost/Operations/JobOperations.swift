@@ -127,7 +127,10 @@ extension JobRecord {
 
 /// The record of one job. The API for jobs serves it, because it can also wait for the job's end.
 package struct ShowJob: FleetOperation {
-    package static let endpoint = Endpoint(.get, "/v1/jobs/{subsystem}/{key}", needs: .scoped("read", "view"))
+    package static let endpoint = Endpoint(
+        .get, "/v1/jobs/{subsystem}/{key}", needs: .scoped("read", "view"), .jobs,
+        "Show a job, or wait for it to end. An immediate job is known when a worker first claims it, a delayed job as soon as it is enqueued. With `wait`, the response comes when the job has ended, even if the job is not known yet. If the time runs out, the response is the current record.",
+        id: "show", returns: .jobRecord, errors: [404])
     let subsystem, key: String
 
     package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
@@ -152,7 +155,12 @@ package struct FindJobs: FleetOperation {
     package struct Answer: Codable, Sendable { package let jobs: [RawJSON] }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/job-records", needs: .scoped("read", "view", "cancel", "signal"), members: ["key", "subsystem"])
+        .get, "/v1/job-records", needs: .scoped("read", "view", "cancel", "signal"), .jobs,
+        "Show the jobs with a key, in any subsystem. Jobs that the token cannot see are left out.",
+        members: [
+            "key": "The idempotency key, or SUBSYSTEM/KEY.",
+            "subsystem": .subsystem.described("Only jobs of this subsystem."),
+        ], notes: ["jobs": .array(of: .jobRecord)])
     let key: String
     let subsystem: String?
 
@@ -171,7 +179,14 @@ package struct CancelJob: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .delete, "/v1/jobs/{subsystem}/{key}", needs: .scoped("cancel"), members: ["reason"])
+        .delete, "/v1/jobs/{subsystem}/{key}", needs: .scoped("cancel"), .jobs,
+        "Cancel a job. A waiting job will not run. The handler of a running job is cancelled. A job that is not known yet is cancelled when it arrives. The record stays, with the state `cancelled`.",
+        id: "cancel", members: ["reason": .text("The reason. It is part of the job's result.", length: 0...500)],
+        returns: .of(Answer.self, ["outcome": .choice(["cancelled", "noted", "requested"])]).named("Cancellation"),
+        statuses: [
+            200: "`cancelled`: the job will not run. `noted`: the job is not known yet.",
+            202: "`requested`: the job runs, and its handler is being cancelled.",
+        ], errors: [404, 409])
     /// The ledger stores at most this many characters.
     private static let reasonMax = 500
     let subsystem, key: String
@@ -226,8 +241,16 @@ package struct CancelJob: FleetOperation {
 /// Runs a discarded job again. The answer is its record.
 package struct ReplayJob: FleetOperation {
     package static let endpoint = Endpoint(
-        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate),
-        members: ["payload", "patch", "from", "token"])
+        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate), .jobs,
+        "Run a discarded job again. It keeps its key, its errors and its steps, and starts at attempt 1. With a changed payload and without `from`, all steps run again. To change the payload, you also need `enqueue:TYPE` and `read:TYPE`.",
+        id: "replay",
+        members: [
+            "payload": .object("A new payload."),
+            "patch": .object("Instead of `payload`: members that replace those of the payload."),
+            "from": "This step and all later ones run again. If the job does not have it, the answer is 409.",
+            "token": .integer(
+                "The `token` of the record. If the job has run since, the answer is 409.", in: 0...(1 << 53) - 1),
+        ], returns: .jobRecord, errors: [404, 409])
     let subsystem, key: String
     let payload, patch: RawJSON?
     let from: String?
@@ -331,7 +354,19 @@ package struct ListFailures: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/failures", needs: .grant(.view), members: ["of"], numbers: ["offset", "limit"])
+        .get, "/v1/failures", needs: .grant(.view), .jobs,
+        "List the discarded jobs by cause. A cause is a type, an error code and a host. Its subgroups have similar messages. `host` and `message` are missing for private types that you cannot read.",
+        members: [
+            "of": .string(
+                "A type, for only its causes; or a cause, for its subgroups.", length: 0...120,
+                pattern: #"^(d-[0-9a-f]{12}|(?!ordered\.)[a-z][a-z0-9-]{0,39}(\.[a-z][a-z0-9-]*)*\.v[0-9]+)$"#),
+            "offset": .integer(in: 0...25_000, default: 0), "limit": .integer(in: 1...100, default: 50),
+        ],
+        notes: [
+            "next": "The offset of the next page, if there is one.",
+            "groups.trend": "The jobs of each of the last 24 hours, the latest last.",
+            "groups.subgroups": "The three largest, in the same form; up to `limit` if this is the only cause.",
+        ], errors: [422])
     package static let limitMax = 100
     package static let offsetMax = 25_000
     /// A type, for only its causes; or a cause, for its subgroups.

@@ -44,7 +44,9 @@ package struct ListLimits: FleetOperation {
         package let truncated: Bool
     }
 
-    package static let endpoint = Endpoint(.get, "/v1/limits", needs: .grant(.view))
+    package static let endpoint = Endpoint(
+        .get, "/v1/limits", needs: .grant(.view), .control, "List the limits, and the names that are closed or in use.",
+        notes: ["limits": .array(of: .limit), "truncated": "Whether there are more than these."])
 
     package init() {}
 
@@ -68,7 +70,12 @@ package struct SetLimit: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .patch, "/v1/limits/{name}", needs: .grant(.operate), members: ["rate", "burst", "concurrency"])
+        .patch, "/v1/limits/{name}", needs: .grant(.operate), .control,
+        "Add or change a limit. Give at least one member. Those that you leave out keep their values, and 0 removes the rate or the concurrency.",
+        members: [
+            "name": .limitName, "rate": .number("Units per second.", in: 0...1_000_000_000_000),
+            "burst": .number(in: 1e-06...1_000_000_000_000_000), "concurrency": .integer(in: 0...1_000_000),
+        ], notes: ["warning": "Why the limit may have no effect."], errors: [409])
     package let name: String
     package let rate, burst: Double?
     package let concurrency: Int?
@@ -110,7 +117,9 @@ package struct SetLimit: FleetOperation {
 }
 
 package struct RemoveLimit: FleetOperation {
-    package static let endpoint = Endpoint(.delete, "/v1/limits/{name}", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .delete, "/v1/limits/{name}", needs: .grant(.operate), .control, "Remove a limit.",
+        members: ["name": .limitName], returns: .changed, errors: [404])
     let name: String
 
     package init(_ name: String) { self.name = name }
@@ -135,7 +144,9 @@ package struct CloseLimit: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .post, "/v1/limits/{name}/close", needs: .grant(.operate), members: ["for_ms", "reason"])
+        .post, "/v1/limits/{name}/close", needs: .grant(.operate), .control, "Stop all use of a name for a while.",
+        members: ["name": .limitName, "for_ms": .integer(in: 1...86_400_000), "reason": .reason],
+        notes: ["until": "ISO 8601 in UTC. Missing if the time is already over."])
     let name: String
     let milliseconds: Int64
     let reason: String?
@@ -170,7 +181,9 @@ package struct CloseLimit: FleetOperation {
 }
 
 package struct OpenLimit: FleetOperation {
-    package static let endpoint = Endpoint(.post, "/v1/limits/{name}/open", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .post, "/v1/limits/{name}/open", needs: .grant(.operate), .control, "Open a closed name again.",
+        members: ["name": .limitName], returns: .changed, errors: [404])
     let name: String
 
     package init(_ name: String) { self.name = name }
@@ -196,4 +209,22 @@ private func checkLimit(_ name: String) throws {
     throw Problem.badRequest(
         "'\(name.prefix(200))' is not a valid name: use 1 to \(LimitBound.nameBytesMax) bytes without spaces, as in "
             + "api.host.example.org or api.host.*")
+}
+
+extension APISchema {
+    static let limitName = APISchema.string(
+        "At most 200 bytes in UTF-8. A name that ends in `.*` is a pattern.", length: 1...200,
+        pattern: #"^([^\u0000-\u0020\u007f*]+|[^\u0000-\u0020\u007f*]*\.\*)$"#
+    ).named("LimitName")
+    static let limit = APISchema.of(
+        LimitView.self,
+        [
+            "pattern": "The pattern whose values apply, if the name has no limit of its own.",
+            "held": "The permits that workers hold.", "short": "How many more they need.",
+            "waiting": "The jobs that wait in the backlog, counted up to 100,000.",
+            "warning": "Why the limit may have no effect.",
+        ]
+    ).named("Limit")
+    static let changed = APISchema.of(Changed.self, ["outcome": .choice(["paused", "resumed", "opened", "removed"])])
+        .named("Changed")
 }

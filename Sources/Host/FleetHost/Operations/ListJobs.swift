@@ -34,7 +34,25 @@ package struct ListJobs: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/jobs", needs: .scoped("read", "view"), members: JobFilter.fieldNames + ["after", "limit"])
+        .get, "/v1/jobs", needs: .scoped("read", "view"), .jobs,
+        "List the jobs in the ledger. The newest come first. A page can be short or empty although more follow. Without the grant `view`, you find only the jobs that you can read. Jobs that are still only in a queue are not found.",
+        members: [
+            "key": .text("The start of the key."), "type": .text("A type or a subsystem."),
+            "subject": .text("The start of the subject."), "run": .text("The whole name of a run."),
+            "state": .choice(JobState.allCases.map(\.rawValue) + APISchema.waits, "The state."),
+            "exact": .boolean("Whether `subject` is the whole subject."),
+            "cause": .string(
+                "A group of discarded jobs, from `GET /v1/failures`.", pattern: "^((d-)?[0-9a-f]{12}(-[0-9a-f]{8})?)?$"),
+            "from": .string("Jobs created from then on: an RFC 3339 time, or an age such as `2h`."),
+            "until": .string("Jobs created before then."),
+            "limit": .integer("The most jobs on a page.", in: 1...1_000, default: 50),
+            "after": .text("The `next` of the previous page."),
+        ],
+        notes: [
+            "total": "The matches on all pages.", "total_is_exact": "If false, there are at least `total` matches.",
+            "searched_to": .time("The time ran out before the page was full. Older jobs were not searched yet."),
+            "jobs": .array(of: .jobSummary), "next": "Absent on the last page.",
+        ])
     package static let jobsMax = 1_000
     private var fields: [String: String]
 
@@ -72,4 +90,9 @@ extension OperationContext {
             throw Problem.badRequest("'after' must be the 'next' of the same search")
         }
     }
+}
+
+extension APISchema {
+    static let jobSummary = APISchema.of(ListJobs.Summary.self, ["state": .jobState, "wait": .choice(APISchema.waits)])
+        .described("Some members of a job's record.").named("Summary")
 }

@@ -16,7 +16,16 @@ package struct ListLog: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/jobs/{subsystem}/{key}/logs", needs: .scoped("read", "view"), numbers: ["after"])
+        .get, "/v1/jobs/{subsystem}/{key}/logs", needs: .scoped("read", "view"), .control,
+        "Read what the attempts of a job have logged. It needs the grant that reads the job's payload. A page has at most 500 lines. To follow a job, ask again with `after` until `ended` is true and `more` is false.",
+        members: ["after": .integer("The `next` of the last answer.", in: 0...(1 << 53) - 1)],
+        notes: [
+            "lines.number": "Counts the lines of all attempts.",
+            "lines.left_out": "How many lines before this one were not kept.",
+            "lines.token": "The fencing token of the claim that has logged it.", "lines.at": .time(),
+            "lines.level": .cases(of: JobLogLine.Level.self), "more": "Further lines are stored already.",
+            "ended": "The job has ended.",
+        ], statuses: [410: "`details_removed`: retention has removed them."], errors: [404])
     private static let linesMax = 500
     let subsystem, key: String
     package var after: Int?

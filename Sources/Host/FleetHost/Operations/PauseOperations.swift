@@ -13,7 +13,11 @@ package struct Pause: FleetOperation {
         package let warning: String?
     }
 
-    package static let endpoint = Endpoint(.put, "/v1/pauses/{scope}", needs: .grant(.operate), members: ["reason"])
+    package static let endpoint = Endpoint(
+        .put, "/v1/pauses/{scope}", needs: .grant(.operate), .control,
+        "Pause a type, a subsystem or the fleet. Running jobs finish. No new ones start until you resume.",
+        members: ["scope": .pauseScope, "reason": .reason],
+        notes: ["changed": "False if it was already paused.", "warning": "The fleet does not know the scope."])
     let scope: String
     let reason: String?
 
@@ -44,7 +48,9 @@ package struct Pause: FleetOperation {
 
 /// Ends a pause. The answer has those that remain.
 package struct Resume: FleetOperation {
-    package static let endpoint = Endpoint(.delete, "/v1/pauses/{scope}", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .delete, "/v1/pauses/{scope}", needs: .grant(.operate), .control, "Resume a type, a subsystem or the fleet.",
+        members: ["scope": .pauseScope], returns: .pauses, errors: [404])
     let scope: String
 
     package init(_ scope: String) { self.scope = scope }
@@ -79,7 +85,8 @@ package struct ListPauses: FleetOperation {
         package let pauses: [Pause]
     }
 
-    package static let endpoint = Endpoint(.get, "/v1/pauses", needs: .grant(.view))
+    package static let endpoint = Endpoint(
+        .get, "/v1/pauses", needs: .grant(.view), .control, "List what is paused.", returns: .pauses)
 
     package init() {}
 
@@ -103,4 +110,13 @@ extension Pauses {
 func checkReason(_ reason: String?) throws {
     guard let reason, reason.unicodeScalars.count > 200 || reason.utf8.contains(0) else { return }
     throw Problem(.unprocessableContent, "the reason can have at most 200 characters, and no NUL")
+}
+
+extension APISchema {
+    static let pauseScope = APISchema.string(
+        "A type, a subsystem, or `all` or `*` for the whole fleet.", length: 1...120,
+        pattern: #"^(\*|[a-z][a-z0-9-]*|([a-z][a-z0-9-]*\.)+v[0-9]+)$"#
+    ).named("PauseScope")
+    static let pauses = APISchema.of(ListPauses.Answer.self, ["pauses.scope": "`*` is the whole fleet."]).named(
+        "Pauses")
 }

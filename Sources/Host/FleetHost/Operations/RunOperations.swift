@@ -58,7 +58,11 @@ package struct ListRuns: FleetOperation {
         package let next: String?
     }
 
-    package static let endpoint = Endpoint(.get, "/v1/runs", needs: .grant(.view), members: ["prefix", "after"])
+    package static let endpoint = Endpoint(
+        .get, "/v1/runs", needs: .grant(.view), .runs, "List the runs, the newest first.",
+        members: ["prefix": .text("The start of the name."), "after": .text("The `next` of the previous page.")],
+        notes: ["runs": .array(of: .runSummary)],
+        statuses: [200: "A page. It can be short or empty, and still have `next`."])
     let prefix: String?
     package var after: String?
 
@@ -99,7 +103,14 @@ package struct ShowRun: FleetOperation {
         package let remedy: String
     }
 
-    package static let endpoint = Endpoint(.get, "/v1/runs/{name}", needs: .grant(.view))
+    package static let endpoint = Endpoint(
+        .get, "/v1/runs/{name}", needs: .grant(.view), .runs,
+        "Show the progress of a run, its first failures and the tree of its jobs.",
+        members: ["name": .runName],
+        notes: [
+            "run": .runSummary, "failures.message": "Missing for private types that you cannot read.",
+            "tree": "Its lines. One without `job` stands for `count` jobs.",
+        ], statuses: [200: "What `gaia run show --json` prints."], errors: [404])
     private static let messageMax = 500
     let name: String
 
@@ -155,7 +166,17 @@ package struct CancelRun: FleetOperation {
 
     private static let everyJob = Grant("cancel", "*")
     package static let endpoint = Endpoint(
-        .post, "/v1/runs/{name}/cancel", needs: .grant(everyJob), members: ["reason", "all"])
+        .post, "/v1/runs/{name}/cancel", needs: .grant(everyJob), .runs,
+        "Cancel the jobs of a run. It also reaches jobs that are still in a queue or are added later. A user's token also needs `operate`.",
+        members: [
+            "name": .runName,
+            "reason": .reason, "all": "Whether to cancel clean-up jobs too.",
+        ],
+        notes: [
+            "known": "False if the ledger has no job of the run yet.", "cancelled": "Jobs that have ended now.",
+            "requested": "Running jobs that were told to stop.", "spared": "Clean-up jobs that are left to run.",
+            "complete": "False if the dispatcher cancels further jobs.",
+        ])
     let name: String
     let reason: String?
     let all: Bool?
@@ -209,7 +230,14 @@ package struct RetryRun: FleetOperation {
         }
     }
 
-    package static let endpoint = Endpoint(.post, "/v1/runs/{name}/retry", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .post, "/v1/runs/{name}/retry", needs: .grant(.operate), .runs,
+        "Run the failed and the cancelled jobs of a run again. The answer is 409 if there is nothing to retry, or a job is still stopping or cleaning up.",
+        members: ["name": .runName],
+        notes: [
+            "indeterminate": "Jobs that an operator must resolve.",
+            "left_out": "Jobs that are erased or replaced, or were stopped while they ran and are not repeatable.",
+        ], errors: [404, 409])
     let name: String
 
     package init(_ name: String) { self.name = name }
@@ -261,4 +289,16 @@ private func shellWord(_ text: String) -> String {
     }
     let escaped = text.unicodeScalars.map { $0 == "'" ? #"'\''"# : String($0) }.joined()
     return (text.hasPrefix("-") ? "-- " : "") + (isPlain ? text : "'\(escaped)'")
+}
+
+extension APISchema {
+    static let runName = APISchema.string(
+        "The name of the run, percent-encoded: write a `/` as `%2F`.", length: 1...200)
+    static let runSummary = APISchema.of(
+        RunView.self,
+        [
+            "state": .choice(["running", "cancelling", "failed", "cancelled", "succeeded", "unknown"]),
+            "counts": "Jobs by state.", "is_cut": "Whether the run has more jobs than were counted.",
+        ]
+    ).named("RunSummary")
 }

@@ -103,7 +103,12 @@ package struct ListSchedules: FleetOperation {
     package struct Answer: Codable, Sendable { package let schedules: [ScheduleView] }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/schedules", needs: .grant(.view), members: ["after"], numbers: ["limit"])
+        .get, "/v1/schedules", needs: .grant(.view), .schedules, "List the schedules, sorted by name.",
+        members: [
+            "after": .text("The last name of the previous page.", length: 0...100),
+            "limit": .integer("The maximum number of schedules to return.", in: 1...100, default: 100),
+        ], notes: ["schedules": .array(of: .scheduleRecord, count: 0...100)],
+        statuses: [200: "One page of schedules. If it has fewer than `limit`, it is the last one."])
     package static let pageMax = 100
     let after: String?
     let limit: Int?
@@ -145,7 +150,11 @@ extension NamesSchedule {
 }
 
 package struct ShowSchedule: FleetOperation, NamesSchedule {
-    package static let endpoint = Endpoint(.get, "/v1/schedules/{name}", needs: .grant(.view))
+    package static let endpoint = Endpoint(
+        .get, "/v1/schedules/{name}", needs: .grant(.view), .schedules,
+        "Show a schedule and the ticks that it has skipped.",
+        members: ["name": .scheduleName], returns: .scheduleRecord,
+        statuses: [200: "The schedule, with `skipped_ticks`."], errors: [404])
     let name: String
 
     package init(_ name: String) { self.name = name }
@@ -175,7 +184,8 @@ package struct SetSchedule: FleetOperation, NamesSchedule {
         }
     }
 
-    package static let endpoint = Endpoint(.post, "/v1/jobs", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .post, "/v1/jobs", needs: .grant(.operate), .schedules, "Add or change a schedule.")
     private static let patience: Duration = .seconds(10)
     private let schedule: CronSchedule
 
@@ -227,7 +237,21 @@ package struct RunSchedule: FleetOperation, NamesSchedule {
     }
 
     package static let endpoint = Endpoint(
-        .post, "/v1/schedules/{name}/run", needs: .grant(.operate), members: ["id", "force"])
+        .post, "/v1/schedules/{name}/run", needs: .grant(.operate), .schedules,
+        "Create a job of a schedule now. This also works for a paused schedule, and does not move its next tick. The key of the job is `cron/NAME/run-ID`. It also needs the grant `enqueue:TYPE`.",
+        members: [
+            "name": .scheduleName,
+            "id": .string(
+                "Names the run, so that a repeated request creates no second job. The default is random.",
+                pattern: "^[A-Za-z0-9_.-]{1,64}$"),
+            "force":
+                "Whether to create the job even if the schedule allows no overlap and an earlier job has not ended.",
+        ], returns: .enqueueResult, answerHeaders: ["Location": .location],
+        statuses: [
+            200: "A run with this `id` exists.", 202: "The job is in the ledger.",
+            409:
+                "An earlier job has not ended and the schedule allows no overlap, or another producer has used the key.",
+        ], errors: [404])
     let name: String
     let id: String?
     let force: Bool?
@@ -286,7 +310,9 @@ package struct RunSchedule: FleetOperation, NamesSchedule {
 
 /// Pauses or resumes a schedule.
 package struct PauseSchedule: FleetOperation, NamesSchedule {
-    package static let endpoint = Endpoint(.patch, "/v1/schedules/{name}", needs: .grant(.operate), members: ["paused"])
+    package static let endpoint = Endpoint(
+        .patch, "/v1/schedules/{name}", needs: .grant(.operate), .schedules, "Pause or resume a schedule.",
+        members: ["name": .scheduleName, "paused": .boolean()], returns: .changed, errors: [404])
     let name: String
     let paused: Bool
 
@@ -304,7 +330,10 @@ package struct PauseSchedule: FleetOperation, NamesSchedule {
 }
 
 package struct RemoveSchedule: FleetOperation, NamesSchedule {
-    package static let endpoint = Endpoint(.delete, "/v1/schedules/{name}", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .delete, "/v1/schedules/{name}", needs: .grant(.operate), .schedules,
+        "Remove a schedule; its existing jobs stay.",
+        members: ["name": .scheduleName], returns: .changed, errors: [404])
     let name: String
 
     package init(_ name: String) { self.name = name }
@@ -318,4 +347,28 @@ package struct RemoveSchedule: FleetOperation, NamesSchedule {
     }
 
     package func outcome(of _: Changed) -> String? { "The schedule was removed." }
+}
+
+extension APISchema {
+    static let scheduleRecord = APISchema.of(
+        ScheduleView.self,
+        [
+            "catch_up": .choice(["skip", "last", "all"]), "overlap": .choice(["allow", "skip", "wait"]),
+            "payload":
+                "For a private type, this, `reply_to`, `correlation_id`, `subject` and `group` need the grant `read:TYPE`.",
+            "group_failure": .groupFailure,
+            "state": .choice(["active", "waiting", "failing", "overdue", "paused", "invalid"]),
+            "fault": "Why the schedule is invalid.",
+            "waits_for": "The job that the due tick waits for, as SUBSYSTEM/KEY.",
+            "next_at": "When the schedule runs next, as ISO 8601 in UTC.",
+            "skipped": "How many ticks it has skipped since it was added.",
+            "failures": "How many of `runs` have failed since the last one that succeeded.",
+            "runs": "The latest runs, newest first. They stay after retention has deleted their jobs.",
+            "runs.state": .choice(["running", "succeeded", "failed", "cancelled", "unknown"]),
+            "runs.job": "The job that failed or was cancelled, as SUBSYSTEM/KEY.", "runs.code": "Its error code.",
+            "skipped_ticks": "The latest skipped ticks, newest first. Not in lists.",
+            "skipped_ticks.reason": .choice(["missed", "overlap", "paused", "changed", "key-taken"]),
+            "skipped_ticks.job": "The job that was in the way, as SUBSYSTEM/KEY.",
+        ]
+    ).named("ScheduleRecord")
 }

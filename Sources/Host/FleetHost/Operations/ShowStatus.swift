@@ -9,7 +9,11 @@ import HTTPTypes
 
 /// The state of the fleet. The answer is a ``StatusView``, with the members that features add.
 package struct ShowStatus: FleetOperation {
-    package static let endpoint = Endpoint(.get, "/v1/status", needs: .grant(.view), numbers: ["quick"])
+    package static let endpoint = Endpoint(
+        .get, "/v1/status", needs: .grant(.view), .control,
+        "Show queues, jobs by state, workers, the leader and current problems.",
+        members: ["quick": "Whether to skip the counts of jobs by state, which read the whole ledger."],
+        returns: .fleetStatus, statuses: [200: "What `gaia status --json` prints."])
     /// Each opens a connection to the broker, and can read the whole ledger.
     private static let share = Share("requests for the status", total: 16, perPrincipal: 2, setting: "docs/security.md")
     /// Whether to skip the counts of jobs by state.
@@ -262,4 +266,15 @@ package struct StatusView: Codable {
         }
         return parts.joined(separator: "\n\n")
     }
+}
+
+extension APISchema {
+    static let fleetStatus = APISchema.of(
+        StatusView.self,
+        [
+            "backlogs": .array(of: .backlog),
+            "unserved": "The subsystems for Swift workers that no worker serves, each with what to do.",
+            "alarms.level": "`bad` means that some jobs are stuck.", "details": "Paragraphs for people.",
+        ]
+    ).described("Features add members.").named("Status")
 }

@@ -12,7 +12,22 @@ package struct SignalJob: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .post, "/v1/jobs/{subsystem}/{job}/signals", needs: .scoped("signal"), members: ["name", "payload", "key"])
+        .post, "/v1/jobs/{subsystem}/{job}/signals", needs: .scoped("signal"), .jobs,
+        "Send a signal to a job. The signal is kept until the job waits for it. With the grant `signal:SUBSYSTEM`, the job need not exist yet.",
+        id: "signal",
+        members: [
+            "name": .string(
+                "The name that the handler waits for. At most 200 bytes.", length: 1...200,
+                pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
+            "payload": "Any JSON, with at most 256 KiB. The default is null.",
+            "key": .line(
+                "Makes a repeat harmless. At most 200 bytes. The default is the name, so the job gets this signal once.",
+                length: 1...200),
+        ], returns: .of(Answer.self).named("SentSignal"),
+        statuses: [
+            200: "`duplicate`: the job has this signal already.", 202: "`sent`: the ledger has the signal.",
+            409: "`job_ended`, or `key_conflict`: the key belongs to another signal.",
+        ], errors: [404])
     let subsystem, job, name: String
     let payload: RawJSON?
     let key: String?

@@ -29,7 +29,13 @@ package struct ListSteps: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/jobs/{subsystem}/{key}/steps", needs: .scoped("read", "view"), members: ["name"], numbers: ["after"])
+        .get, "/v1/jobs/{subsystem}/{key}/steps", needs: .scoped("read", "view"), .control,
+        "List the steps of a job, with their whole results. A page has at most 500 steps, and ends after about 1 MB of results.",
+        members: [
+            "name": .string("Only the step with this name.", length: 1...200, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
+            "after": .integer("The `next` of the last page.", in: 0...Int(Int32.max)),
+        ], notes: ["steps": .array(of: .step)], statuses: [410: "`details_removed`: retention has removed them."],
+        errors: [404])
     let subsystem, key: String
     let name: String?
     package var after: Int?
@@ -61,8 +67,16 @@ package struct ListSteps: FleetOperation {
 /// An operator's decision about an indeterminate job, or about one of its steps. The answer is the job's record.
 package struct ResolveJob: FleetOperation {
     package static let endpoint = Endpoint(
-        .post, "/v1/jobs/{subsystem}/{key}/resolve", needs: .grant(.operate),
-        members: ["decision", "step", "output", "reason", "token"])
+        .post, "/v1/jobs/{subsystem}/{key}/resolve", needs: .grant(.operate), .control,
+        "Decide about an indeterminate job or step. While a step is `started`, name it, or discard the job. The job goes on when no such step is left.",
+        id: "resolve",
+        members: [
+            "decision": .choice(["succeeded", "retry", "discarded"]), "step": "The step that the decision is about.",
+            "output": "Only for `succeeded`: the result of the job or the step.",
+            "reason": "How you found out. It is kept with the job's errors.",
+            "token": .integer(
+                "The `token` of the record. If the job has run since, the answer is 409.", in: 0...(1 << 53) - 1),
+        ], returns: .jobRecord, errors: [404, 409])
     let subsystem, key, decision: String
     let step, reason: String?
     let output: RawJSON?
@@ -117,7 +131,10 @@ package struct ResolveJob: FleetOperation {
 
 /// Ends the wait of a delayed job or a retry, or the sleep of a job. The answer is the job's record.
 package struct RunJobNow: FleetOperation {
-    package static let endpoint = Endpoint(.post, "/v1/jobs/{subsystem}/{key}/run-now", needs: .grant(.operate))
+    package static let endpoint = Endpoint(
+        .post, "/v1/jobs/{subsystem}/{key}/run-now", needs: .grant(.operate), .control,
+        "End the wait of a delayed job or a retry, or the sleep of a job. For a job that waits only for signals, calls or other jobs, the answer is 409.",
+        id: "runNow", returns: .jobRecord, errors: [404, 409])
     let subsystem, key: String
 
     package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }

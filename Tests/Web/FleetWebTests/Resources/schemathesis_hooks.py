@@ -101,7 +101,7 @@ def filter_failure(context, failure, case, response):
     # The offset of a log needs its lines.
     if response.status_code in (400, 422) and "'log_offset' needs" in response.text:
         return False
-    # The types of a registration must fit its subsystems.
-    if response.status_code == 422 and ("'types'" in response.text or "the 'summary' of" in response.text):
+    # The types of a registration must fit its subsystems. It must name them if the grants of its token do not.
+    if response.status_code == 422 and any(map(response.text.count, ("'types'", "the 'summary' of", "your grants name none"))):
         return False
     return not (is_memory_rule or is_after_rule or is_twice or is_wait or is_rejected or is_unknown)

@@ -1,0 +1,369 @@
+import FleetModel
+import FleetWeb
+
+extension APITag {
+    package static let workers = APITag("workers", "Run jobs in any language. You can repeat each of these requests.")
+    package static let handlers = APITag(
+        "handlers", "What a running job of a pull worker can ask for. Each request is fenced by its claim.")
+}
+
+/// The JSON of the pull protocol. A body can have only the members that its schema names.
+extension APISchema {
+    // MARK: Members
+
+    static let workerName = APISchema.line(length: 1...100).named("Name")
+    static let epoch = APISchema.integer("From the registration.", in: 1...Int(Int32.max)).named("Epoch")
+    static let fencingToken = APISchema.integer("From the claim. It rises with each claim of the job.", in: 1...1 << 53)
+        .named("FencingToken")
+    static let stepName = APISchema.string("At most 200 bytes.", length: 1...200, pattern: #"^[^\x00-\x1f\x7f/]+$"#)
+        .named("StepName")
+    package static let jobID = APISchema.string("`SUBSYSTEM/KEY`, from the claim.", format: "job-id").named("JobID")
+    package static let workerStatus = APISchema.choice(
+        ["ready", "busy", "waiting", "draining"],
+        "Only a `ready` worker gets jobs. `waiting`: for a person. `draining`: finish your jobs and leave."
+    ).named("WorkerStatus")
+    package static let lessonHours = APISchema.body(
+        "The hours of the day when a session prefers a lesson. They can cross midnight.",
+        required: [
+            "lesson": .workerName, "from": .string(length: 0...5, pattern: "^([01][0-9]|2[0-3]):[0-5][0-9]$"),
+            "to": .string(length: 0...5, pattern: "^([01][0-9]|2[0-3]):[0-5][0-9]$"),
+        ]
+    ).named("Hours")
+    static let useNumber = APISchema.integer(
+        "Send a higher number each time that a claim takes this name again, and the same number to give it back. The default is 1.",
+        in: 1...1_000_000_000_000)
+    static let usedLimit = APISchema.string(
+        "The name of a limit, not a pattern. In `snooze` and `fail`, the job waits until it has room.", length: 1...200)
+    static let units = APISchema.integer("Units of the limit's rate. The default is 1.", in: 1...1_000_000_000_000)
+    static let logLines = APISchema.array(
+        of: .anyOf([
+            .string(), .body(required: ["text": .string()], optional: ["level": .cases(of: JobLogLine.Level.self)]),
+        ]),
+        "New lines for the job's log. A line is cut to 2,000 bytes. An attempt keeps its first 200 and its last 300 lines."
+    )
+    static let logOffset = APISchema.integer(
+        "Only with `log`: how many lines this claim has logged before these. With it, a repeated request stores no line twice.",
+        in: 0...1_000_000_000)
+    static let note = APISchema.string(
+        "A text for people, and for the next session that gets the task. It is cut after 2,000 characters.")
+
+    // MARK: Requests of workers
+
+    static let workerType = APISchema.body(
+        required: ["name": .string(length: 0...120, pattern: #"^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$"#)],
+        optional: [
+            "schema": .object("The JSON Schema of its payload, at most 32,768 bytes."),
+            "summary": .line(length: 0...500),
+            "max_attempts": .integer("The default is that of the subsystem.", in: 1...1_000),
+            "repeatable": .boolean("False: an interrupted job waits for an operator."),
+        ]
+    ).named("WorkerType")
+
+    static let workerProfile = APISchema.body(
+        required: ["name": .workerName.described("Unique among live pull workers."), "host": .workerName],
+        optional: [
+            "subsystems": .array(
+                of: .workerName, "The default is those of `types`, or else all subsystems of the token.", count: 1...100
+            ), "slots": .integer("The most jobs that it runs at once. The default is 1.", in: 1...100),
+            "kind": .workerName.described("The program, for people."),
+            "release": .workerName.described("The version of the program. The history marks each new one."),
+            "capabilities": .array(of: .workerName, count: 0...100),
+            "lesson": .workerName.described("A session's own lesson."),
+            "hours": .array(of: .lessonHours, count: 0...100),
+            "zone": .string("The time zone of `hours`. The default is UTC.", format: "time-zone"),
+            "instance": .workerName.described(
+                "A random id of this process. With it, a late copy of the request does not count as a restart."),
+            "continues": .boolean("Go on with the jobs of a live worker with this name and host."),
+            "types": .array(
+                of: .workerType, "The worker gets only jobs of these types. Without this member it gets all.",
+                count: 1...100),
+            "previous": .integer(
+                "The id under which this process lost its lease. Its jobs then do not count as having killed it.",
+                in: 1...1 << 53),
+        ]
+    ).named("Profile")
+
+    static let renewRequest = APISchema.body(
+        required: ["epoch": .epoch],
+        optional: [
+            "busy_for_ms": .integer("Get no new jobs for this time. 0 ends it.", in: PullLimit.milliseconds),
+            "question": .string(
+                "Wait for a person to answer this. The claim limit does not apply meanwhile. An empty text removes question and answer."
+            ),
+        ]
+    ).named("RenewRequest")
+
+    static let claimRequest = APISchema.body(
+        required: [
+            "epoch": .epoch,
+            "request": .workerName.described("A new id for each claim. A repeat with the same id gets the same jobs."),
+        ], optional: ["max": .integer("At most the worker's slots. The default is 1.", in: 1...100)]
+    ).named("ClaimRequest")
+
+    static let nextClaim = APISchema.body(
+        "Claims jobs after the outcomes are written, like the request `claim`. If the claim is refused, the outcomes stay written.",
+        required: ["request": .workerName], optional: ["max": .integer(in: 1...100)]
+    ).named("NextClaim")
+
+    static let leaveRequest = APISchema.body(required: ["epoch": .epoch]).named("LeaveRequest")
+
+    /// What each job in a request has.
+    private static let claimed = APISchema.body(
+        required: ["id": .jobID, "token": .fencingToken], optional: ["log": .logLines, "log_offset": .logOffset])
+    static let progressJob = APISchema.claimed.adding(optional: ["fraction": .number(in: 0...1), "note": .note])
+        .acceptingNull
+    static let completedJob = APISchema.claimed.adding(optional: [
+        "output": .any("Any JSON, at most `limits.output_bytes`.")
+    ]).acceptingNull
+    static let failedJob = APISchema.claimed.adding(
+        required: ["message": .string()],
+        optional: [
+            "code": .string("A short, stable code to group failures by. It is cut to 200 characters."),
+            "kind": .choice(
+                ["transient", "throttled", "permanent", "unsafe"],
+                "`transient` (the default) is retried. `throttled` is retried and uses no attempt. `permanent` is discarded. `unsafe` waits for an operator."
+            ), "limit": .usedLimit, "units": .units,
+            "retry_after_ms": .integer("For `throttled`.", in: PullLimit.milliseconds),
+        ]
+    ).acceptingNull
+    static let snoozedJob = APISchema.claimed.adding(optional: [
+        "limit": .usedLimit, "units": .units,
+        "for_ms": .integer(
+            "Give this or `limit`. The pause is at least a second and a tenth of the job's age, and at most a day.",
+            in: PullLimit.milliseconds), "note": .note,
+    ]).acceptingNull
+    static let releasedJob = APISchema.claimed.adding(optional: ["note": .note]).acceptingNull
+
+    static let progressRequest = request(about: .progressJob).named("ProgressRequest")
+    static let completeRequest = request(about: .completedJob, canClaim: true).named("CompleteRequest")
+    static let failRequest = request(about: .failedJob, canClaim: true).named("FailRequest")
+    static let snoozeRequest = request(about: .snoozedJob, canClaim: true).named("SnoozeRequest")
+    static let releaseRequest = request(about: .releasedJob, canClaim: true).named("ReleaseRequest")
+
+    private static func request(about job: APISchema, canClaim: Bool = false) -> APISchema {
+        let jobs = APISchema.array(of: job, "Each job once.", count: 0...PullLimit.jobs.upperBound)
+        return .body(required: ["epoch": .epoch, "jobs": jobs], optional: canClaim ? ["claim": .nextClaim] : [:])
+    }
+
+    // MARK: Requests of running jobs
+
+    static let fenced = APISchema.body(required: ["epoch": .epoch, "id": .jobID, "token": .fencingToken])
+    static let upstreamRequest = APISchema.fenced.adding(optional: [
+        "job": .jobID, "from": .jobID,
+        "failed": .boolean("Asks for the jobs that have failed before this job, however far up: at most 1,000."),
+    ])
+    static let enqueueRequest = APISchema.fenced.adding(
+        required: [
+            "jobs": .array(
+                of: .object(
+                    "As for `POST /v1/jobs`, without `delay_ms`, `cron` and `after`.",
+                    required: ["type": .any(), "key": .any(), "payload": .any()]), count: 1...500)
+        ],
+        optional: [
+            "after": .array(of: .any(), "What each child waits for, as in a job."), "before": .jobID,
+            "always": .boolean(), "on_failure": .boolean(),
+        ])
+    static let lockRequest = APISchema.fenced.adding(
+        required: ["name": .string(length: 1...200)], optional: ["use": .useNumber]
+    ).acceptingNull
+    static let spendRequest = APISchema.fenced.adding(
+        required: ["name": .usedLimit.orNull], optional: ["units": .units]
+    ).acceptingNull
+    static let permitRequest = APISchema.fenced.adding(
+        required: ["name": .usedLimit.orNull], optional: ["use": .useNumber]
+    ).acceptingNull
+
+    // MARK: Answers
+
+    static let stepResult = APISchema.object(
+        required: [
+            "state": .choice([
+                "succeeded", "started", "forgotten", "waiting", "timed-out", "failed", "erased", "too-large", "removed",
+            ]), "kind": .choice(["step", "sleep", "signal", "call"]),
+        ],
+        optional: [
+            "output": .any("If it has succeeded: its result, the payload of the signal, or the output of the child."),
+            "error": .object(
+                "If it has ended without an output. `code` is `signal.timed-out`, `call.failed` or `step.invalid`.",
+                required: ["code": .string(), "message": .string()],
+                optional: ["cause": .any("The child's error and `state`.")]),
+            "job": .jobID.described("The child of a call."),
+            "key": .string("The idempotency key of the step, `SUBSYSTEM/KEY/NAME`. A claim leaves it out."),
+            "next": .string("If it is `waiting`: what to do, for people."),
+        ]
+    ).named("StepResult")
+
+    static let claimedJob = APISchema.object(
+        required: [
+            "id": .jobID, "token": .fencingToken, "type": .string(), "key": .string("The idempotency key."),
+            "payload": .payload, "attempt": .integer(in: 1...Int.max), "max_attempts": .integer(),
+            "claim_limit_ms": .integer("The claim ends after this time without progress."),
+            "notes": .array(
+                of: .object(required: ["session": .string(), "note": .string()]),
+                "For a task, the last 20 notes of the sessions that worked on it."),
+            "steps": .map(of: .stepResult, "The finished steps, by name."),
+        ],
+        optional: [
+            "deadline_ms": .integer("The time from the claim to the job's deadline.").orNull,
+            "subject": .string().orNull, "group": .string("The tokens of a group's jobs rise across the group.").orNull,
+            "traceparent": .string().orNull, "run": .string("The run that the job belongs to.").orNull,
+            "progress": .object("The last report, also of an earlier attempt: `fraction` and `note`.").orNull,
+            "briefing": .briefing.orNull,
+        ]
+    ).named("ClaimedJob")
+
+    static let briefing = APISchema.object(
+        "Null unless the job is a task.",
+        required: [
+            "questions": .array(
+                of: .object(required: ["session": .string(), "question": .string(), "answer": .string().orNull]),
+                "Up to 50 questions that sessions asked while they had the task, the oldest first."),
+            "upstream": .array(
+                of: .object(
+                    required: ["id": .jobID], optional: ["state": .string(), "title": .string(), "summary": .string()]),
+                "Up to 50 jobs that it has waited for. A summary is cut after 4,000 characters."),
+            "upstream_omitted": .integer("How many more there are. The request `upstream` returns all."),
+        ]
+    ).named("Briefing")
+
+    static let registration = APISchema.object(required: [
+        "worker": .integer(), "epoch": .epoch, "lease_ms": .integer(), "heartbeat_ms": .integer("How often to renew."),
+        "jobs": .array(of: .claimedJob, "With `continues`, the jobs that a live worker with this name already had."),
+    ]).named("Registration")
+
+    static let renewal = APISchema.object(required: [
+        "status": .workerStatus, "answer": .string("A person's answer to the question.").orNull,
+        "jobs": .array(
+            of: .object(required: [
+                "id": .jobID, "token": .fencingToken,
+                "cancel": .string("Why somebody cancelled the job. Stop it and release it.").orNull,
+            ]), "The jobs that the worker still owns."),
+    ]).named("Renewal")
+
+    static let claim = APISchema.object(required: [
+        "status": .workerStatus,
+        "jobs": .array(of: .claimedJob, "Empty if no job fits, or if the worker has no free slot."),
+    ]).named("Claim")
+
+    static let receipts = APISchema.object(
+        required: [
+            "jobs": .array(
+                of: .object(
+                    required: [
+                        "id": .jobID,
+                        "state": .anyOf(
+                            [.jobState, .choice(["stale"])],
+                            "`stale`: the worker does not own the job, and nothing was written."),
+                    ],
+                    optional: [
+                        "log_failed": .boolean("The database did not take the lines of `log`. The rest was written."),
+                        "cancel": .string("Only for progress: why somebody cancelled the job."),
+                    ]))
+        ], optional: ["claim": .claim.described("Only if the request had a claim.")]
+    ).named("Receipts")
+
+    static let upstreamResults = APISchema.object(
+        required: [
+            "jobs": .array(
+                of: .object(
+                    required: ["id": .jobID],
+                    optional: [
+                        "state": .string(), "output": .any(),
+                        "details_removed": .boolean("Retention has removed its output."),
+                        "error": .object(required: ["code": .string(), "message": .string()]),
+                    ]))
+        ], optional: ["next": .jobID])
+}
+
+extension RouteDescription {
+    static let register = RouteDescription(
+        "register", .workers,
+        "Register a pull worker. If a live worker has this name and host, the caller takes its place. Its jobs count as crashed, unless you set `continues`.",
+        body: .workerProfile, returns: .registration,
+        statuses: [
+            409:
+                "Nothing has changed. `code` is `stale_epoch`, `stale_token`, `superseded`, `name_in_use` or `wrong_mode`."
+        ])
+
+    /// A request to `/v1/workers/ID/VERB`.
+    static func ofWorker(
+        _ id: String, _ tag: APITag, _ text: String, wait: String? = nil, body: APISchema, returns: APISchema,
+        statuses: [Int: APISchema] = [:]
+    ) -> RouteDescription {
+        let refusals: [Int: APISchema] = [
+            404: "`unknown_worker`: this token has registered no such worker.",
+            409:
+                "Nothing has changed. `code` is `stale_epoch`, `stale_token`, `superseded`, `name_in_use` or `wrong_mode`.",
+        ]
+        return RouteDescription(
+            id, tag, text, path: ["worker": .integer("From the registration.", in: 1...1 << 53)],
+            query: wait.map { ["wait": .wait($0)] } ?? [:], body: body, returns: returns,
+            statuses: refusals.merging(statuses) { $1 })
+    }
+}
+
+extension PullVerb {
+    var about: RouteDescription {
+        let (text, returns): (String, APISchema) =
+            switch self {
+            case .renew: ("Renew the lease. Send it every `heartbeat_ms`. It does not extend claims.", .renewal)
+            case .claim:
+                (
+                    "Claim jobs. With `wait`, the response comes as soon as there is a job. Send one claim at a time.",
+                    .claim
+                )
+            case .progress: ("Report progress. It extends the claims.", .receipts)
+            case .complete: ("Complete jobs. The jobs have succeeded, and their results are published.", .receipts)
+            case .fail: ("Fail jobs. The kind of the failure decides whether a job is retried.", .receipts)
+            case .snooze: ("Postpone jobs. They run again later, and use no attempt.", .receipts)
+            case .suspend:
+                (
+                    "End attempts that must wait. Send it after a step has answered `waiting`. The jobs run again when a wait is over, and use no attempt.",
+                    .receipts
+                )
+            case .release:
+                (
+                    "Give jobs back. They wait again, and use no attempt. From its second release on, a job waits behind the others. A cancelled job ends.",
+                    .receipts
+                )
+            case .leave:
+                (
+                    "End the lease. The worker's jobs go to others at once.",
+                    .object(required: ["status": .choice(["gone"])])
+                )
+            }
+        let receipts: [Int: APISchema] = [
+            200: "All were written, now or by the same request before.",
+            207: "Some claims are stale. The others were written.",
+        ]
+        let canClaim = self == .claim || body.memberNames.contains("claim")
+        return .ofWorker(
+            rawValue, .workers, text, wait: canClaim ? "How many seconds the claim waits for a job." : nil, body: body,
+            returns: returns, statuses: job == nil ? [:] : receipts)
+    }
+}
+
+extension ContextVerb {
+    var about: RouteDescription {
+        let (id, text, returns): (String, String, APISchema) =
+            switch self {
+            case .upstream:
+                ("readUpstream", "Read the results of the jobs that a job has waited for.", .upstreamResults)
+            case .enqueue:
+                (
+                    "enqueueChildren", "Enqueue children of a job, all or none.",
+                    .object(required: ["jobs": .array(of: .object(required: ["id": .jobID]))])
+                )
+            case .lock: ("takeLock", "Take a lock until the claim ends.", .object(required: ["lock_token": .integer()]))
+            case .unlock: ("releaseLock", "Release a lock.", .object())
+            case .spend: ("spendUnits", "Take units of a rate; a repeat takes them again.", .object())
+            case .permit: ("takePermit", "Take a permit until the claim ends.", .object())
+            case .returnPermit: ("returnPermit", "Return a permit.", .object())
+            }
+        let busy: APISchema =
+            "`code` is `lock_busy`, `stale_epoch` or `stale_token`; or `limit_busy` or `limit_closed`, with `limit` and `retry_after_ms`."
+        return .ofWorker(
+            id, .handlers, text, wait: canWait ? "How many seconds to wait. Without it, 100 ms." : nil, body: body,
+            returns: returns, statuses: canWait ? [409: busy] : [:])
+    }
+}

@@ -1,0 +1,226 @@
+import FleetModel
+import FleetWeb
+
+extension APITag {
+    package static let people = APITag("people", "Erase a person; see docs/how-to/erasing.md.")
+    package static let jobs = APITag("jobs", "Enqueue, find, explain, wait for, cancel and replay jobs.")
+    package static let bulk = APITag(
+        "bulk", "Replay, cancel or drop all jobs that match a filter; see docs/how-to/dashboard.md.")
+    package static let runs = APITag("runs", "The jobs of one pipeline; see docs/how-to/runs.md.")
+    package static let control = APITag("control", "The status of the fleet, pauses and limits.")
+    package static let schedules = APITag("schedules", "Jobs that run at fixed times (cron).")
+}
+
+/// The JSON of jobs. It has no `Codable` types, because payloads and outputs must stay as they were written.
+extension APISchema {
+    /// What a scheduled job can wait for.
+    static let waits = ["waiting", "blocked", "sleeping", "awaiting-signal", "awaiting-call"]
+
+    // MARK: Members
+
+    static let subsystem = APISchema.string(
+        "Lower-case letters, digits and hyphens. It starts with a letter and is not `ordered`.", length: 1...40,
+        pattern: "^[a-z][a-z0-9-]*$"
+    ).with("not", json: #"{"enum": ["ordered"]}"#).named("Subsystem")
+    static let jobType = APISchema.string(
+        "The job type, SUBSYSTEM.NAME.vN; `gaia types` lists the types that the fleet knows. Other types are rejected.",
+        length: 0...120, pattern: #"^(?!ordered\.)(?=[a-z0-9-]{1,40}\.)([a-z][a-z0-9-]*\.)+v[0-9]+$"#
+    ).examples("gaia.noop.v1", "api.request.v1").named("Type")
+    static let key = APISchema.line(
+        "The idempotency key, unique within the subsystem. At most 200 bytes in UTF-8, no control characters.",
+        length: 1...200
+    ).examples("order-17").named("Key")
+    static let scheduleName = APISchema.line(
+        "The key of the request that created the schedule. At most 100 bytes in UTF-8.", length: 1...100
+    )
+    .examples("morning").named("ScheduleName")
+    static let shortText = APISchema.text("At most 255 bytes in UTF-8, no NUL.", length: 0...255).named("ShortText")
+    static let milliseconds = APISchema.integer(in: 1...Int(JobDocument.delayMax.milliseconds)).named("Milliseconds")
+    static let upstreamJob = APISchema.string(
+        "SUBSYSTEM/KEY.", pattern: #"^(?!ordered/)[a-z][a-z0-9-]{0,39}/[^\u0000-\u001f\u007f]{1,200}$"#
+    ).examples("api/order-17").named("UpstreamJob")
+    static let maxAttempts = APISchema.integer(
+        "The maximum number of attempts. Each type has a default.", in: 1...1_000
+    ).named("MaxAttempts")
+    static let priority = APISchema.integer(
+        "Jobs with a higher priority start first. Any value but 0 needs a subsystem in the mode `fair`.", in: -100...100
+    ).named("Priority")
+    static let group = APISchema.line(
+        "The jobs of a group run one at a time, in the order of their arrival. 1 to 200 bytes of printable text. It needs a subsystem in the mode `fair`.",
+        length: 1...200
+    ).named("Group")
+    static let groupFailure = APISchema.choice(
+        ["block", "skip"],
+        "What the group does if the job fails for good: wait for an operator (the default), or go on."
+    ).named("GroupFailure")
+    static let debounceTime = APISchema.integer(in: 1...86_400_000).named("DebounceTime")
+    static let backoff = APISchema.string(
+        "The pauses between attempts: `fixed 5s`, `exponential 1s 10m`, `linear 30s 10m` or `schedule 1s 30s 5m`.",
+        pattern:
+            "^(fixed( ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d))|(exponential|linear)( ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d)){2}|schedule( ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d)){1,50})$"
+    ).examples("fixed 5s", "exponential 1s 10m", "linear 30s 10m", "schedule 1s 30s 5m").named("Backoff")
+    static let cron = APISchema.object(
+        required: [
+            "every": .string(
+                "Five fields: minute, hour, day of the month, month, day of the week; or @hourly, @daily, @weekly, @monthly, @yearly.",
+                pattern:
+                    "^ *(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|[0-9A-Za-z*,/-]+( +[0-9A-Za-z*,/-]+){4}) *$",
+                format: "cron"
+            ).examples("30 7 * * mon-fri")
+        ],
+        optional: [
+            "zone": .string(
+                "A time zone that the database knows.", pattern: "^[A-Za-z][A-Za-z0-9_+-]*(/[A-Za-z0-9_+-]+)*$",
+                format: "time-zone"
+            ).with("default", json: #""UTC""#).examples("Europe/Berlin"),
+            "catch_up": .choice(
+                ["skip", "last", "all"],
+                "What to do about ticks that were missed while no dispatcher was running or the schedule was paused: skip them, run the last one, or run all.",
+                default: "last"),
+            "overlap": .choice(
+                ["allow", "skip", "wait"],
+                "What a tick does while an earlier job of the schedule has not ended: create its job anyway, be skipped, or wait.",
+                default: "allow"),
+        ]
+    ).closed.named("Cron")
+    static let reason = APISchema.text(length: 0...200)
+    package static let location = APISchema.string("The path of the job or schedule.")
+
+    // MARK: Requests
+
+    package static let job = APISchema.object(
+        "An immediate or delayed job.", required: ["type": .jobType, "key": .key, "payload": .payload],
+        optional: [
+            "delay_ms": .integer("The delay before the job runs.", in: 0...Int(JobDocument.delayMax.milliseconds)),
+            "expires_at": .time(
+                "If the job has not started by then, it is discarded with the code `expired`. It must be after the delay."
+            ), "expires_in_ms": .milliseconds.described("The same as a duration from now. Give only one of the two."),
+            "deadline_ms": .milliseconds.described(
+                "The time limit for the whole job, including all attempts. It counts from the first claim."),
+            "max_attempts": .maxAttempts,
+            "reply_to": .shortText.described("A queue of the broker that gets the result."),
+            "correlation_id": .shortText.described("Copied to the result."),
+            "subject": .shortText.described("The user or group that the job is for."),
+            "run": .group.described(
+                "The name of the job's run. The jobs that it enqueues or calls inherit it. A user's token adds its prefix."
+            ), "backoff": .backoff, "priority": .priority, "group": .group, "group_failure": .groupFailure,
+            "debounce_ms": .debounceTime.described(
+                "The job replaces the debounced job of its type and subject that waits in its group. It starts when no other has arrived for this time."
+            ),
+            "debounce_max_ms": .debounceTime.described(
+                "The longest delay of a debounce; at least `debounce_ms`. The default is ten times that, and at most a day."
+            ),
+            "after": .array(
+                of: .anyOf([
+                    .upstreamJob,
+                    .object(
+                        required: ["job": .upstreamJob],
+                        optional: [
+                            "always": .boolean(
+                                "Wait only until that job, and all jobs before it, have ended or need an operator. Otherwise it must succeed."
+                            ),
+                            "on_failure": .boolean(
+                                "Wait as with `always`, and then run only if a job that is named in this way has not succeeded. Do not give both."
+                            ),
+                        ]
+                    ).closed,
+                ]),
+                "The jobs that this job waits for. They can come later, or have finished already. A cycle or an unknown subsystem is rejected.",
+                count: 0...100_000),
+        ]
+    ).closed.with(
+        "dependentRequired",
+        json: #"{"group_failure": ["group"], "debounce_ms": ["group"], "debounce_max_ms": ["debounce_ms"]}"#
+    ).named("Job")
+
+    package static let schedule = APISchema.object(
+        "A schedule. The key is its name. If the same schedule exists, nothing changes and the status is `duplicate`. A changed schedule stays paused, and keeps its due ticks unless `every` or `zone` change. The other members apply to each of its jobs.",
+        required: ["type": .jobType, "key": .scheduleName, "payload": .payload, "cron": .cron],
+        optional: [
+            "expires_in_ms": .milliseconds.described(
+                "A job that has not started this long after its tick is discarded."), "deadline_ms": .milliseconds,
+            "backoff": .backoff, "priority": .priority, "group": .group, "group_failure": .groupFailure,
+            "debounce_ms": .debounceTime, "debounce_max_ms": .debounceTime, "correlation_id": .shortText,
+            "max_attempts": .maxAttempts, "reply_to": .shortText, "subject": .shortText,
+        ]
+    ).closed.with(
+        "dependentRequired",
+        json: #"{"group_failure": ["group"], "debounce_ms": ["group"], "debounce_max_ms": ["debounce_ms"]}"#
+    ).named("Schedule")
+
+    package static let jobList = APISchema.body(required: [
+        "jobs": .array(
+            of: .any(),
+            "Jobs and schedules, but at most 100 schedules. Invalid ones get the status `invalid`; the others are enqueued.",
+            count: 0...1_000)
+    ]).named("JobList")
+
+    // MARK: Answers
+
+    package static let enqueueResults = APISchema.body(required: [
+        "jobs": .array(of: .enqueueResult, "In the order of the request.")
+    ]).named("EnqueueResults")
+
+    package static let jobRecord = APISchema.object(
+        "The record of a job. Times are ISO 8601 in UTC. Without the grant `read:TYPE`, a private type has no payload, output, errors, progress, subject, group, producer, reply_to and correlation_id.",
+        required: [
+            "subsystem": .string(), "key": .string(), "type": .string(), "state": .jobState,
+            "attempt": .integer(in: 0...Int.max),
+            "max_attempts": .integer("0 until the first claim, if the default of the type applies.", in: 0...Int.max),
+            "token": .integer("Rises with each claim.", in: 0...Int.max), "created_at": .string(),
+            "crashes": .integer("How many workers died while they ran the job.", in: 0...Int.max),
+            "priority": .integer(),
+        ],
+        optional: [
+            "wait": .choice(
+                APISchema.waits,
+                "Only for a scheduled job that waits for other jobs (`waiting`, or `blocked` if one of them has failed) or in a step."
+            ), "step_count": .integer(in: 1...Int.max),
+            "steps": .array(
+                of: .step, "At most 50: those that it waits for or that need an operator, and the latest others."),
+            "signal_count": .integer("The signals that no step has read.", in: 1...Int.max),
+            "signals": .array(
+                of: .object(
+                    required: ["name": .string(), "key": .string(), "sent_at": .string()],
+                    optional: ["payload": .any(), "payload_start": .string(), "payload_bytes": .integer()]
+                ).closed, "The oldest 20 of them. A payload of more than 4,096 bytes has only its start and its size."),
+            "worker": .string(), "subject": .string(), "producer": .string(), "reply_to": .string(),
+            "correlation_id": .string(), "not_before": .string(),
+            "expires_at": .string("Only until the job starts or ends."), "deadline_at": .string(),
+            "queued_at": .string(
+                "When it began to wait for its first attempt. Missing if its message had no publish time."),
+            "started_at": .string("Its first claim, or the first since a replay."), "claimed_at": .string(),
+            "finished_at": .string(), "payload": .any(),
+            "output": .any("The return value of the handler, if the job succeeded."),
+            "details_removed": .boolean("Retention has removed its payload, output, progress, steps and log."),
+            "errors": .array(
+                of: .object(required: [
+                    "kind": .string(), "code": .string(), "message": .string(), "attempt": .integer(),
+                    "worker": .string(), "at": .string(),
+                ]), "Failed attempts, oldest first."),
+            "progress": .object(
+                "The last progress that the handler reported.", optional: ["fraction": .number(), "note": .string()]),
+            "backoff": .string(), "run": .string(), "group": .string(), "group_failure": .groupFailure,
+            "debounce_ms": .integer(), "debounce_max_ms": .integer(),
+            "replaced_by": .string("The key of the debounced job that ran in its place."),
+        ]
+    ).closed.named("Record")
+
+    static let step = APISchema.object(
+        "A step of a job. Without the grant `read:TYPE`, a private type has no output.",
+        required: [
+            "number": .integer("The order in which the steps were first written.", in: 1...Int.max), "name": .string(),
+            "kind": .choice(["step", "sleep", "signal", "call"]),
+            "state": .choice(
+                ["started", "waiting", "succeeded", "failed", "timed-out", "erased", "too-large", "removed"],
+                "`started`: it must not be repeated, and has no result."), "started_at": .string(),
+        ],
+        optional: [
+            "signal": .string(), "child": .string("The job that it calls, as SUBSYSTEM/KEY."), "until": .string(),
+            "finished_at": .string(),
+            "output": .any("The result, the payload of the signal, or the output or the error of the child."),
+            "output_start": .string("In a job's record, instead of an output of more than 4,096 bytes."),
+            "output_bytes": .integer(),
+        ]
+    ).closed.named("Step")
+}

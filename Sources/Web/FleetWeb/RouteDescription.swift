@@ -1,0 +1,93 @@
+import FleetModel
+
+/// What `/openapi.json` says about a route, besides its method, its path, its grants and the errors that every route can have.
+package struct RouteDescription: Sendable {
+    let id: String
+    let tag: APITag?
+    let text: String
+    let path, headers, answerHeaders: APIMembers
+    /// The route accepts these query parameters.
+    package var query: APIMembers
+    let required: [String]
+    let body, returns: APISchema?
+    let mediaType: String
+    let statuses: [Int: APISchema]
+    let errors: [Int]
+    let otherErrors: String?
+
+    /// - Parameters:
+    ///   - id: the name of the function in generated clients.
+    ///   - text: its first sentence is the summary.
+    ///   - path: the placeholders. Those that you leave out are any string.
+    ///   - required: the query parameters and headers that must be present.
+    ///   - returns: the answer to a successful request.
+    ///   - statuses: what each status means, or its own answer with a description. The default is 200.
+    ///   - errors: further statuses that have their usual meaning.
+    ///   - otherErrors: describes all other statuses, if they cannot be listed.
+    package init(
+        _ id: String, _ tag: APITag?, _ text: String, path: APIMembers = [:], query: APIMembers = [:],
+        headers: APIMembers = [:], required: [String] = [], body: APISchema? = nil, returns: APISchema? = nil,
+        mediaType: String = "application/json", answerHeaders: APIMembers = [:], statuses: [Int: APISchema] = [:],
+        errors: [Int] = [], otherErrors: String? = nil
+    ) {
+        (self.id, self.tag, self.text, self.path, self.query, self.headers) = (id, tag, text, path, query, headers)
+        (self.required, self.body, self.returns, self.mediaType) = (required, body, returns, mediaType)
+        (self.answerHeaders, self.errors, self.otherErrors) = (answerHeaders, errors, otherErrors)
+        self.statuses = statuses.keys.contains { $0 < 300 } ? statuses : statuses.merging([200: "Success."]) { $1 }
+    }
+
+    static let health = RouteDescription(
+        "health", .service, "Check that the process runs. This does not check the broker and the database.",
+        returns: .object(required: ["status": .choice(["ok"])]))
+
+    static let describe = RouteDescription(
+        "describe", .service, "This document.", returns: .object(required: ["openapi": .string()]))
+}
+
+/// A group of routes. Generated clients usually get one class for each.
+package struct APITag: Sendable, Hashable {
+    let name, text: String
+
+    package init(_ name: String, _ text: String) { (self.name, self.text) = (name, text) }
+
+    static let service = APITag("service", "The interface itself. These requests need no token.")
+}
+
+extension APISchema {
+    package static let payload = APISchema.any(
+        "The parameters of the job, usually an object. `gaia types TYPE` prints the schema."
+    ).named("Payload")
+    package static let enqueueResult = APISchema.object(
+        "The result for one job.",
+        required: [
+            "key": .string(), "type": .string(),
+            "status": .cases(
+                of: EnqueueResult.Status.self,
+                "`queued`: stored, and can run now. `scheduled`: stored in the ledger. `duplicate`: the same job was enqueued before, or the same schedule exists. `conflict`: the key belongs to another job. `invalid`: the job or its payload is not valid, the fleet does not know its type, or it waits for a refused job of the same request. `failed`: not enqueued; send it again. `unknown`: it may be enqueued or not; send it again."
+            ),
+        ],
+        optional: [
+            "code": .choice(
+                ["key_conflict", "invalid_job", "not_enqueued", "not_confirmed"], "Only if the job was refused."),
+            "message": .string("The reason, if the status alone does not say it."),
+            "next_at": .string("The next tick of a schedule."),
+        ]
+    ).closed.named("EnqueueResult")
+    package static let jobState = APISchema.cases(of: JobState.self, "The last four are final.").named("State")
+    static let problem = APISchema.object(
+        "An error as defined by RFC 9457.",
+        required: [
+            "type": .string(), "title": .string(), "status": .integer(in: 400...599),
+            "code": .string("Why the request was refused, for programs."),
+            "detail": .string("What is wrong and what to do."),
+        ],
+        optional: [
+            "grant": .string("The grant that is missing."),
+            "job": .enqueueResult.described("The result for a single job that was refused."),
+            "jobs": .array(of: .enqueueResult, "The result for each job, if none of several could be enqueued."),
+        ]
+    ).named("Problem")
+
+    /// The query parameter `wait`.
+    package static func wait(_ text: String) -> APISchema { .integer(text, in: HTTPConfiguration.waitRange) }
+}
