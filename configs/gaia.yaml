@@ -1,6 +1,9 @@
 # Settings of GAIA Fleet, with their defaults. Pass this file with --config or GAIA_CONFIG. Environment variables override it: the
 # variable of a setting is GAIA_ and its path in capitals, as in GAIA_AMQP_URL. 'gaia settings' lists them all. An unknown key is
-# an error. An unknown variable is logged as a warning.
+# an error. An unknown variable is logged as a warning. Most deployments set only these: amqp.url, amqp.password_file,
+# database.url, database.password_file, database.pool_size, management.url, worker.subsystems, worker.slots.default,
+# worker.drain_ms, worker.secrets, features.off, http.listen, admin.listen, admin.token_file, log.level, log.format,
+# retention.succeeded_hours, api.allow, file.roots, process.executables.
 
 # RabbitMQ.
 amqp:
@@ -10,59 +13,77 @@ amqp:
   # A file that contains only the password. It replaces the password in the URL.
   # password_file: /run/secrets/amqp-password
 
+# PostgreSQL.
+database:
+  # The database's address. Do not write the password here: use GAIA_DATABASE_URL or database.password_file.
+  # url: postgres://user@localhost:5432/gaia
+  # A file that contains only the password. It replaces the password in the URL.
+  # password_file: /run/secrets/database-password
+  # The most connections of a process's pool under load. A process also uses a few others (docs/scaling.md).
+  pool_size: 4
+  # If database.url is a pooler: the same database without it, for one connection of each process (docs/scaling.md).
+  # direct_url: postgres://user@localhost:5432/gaia
+
 # RabbitMQ's management API, used by gaia doctor and gaia top.
 management:
   # The address of the management API. The user needs the tag monitoring, or administrator if gaia doctor should also check users
   # and permissions. Without a user and password in the URL, those of amqp.url are used.
   # url: http://localhost:15672
 
-# PostgreSQL.
-database:
-  # The database's address. Do not write the password here: use GAIA_DATABASE_URL or database.password_file.
-  # url: postgres://user@localhost:5432/gaia
-  # If database.url is a pooler: the same database without it, for one connection of each process (docs/scaling.md).
-  # direct_url: postgres://user@localhost:5432/gaia
-  # A file that contains only the password. It replaces the password in the URL.
-  # password_file: /run/secrets/database-password
-  # The most connections of a process's pool under load. A process also uses a few others (docs/scaling.md).
-  pool_size: 4
-
 worker:
-  # The worker's name in the database, in logs and in RabbitMQ. The default is host name and process id.
-  # name: worker-1
   # The subsystems whose jobs the worker runs. The default is all.
   # subsystems: [api, file]
-  # Secrets that jobs can name. An entry is NAME=file:PATH or NAME=env:VARIABLE, followed by the hosts and programs that can get
-  # it (docs/how-to/secrets.md).
-  # secrets: ["github=file:/run/secrets/github api.github.com /usr/bin/gh"]
   # How many jobs of a subsystem run at once in a worker. For one subsystem use its name, as in 'api: 500'.
   slots:
     default: 200
+  # How long running jobs may take after SIGTERM before they are returned, without using an attempt.
+  drain_ms: 25000
+  # Secrets that jobs can name. An entry is NAME=file:PATH or NAME=env:VARIABLE, followed by the hosts and programs that can get
+  # it (docs/how-to/secrets.md).
+  # secrets: ["github=file:/run/secrets/github api.github.com /usr/bin/gh"]
+  # The worker's name in the database, in logs and in RabbitMQ. The default is host name and process id.
+  # name: worker-1
   # Whether a subsystem whose jobs wait can use slots that other subsystems of the worker do not need.
   lend_slots: true
   # How long a worker owns its jobs when it cannot reach the database. The end of a process is noticed at once.
   lease_ms: 30000
-  # How long running jobs may take after SIGTERM before they are returned, without using an attempt.
-  drain_ms: 25000
   # A job with a subject (header x-gaia-subject) that takes longer causes the event subject.slow. The time counts from the first
   # claim, or from the due time.
   slow_ms: 10000
-  # A job that is older, counted from its first claim, is not retried. This also ends jobs that use no attempts because of
-  # throttling (429 with Retry-After), limits or postponing handlers.
-  retry_age_s: 604800
   # Your name for the program that the worker runs, such as a version or a commit. gaia status and the history show it.
   # release: 1.4.0
   # How long a job that only another release can run waits for such a worker. With 0 it is dead-lettered at once.
   park_s: 900
 
+# What the fleet can do besides running jobs (docs/reference/features.md).
+features:
+  # The features that the fleet does not have. Use the same list for all processes and commands.
+  # off: [one, another]
+
+# The HTTP API, which gaia web serves (docs/reference/http.md).
+http:
+  # The address to listen on. Without it gaia web uses 127.0.0.1:8080, and gaia up a free port. To serve other machines, use a
+  # proxy with TLS.
+  # listen: 127.0.0.1:8080
+  # The maximum number of open connections. WebSockets and event streams can use three quarters of them.
+  connections: 4000
+  # The maximum number of requests that wait, such as for a result or a job. One token can have half of them.
+  waits: 2000
+  # The maximum number of unfinished jobs and schedules of one token. A user can have a tenth.
+  unfinished_jobs: 100000
+  # The longest time that a request can wait for a job.
+  wait_ms: 60000
+  # The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected.
+  body_bytes: 4194304
+
 # HTTP endpoints for the health and metrics of a worker or dispatcher (docs/how-to/monitoring.md).
 admin:
   # The address to listen on. A port alone accepts connections from this machine only. HOST:PORT requires a token.
   # listen: 9464
-  # The bearer token for clients, at least 16 characters. It is safer in GAIA_ADMIN_TOKEN or admin.token_file.
-  # token: a-long-random-text
   # A file that contains the token.
   # token_file: /run/secrets/gaia-admin-token
+  # The bearer token for clients, at least 16 characters. It is safer in GAIA_ADMIN_TOKEN or admin.token_file.
+  # token: a-long-random-text
   # A second token that is valid too, while you change the first.
   # previous_token: the-token-that-was-used-until-now
   # A file that contains the second token.
@@ -73,6 +94,61 @@ log:
   level: info
   # 'text' for people, or 'json' for programs, with one object per line.
   format: text
+
+# How long finished jobs are kept. Until then a repeat with the same key runs nothing (docs/scaling.md).
+retention:
+  # Succeeded or cancelled jobs.
+  succeeded_hours: 168
+  # Discarded jobs.
+  discarded_hours: 720
+  # Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job.
+  details_hours: 876000
+  # Other times for some types or subsystems.
+  # types: [mail.send.v1 details=10m succeeded=1d, api discarded=7d]
+
+# HTTP calls (docs/reference/jobs/api.md).
+api:
+  # Addresses, ranges and host names that calls can reach although they are not public (docs/security.md).
+  # allow: [127.0.0.1, 10.1.0.0/16]
+  # Maximum number of HTTP connections of a worker.
+  connections: 1000
+  # Maximum number of HTTP connections of a worker to one host.
+  connections_per_host: 256
+  # The largest response body in a result, after decompression.
+  response_bytes: 262144
+  # A PEM file of CAs to trust instead of the system's.
+  # ca_file: /etc/gaia/cas.pem
+  # Circuit breaker: calls to a host stop when this percentage of them failed in 10 seconds. 0 turns it off.
+  breaker_percent: 50
+  # How long an open breaker stops calls to its host.
+  breaker_cool_down_ms: 5000
+
+# Files (docs/reference/jobs/file.md). Without roots, file jobs are not served.
+file:
+  # Directories that jobs can use, as NAME=DIRECTORY. Add :ro to make one read-only.
+  # roots: [data=/srv/data, "templates=/srv/templates:ro"]
+  # Whether to follow symbolic links that stay under their root.
+  follow_symlinks: false
+
+# Programs (docs/reference/jobs/process.md). Without executables, process jobs are not served.
+process:
+  # Programs that jobs can run, as absolute paths.
+  # executables: [/usr/bin/sort, /usr/local/bin/render]
+  # Environment variables that jobs can set.
+  # variables: [LC_ALL]
+  # The user of programs when the worker is root: 'separate' (each run has its own user id), a range of ids such as 100000-165535,
+  # or a name.
+  user: separate
+  # The longest time that a program can run.
+  timeout_ms: 3600000
+  # Maximum memory that all processes of a job use. Addresses that are only reserved do not count.
+  memory_bytes: 1073741824
+  # Maximum number of processes of a job.
+  processes: 64
+  # Maximum processor time of each process.
+  cpu_seconds: 3600
+  # The largest file that a process can write.
+  file_bytes: 1073741824
 
 # Sends traces to a collector, as OTLP over HTTP (docs/how-to/monitoring.md).
 trace:
@@ -95,43 +171,9 @@ limits:
   # The largest output of a job.
   output_bytes: 1048576
 
-# What the fleet can do besides running jobs (docs/reference/features.md).
-features:
-  # The features that the fleet does not have. Use the same list for all processes and commands.
-  # off: [one, another]
-
 dispatcher:
-  # How often the leader looks for due jobs and dead workers.
-  poll_ms: 200
   # How long a worker may be without its advisory lock before its jobs go to others.
   grace_ms: 1000
-
-# How long finished jobs are kept. Until then a repeat with the same key runs nothing (docs/scaling.md).
-retention:
-  # Succeeded or cancelled jobs.
-  succeeded_hours: 168
-  # Discarded jobs.
-  discarded_hours: 720
-  # Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job.
-  details_hours: 876000
-  # Other times for some types or subsystems.
-  # types: [mail.send.v1 details=10m succeeded=1d, api discarded=7d]
-
-# The HTTP API, which gaia web serves (docs/reference/http.md).
-http:
-  # The address to listen on. Without it gaia web uses 127.0.0.1:8080, and gaia up a free port. To serve other machines, use a
-  # proxy with TLS.
-  # listen: 127.0.0.1:8080
-  # The maximum number of open connections. WebSockets and event streams can use three quarters of them.
-  connections: 4000
-  # The maximum number of requests that wait, such as for a result or a job. One token can have half of them.
-  waits: 2000
-  # The maximum number of unfinished jobs and schedules of one token. A user can have a tenth.
-  unfinished_jobs: 100000
-  # The longest time that a request can wait for a job.
-  wait_ms: 60000
-  # The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected.
-  body_bytes: 4194304
 
 # Tokens that your application signs for its users (docs/reference/tokens.md).
 jwt:
@@ -145,8 +187,6 @@ jwt:
   # previous_secret_file: /run/secrets/gaia-jwt-previous
   # Where your identity provider publishes its keys for RS256 and ES256.
   # jwks_url: https://login.example.org/jwks.json
-  # How often those keys are read again.
-  jwks_refresh_s: 300
   # What the claim aud must contain.
   audience: gaia
   # What the claim iss must be.
@@ -164,10 +204,6 @@ pages:
   # management_url: https://rabbitmq.example.org
   # Where people open the pages. QR codes and OpenID Connect need it.
   # url: https://fleet.example.org
-  # How long a browser stays signed in with a token or an account.
-  session_hours: 12
-  # How long a browser stays signed in with a one-time code.
-  device_days: 90
   # The time limit for each database query of a page.
   timeout_ms: 5000
 
@@ -184,35 +220,6 @@ oidc:
   # A claim with the person's address, which she cannot change. Without it, the claim email must be verified.
   # claim: upn
 
-# HTTP calls (docs/reference/jobs/api.md).
-api:
-  # Maximum number of HTTP connections of a worker.
-  connections: 1000
-  # Maximum number of HTTP connections of a worker to one host.
-  connections_per_host: 256
-  # The largest response body in a result, after decompression.
-  response_bytes: 262144
-  # The largest response body in a file, after decompression.
-  file_bytes: 1073741824
-  # The maximum total size of all response bodies in the result of a batch.
-  batch_bytes: 524288
-  # Addresses, ranges and host names that calls can reach although they are not public (docs/security.md).
-  # allow: [127.0.0.1, 10.1.0.0/16]
-  # A PEM file of CAs to trust instead of the system's.
-  # ca_file: /etc/gaia/cas.pem
-  # Whether to verify certificates. Turn this off only in your own network.
-  verify_tls: true
-  # Circuit breaker: calls to a host stop when this percentage of them failed. 0 turns it off.
-  breaker_percent: 50
-  # The minimum number of calls in the window before a breaker can open.
-  breaker_calls: 20
-  # The window. A breaker ignores older calls.
-  breaker_window_ms: 10000
-  # How long an open breaker stops calls to its host.
-  breaker_cool_down_ms: 5000
-  # How many test calls must then succeed before the breaker closes.
-  breaker_probes: 3
-
 # Web pages in browsers (docs/reference/jobs/browser.md). Without a browser on the machine, browser jobs are not served.
 browser:
   # The path of Chromium. If not set, the worker looks for Debian's chromium-headless-shell or chromium.
@@ -221,136 +228,31 @@ browser:
   user: separate
   # With 'required' no browser starts without Chromium's sandbox. Use 'off' only on a machine that is itself a sandbox.
   sandbox: required
-  # Maximum number of browsers of a worker.
+  # Maximum number of browsers of a worker. Each has at most 32 tabs.
   instances: 4
   # Maximum number of tabs of a worker, including those kept ready.
   tabs: 64
-  # Maximum number of tabs per browser.
-  tabs_per_instance: 32
   # Tabs kept ready for the next jobs.
   warm_tabs: 4
-  # A browser is replaced after this many jobs.
-  leases_per_instance: 1000
   # A browser that uses more memory gets no more jobs. At twice as much it is killed.
   instance_bytes: 2147483648
-  # An older browser gets no more jobs.
-  instance_age_s: 21600
-  # How many jobs can wait for a tab; more are postponed.
-  waiting: 1000
-  # How long a job waits for a tab before it is postponed.
-  lease_wait_ms: 30000
   # Directories of unpacked extensions to load. They need the package chromium.
   # extensions: [/opt/extensions/one]
   # Where browsers keep their profiles while they run.
   profile_parent: /tmp
   # Addresses, ranges and host names that pages can reach although they are not public.
   # allow: [10.20.0.0/16, intranet.example]
-  # How many bytes the page of a job can send and receive.
-  egress_bytes: 1073741824
-  # The longest text, HTML or value in a result; longer texts go into files.
-  inline_bytes: 131072
-  # The largest screenshot, PDF, download or upload.
-  file_bytes: 268435456
-  # How many files a job can download.
-  downloads: 20
 
-# Files (docs/reference/jobs/file.md). Without roots, file jobs are not served.
-file:
-  # Directories that jobs can use, as NAME=DIRECTORY. Add :ro to make one read-only.
-  # roots: [data=/srv/data, "templates=/srv/templates:ro"]
-  # Whether to follow symbolic links that stay under their root.
-  follow_symlinks: false
-  # Whether jobs can read and append to files with several names (hard links).
-  hard_links: false
-  # Threads for file operations.
-  threads: 8
-  # Threads that parse documents.
-  parse_threads: 2
-  # How many bytes of a file can be in a result.
-  read_bytes: 262144
-  # The largest file that a job can copy or append to.
-  bytes: 68719476736
-  # The largest document to parse.
-  document_bytes: 17179869184
-  # How many bytes of a document can be in a result.
-  selection_bytes: 262144
-  # How deep documents can nest.
-  document_depth: 128
-  # Maximum number of entries, values or matches in a result.
-  entries: 1000
-  # Directory entries that a job can read, to list or to delete.
-  entries_examined: 100000
-  # How many directory levels a job can list or delete.
-  depth: 32
-  # Whether to sync files to the disk before their job succeeds.
-  sync: true
-
-# Names, probes and downloads (docs/reference/jobs/network.md).
+# Downloads (docs/reference/jobs/network.md).
 network:
-  # Name servers; those of /etc/resolv.conf when not set.
-  # nameservers: [192.0.2.1, "192.0.2.2:5353"]
-  # How long to wait for an answer from a name server.
-  name_try_ms: 2000
-  # Maximum number of tries per lookup, over all name servers.
-  name_tries: 3
-  # How many answers are cached.
-  cache_answers: 10000
-  # About how many bytes the cache can use.
-  cache_bytes: 16777216
-  # Answers are cached at least this long, unless their TTL is 0.
-  ttl_min_s: 0
-  # Answers are cached at most this long.
-  ttl_max_s: 86400
-  # The answer that a name does not exist is cached at most this long.
-  negative_ttl_max_s: 3600
-  # Maximum number of concurrent probes and downloads of a worker.
+  # Maximum number of concurrent downloads of a worker.
   connections: 1000
-  # How many jobs can wait for a connection; more are postponed.
-  waiting: 10000
-  # How long a job waits for a connection of its worker, or a running download for a limit (docs/how-to/limits.md).
-  limit_wait_ms: 30000
   # Addresses, ranges and host names that jobs can reach although they are not public.
   # allow: [10.20.0.0/16, mirror.internal]
   # A PEM file of CAs to trust instead of the system's.
   # ca_file: /etc/ssl/own-ca.pem
   # The largest file to download.
   download_bytes: 10737418240
-  # A download is interrupted if the server sends nothing for this long.
-  idle_ms: 30000
-  # How many times in a row an attempt can resume a download without receiving new data.
-  resume_tries: 3
-  # How long an unfinished download is kept.
-  partial_hours: 48
-
-# Programs (docs/reference/jobs/process.md). Without executables, process jobs are not served.
-process:
-  # Programs that jobs can run, as absolute paths.
-  # executables: [/usr/bin/sort, /usr/local/bin/render]
-  # Environment variables that jobs can set.
-  # variables: [LC_ALL]
-  # The user of programs when the worker is root: 'separate' (each run has its own user id), a range of ids such as 100000-165535,
-  # or a name.
-  user: separate
-  # The longest time that a program can run.
-  timeout_ms: 3600000
-  # The longest time from SIGTERM to SIGKILL.
-  grace_ms: 60000
-  # How many bytes of stdout, and of stderr, to keep.
-  output_bytes: 65536
-  # Maximum memory that all processes of a job use. Addresses that are only reserved do not count.
-  memory_bytes: 1073741824
-  # Maximum number of processes of a job.
-  processes: 64
-  # Maximum processor time of each process.
-  cpu_seconds: 3600
-  # The largest file that a process can write.
-  file_bytes: 1073741824
-  # Maximum number of file descriptors of each process.
-  open_files: 256
-  # Maximum number of processes and threads of a program's user on the whole machine.
-  user_processes: 1024
-  # The priority of programs; 19 is the lowest.
-  niceness: 5
 
 # A proxy for HTTP calls, downloads and browsers (docs/how-to/proxy.md).
 proxy:
@@ -369,8 +271,6 @@ live:
   timeout_ms: 45000
   # How many clients a process accepts per second. Others get a time to retry.
   connects_per_s: 2000
-  # The most clients of one token or user, and how many of them can connect per second.
-  principal_clients: 32
   # The memory for recent events. Older ones are read from the broker when a client needs them.
   memory_bytes: 4194304
 
@@ -391,12 +291,6 @@ registry:
   ports: 1-65535
   # The address that this process registers. Without it, the one that it listens on, or the machine's first.
   # address: 10.1.0.7
-  # The maximum number of instances of all services.
-  instances: 2000
-  # The maximum number of instances of one service, and of one token.
-  service_instances: 250
-  # How long the service registry keeps a doubtful instance.
-  doubtful_ms: 300000
 
 # The HAProxy that gaia gateway configures (docs/how-to/gateway.md).
 gateway:
@@ -425,8 +319,6 @@ gateway:
   request_ms: 10000
   # How long an instance can be silent, before or during its response.
   silence_ms: 120000
-  # How long open requests can go on after SIGTERM.
-  drain_ms: 20000
   # Whether HAProxy writes a line to standard output for each request.
   access_log: true
   # A PEM file with the certificate chain and its private key. With it, clients use TLS and can use HTTP/2.
@@ -442,16 +334,10 @@ memory:
   per_principal: 1000000
   # The maximum size of the memories of a token, without their vectors.
   principal_bytes: 1073741824
-  # The same for a user who stores memories with a JWT.
-  user_bytes: 8388608
-  # The size of each process's cache of vectors. With pgvector there is none.
-  cache_bytes: 67108864
   # A context leaves out memories that are less similar to its topic. The right value depends on the model.
   min_similarity: 0.25
   # How long a search waits for the embedding of its query. Then it searches only the text.
   query_ms: 2000
-  # How long the embedding of 32 memories can take.
-  batch_ms: 60000
   # An OpenAI-compatible service for embeddings. Without it, only text is searched.
   # url: https://api.openai.com/v1/embeddings
   # The model that it should use.
@@ -479,5 +365,3 @@ usability:
   require_consent: false
   # How long events, alerts and ratings are kept.
   retention_days: 90
-  # How long snapshots of classes are kept.
-  snapshot_days: 7

@@ -26,20 +26,6 @@ channels:
         bindingVersion: 0.3.0
     address: '{type}'
     description: Jobs that run as soon as a worker is free.
-  urgentJobs:
-    parameters:
-      type:
-        description: The job type.
-        examples: [gaia.noop.v1]
-    messages:
-      job: {$ref: '#/components/messages/job'}
-    bindings:
-      amqp:
-        exchange: {name: gaia.jobs, type: topic, durable: true, autoDelete: false}
-        is: routingKey
-        bindingVersion: 0.3.0
-    address: urgent.{type}
-    description: Jobs that run before others that wait.
   orderedJobs:
     parameters:
       type:
@@ -143,14 +129,6 @@ operations:
   runJob:
     action: receive
     channel: {$ref: '#/channels/jobs'}
-    reply:
-      address: {location: $message.header#/reply_to, description: The property `reply_to`.}
-      channel: {$ref: '#/channels/replies'}
-    bindings:
-      amqp: {deliveryMode: 2, mandatory: true, bindingVersion: 0.3.0}
-  runUrgentJob:
-    action: receive
-    channel: {$ref: '#/channels/urgentJobs'}
     reply:
       address: {location: $message.header#/reply_to, description: The property `reply_to`.}
       channel: {$ref: '#/channels/replies'}
@@ -645,307 +623,212 @@ components:
         message_id: {type: string, description: 'Only in a result: the `id` of the body.'}
         correlation_id: {type: string, description: 'That of the job, or its key.'}
     Backoff:
-      type: string
       description: 'The pauses between attempts: `fixed 5s`, `exponential 1s 10m`, `linear 30s 10m` or `schedule 1s 30s 5m`.'
+      examples: [fixed 5s, exponential 1s 10m, linear 30s 10m, schedule 1s 30s 5m]
       pattern: ^(fixed( ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d))|(exponential|linear)( ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d)){2}|schedule(
         ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d)){1,50})$
-      examples: [fixed 5s, exponential 1s 10m, linear 30s 10m, schedule 1s 30s 5m]
-    DebounceTime: {type: integer, minimum: 1, maximum: 86400000}
+      type: string
+    DebounceTime: {maximum: 86400000, minimum: 1, type: integer}
     EnqueueResults:
-      type: object
-      required: [jobs]
       additionalProperties: false
       properties:
         jobs:
-          type: array
-          items: {$ref: '#/components/schemas/EnqueueResult'}
           description: In the order of the request.
-    Group: {type: string, description: 'The jobs of a group run one at a time, in the order of their arrival. 1 to 200 bytes of printable
-        text. It needs a subsystem in the mode `fair`.', minLength: 1, maxLength: 200, pattern: '^[^\u0000-\u001f\u007f]+$'}
-    GroupFailure:
-      enum: [block, skip]
-      description: 'What the group does if the job fails for good: wait for an operator (the default), or go on.'
-    Job:
+          items: {$ref: '#/components/schemas/EnqueueResult'}
+          type: array
+      required: [jobs]
       type: object
-      description: An immediate or delayed job.
-      required: [type, key, payload]
-      dependencies:
-        group_failure: [group]
-        debounce_ms: [group]
-        debounce_max_ms: [debounce_ms]
+    Group: {description: 'The jobs of a group run one at a time, in the order of their arrival. 1 to 200 bytes of printable text. It
+        needs a subsystem in the mode `fair`.', maxLength: 200, minLength: 1, pattern: '^[^\u0000-\u001f\u007f]*$', type: string}
+    GroupFailure:
+      description: 'What the group does if the job fails for good: wait for an operator (the default), or go on.'
+      enum: [block, skip]
+      type: string
+    Job:
       additionalProperties: false
+      dependencies:
+        debounce_max_ms: [debounce_ms]
+        debounce_ms: [group]
+        group_failure: [group]
+      description: An immediate or delayed job.
       properties:
-        type: {$ref: '#/components/schemas/Type'}
-        key: {$ref: '#/components/schemas/Key'}
-        payload: {$ref: '#/components/schemas/Payload'}
-        delay_ms: {type: integer, minimum: 0, maximum: 315360000000, description: The delay before the job runs.}
-        expires_at: {type: string, format: date-time, description: 'If the job has not started by then, it is discarded with the code
-            `expired`. It must be after the delay.'}
-        expires_in_ms:
-          allOf:
-          - {$ref: '#/components/schemas/Milliseconds'}
-          description: The same as a duration from now. Give only one of the two.
-        deadline_ms:
-          allOf:
-          - {$ref: '#/components/schemas/Milliseconds'}
-          description: The time limit for the whole job, including all attempts. It counts from the first claim.
-        max_attempts: {$ref: '#/components/schemas/MaxAttempts'}
-        reply_to:
-          allOf:
-          - {$ref: '#/components/schemas/ShortText'}
-          description: A queue of the broker that gets the result.
+        after:
+          description: The jobs that this job waits for. They can come later, or have finished already. A cycle or an unknown subsystem
+            is rejected.
+          items:
+            anyOf:
+            - {$ref: '#/components/schemas/UpstreamJob'}
+            - additionalProperties: false
+              properties:
+                always: {description: 'Wait only until that job, and all jobs before it, have ended or need an operator. Otherwise it
+                    must succeed.', type: boolean}
+                job: {$ref: '#/components/schemas/UpstreamJob'}
+                on_failure: {description: 'Wait as with `always`, and then run only if a job that is named in this way has not succeeded.
+                    Do not give both.', type: boolean}
+              required: [job]
+              type: object
+          maxItems: 100000
+          type: array
+        backoff: {$ref: '#/components/schemas/Backoff'}
         correlation_id:
           allOf:
           - {$ref: '#/components/schemas/ShortText'}
           description: Copied to the result.
-        subject:
+        deadline_ms:
           allOf:
-          - {$ref: '#/components/schemas/ShortText'}
-          description: The user or group that the job is for.
-        run:
+          - {$ref: '#/components/schemas/Milliseconds'}
+          description: The time limit for the whole job, including all attempts. It counts from the first claim.
+        debounce_max_ms:
           allOf:
-          - {$ref: '#/components/schemas/Group'}
-          description: The name of the job's run. The jobs that it enqueues or calls inherit it. A user's token adds its prefix.
-        backoff: {$ref: '#/components/schemas/Backoff'}
-        urgent: {type: boolean, description: Whether the job runs before others that already wait. It cannot be combined with `group`.}
-        priority: {$ref: '#/components/schemas/Priority'}
-        group: {$ref: '#/components/schemas/Group'}
-        group_failure: {$ref: '#/components/schemas/GroupFailure'}
+          - {$ref: '#/components/schemas/DebounceTime'}
+          description: The longest delay of a debounce; at least `debounce_ms`. The default is ten times that, and at most a day.
         debounce_ms:
           allOf:
           - {$ref: '#/components/schemas/DebounceTime'}
           description: The job replaces the debounced job of its type and subject that waits in its group. It starts when no other has
             arrived for this time.
-        debounce_max_ms:
+        delay_ms: {description: The delay before the job runs., maximum: 315360000000, minimum: 0, type: integer}
+        expires_at: {description: 'If the job has not started by then, it is discarded with the code `expired`. It must be after the
+            delay.', format: date-time, type: string}
+        expires_in_ms:
           allOf:
-          - {$ref: '#/components/schemas/DebounceTime'}
-          description: The longest delay of a debounce; at least `debounce_ms`. The default is ten times that, and at most a day.
-        after:
-          type: array
-          description: The jobs that this job waits for. They can come later, or have finished already. A cycle or an unknown subsystem
-            is rejected.
-          maxItems: 100000
-          items:
-            anyOf:
-            - {$ref: '#/components/schemas/UpstreamJob'}
-            - type: object
-              required: [job]
-              additionalProperties: false
-              properties:
-                job: {$ref: '#/components/schemas/UpstreamJob'}
-                always: {type: boolean, description: 'Wait only until that job, and all jobs before it, have ended or need an operator.
-                    Otherwise it must succeed.'}
-                on_failure: {type: boolean, description: 'Wait as with `always`, and then run only if a job that is named in this way
-                    has not succeeded. Do not give both.'}
+          - {$ref: '#/components/schemas/Milliseconds'}
+          description: The same as a duration from now. Give only one of the two.
+        group: {$ref: '#/components/schemas/Group'}
+        group_failure: {$ref: '#/components/schemas/GroupFailure'}
+        key: {$ref: '#/components/schemas/Key'}
+        max_attempts: {$ref: '#/components/schemas/MaxAttempts'}
+        payload: {$ref: '#/components/schemas/Payload'}
+        priority: {$ref: '#/components/schemas/Priority'}
+        reply_to:
+          allOf:
+          - {$ref: '#/components/schemas/ShortText'}
+          description: A queue of the broker that gets the result.
+        run:
+          allOf:
+          - {$ref: '#/components/schemas/Group'}
+          description: The name of the job's run. The jobs that it enqueues or calls inherit it. A user's token adds its prefix.
+        subject:
+          allOf:
+          - {$ref: '#/components/schemas/ShortText'}
+          description: The user or group that the job is for.
+        type: {$ref: '#/components/schemas/Type'}
+      required: [type, key, payload]
+      type: object
     Key:
-      type: string
       description: The idempotency key, unique within the subsystem. At most 200 bytes in UTF-8, no control characters.
-      minLength: 1
-      maxLength: 200
-      pattern: ^[^\u0000-\u001f\u007f]+$
       examples: [order-17]
-    MaxAttempts: {type: integer, minimum: 1, maximum: 1000, description: The maximum number of attempts. Each type has a default.}
-    Milliseconds: {type: integer, minimum: 1, maximum: 315360000000}
+      maxLength: 200
+      minLength: 1
+      pattern: ^[^\u0000-\u001f\u007f]*$
+      type: string
+    MaxAttempts: {description: The maximum number of attempts. Each type has a default., maximum: 1000, minimum: 1, type: integer}
+    Milliseconds: {maximum: 315360000000, minimum: 1, type: integer}
     Payload: {description: 'The parameters of the job, usually an object. `gaia types TYPE` prints the schema.'}
-    Priority: {type: integer, minimum: -100, maximum: 100, description: Jobs with a higher priority start first. Any value but 0 needs
-        a subsystem in the mode `fair`.}
+    Priority: {description: Jobs with a higher priority start first. Any value but 0 needs a subsystem in the mode `fair`., maximum: 100,
+      minimum: -100, type: integer}
     RejectionReason:
       enum: [too-large, malformed, unknown-type, missing-key, invalid-json, invalid-parameters, conflict, unroutable]
     Schedule:
-      type: object
+      additionalProperties: false
+      dependencies:
+        debounce_max_ms: [debounce_ms]
+        debounce_ms: [group]
+        group_failure: [group]
       description: A schedule. The key is its name. If the same schedule exists, nothing changes and the status is `duplicate`. A changed
         schedule stays paused, and keeps its due ticks unless `every` or `zone` change. The other members apply to each of its jobs.
-      required: [type, key, payload, cron]
-      dependencies:
-        group_failure: [group]
-        debounce_ms: [group]
-        debounce_max_ms: [debounce_ms]
-      additionalProperties: false
       properties:
-        type: {$ref: '#/components/schemas/Type'}
-        key: {$ref: '#/components/schemas/ScheduleName'}
-        payload: {$ref: '#/components/schemas/Payload'}
+        backoff: {$ref: '#/components/schemas/Backoff'}
+        correlation_id: {$ref: '#/components/schemas/ShortText'}
         cron: {$ref: '#/components/schemas/Cron'}
+        deadline_ms: {$ref: '#/components/schemas/Milliseconds'}
+        debounce_max_ms: {$ref: '#/components/schemas/DebounceTime'}
+        debounce_ms: {$ref: '#/components/schemas/DebounceTime'}
         expires_in_ms:
           allOf:
           - {$ref: '#/components/schemas/Milliseconds'}
           description: A job that has not started this long after its tick is discarded.
-        deadline_ms: {$ref: '#/components/schemas/Milliseconds'}
-        backoff: {$ref: '#/components/schemas/Backoff'}
-        urgent: {type: boolean}
-        priority: {$ref: '#/components/schemas/Priority'}
         group: {$ref: '#/components/schemas/Group'}
         group_failure: {$ref: '#/components/schemas/GroupFailure'}
-        debounce_ms: {$ref: '#/components/schemas/DebounceTime'}
-        debounce_max_ms: {$ref: '#/components/schemas/DebounceTime'}
-        correlation_id: {$ref: '#/components/schemas/ShortText'}
+        key: {$ref: '#/components/schemas/ScheduleName'}
         max_attempts: {$ref: '#/components/schemas/MaxAttempts'}
+        payload: {$ref: '#/components/schemas/Payload'}
+        priority: {$ref: '#/components/schemas/Priority'}
         reply_to: {$ref: '#/components/schemas/ShortText'}
         subject: {$ref: '#/components/schemas/ShortText'}
-    ShortText: {type: string, description: 'At most 255 bytes in UTF-8, no NUL.', maxLength: 255, pattern: '^[^\u0000]*$'}
-    Type:
-      type: string
-      description: The job type, SUBSYSTEM.NAME.vN; `gaia types` lists the types that the fleet knows. Other types are rejected.
-      maxLength: 120
-      pattern: ^(?!urgent\.|ordered\.)(?=[a-z0-9-]{1,40}\.)([a-z][a-z0-9-]*\.)+v[0-9]+$
-      examples: [gaia.noop.v1, api.request.v1]
-    UpstreamJob:
-      type: string
-      description: SUBSYSTEM/KEY.
-      pattern: ^(?!urgent/|ordered/)[a-z][a-z0-9-]{0,39}/[^\u0000-\u001f\u007f]{1,200}$
-      examples: [api/order-17]
-    Cron:
+        type: {$ref: '#/components/schemas/Type'}
+      required: [type, key, payload, cron]
       type: object
-      required: [every]
+    ShortText: {description: 'At most 255 bytes in UTF-8, no NUL.', maxLength: 255, pattern: '^[^\u0000]*$', type: string}
+    Type:
+      description: The job type, SUBSYSTEM.NAME.vN; `gaia types` lists the types that the fleet knows. Other types are rejected.
+      examples: [gaia.noop.v1, api.request.v1]
+      maxLength: 120
+      pattern: ^(?!ordered\.)(?=[a-z0-9-]{1,40}\.)([a-z][a-z0-9-]*\.)+v[0-9]+$
+      type: string
+    UpstreamJob:
+      description: SUBSYSTEM/KEY.
+      examples: [api/order-17]
+      pattern: ^(?!ordered/)[a-z][a-z0-9-]{0,39}/[^\u0000-\u001f\u007f]{1,200}$
+      type: string
+    Cron:
       additionalProperties: false
       properties:
-        every:
-          type: string
-          format: cron
-          pattern: ^ *(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|[0-9A-Za-z*,/-]+( +[0-9A-Za-z*,/-]+){4}) *$
-          description: 'Five fields: minute, hour, day of the month, month, day of the week; or @hourly, @daily, @weekly, @monthly,
-            @yearly.'
-          examples: [30 7 * * mon-fri]
-        zone:
-          type: string
-          format: time-zone
-          pattern: ^[A-Za-z][A-Za-z0-9_+-]*(/[A-Za-z0-9_+-]+)*$
-          default: UTC
-          description: A time zone that the database knows.
-          examples: [Europe/Berlin]
         catch_up:
-          enum: [skip, last, all]
           default: last
           description: 'What to do about ticks that were missed while no dispatcher was running or the schedule was paused: skip them,
             run the last one, or run all.'
+          enum: [skip, last, all]
+          type: string
+        every:
+          description: 'Five fields: minute, hour, day of the month, month, day of the week; or @hourly, @daily, @weekly, @monthly,
+            @yearly.'
+          examples: [30 7 * * mon-fri]
+          format: cron
+          pattern: ^ *(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|[0-9A-Za-z*,/-]+( +[0-9A-Za-z*,/-]+){4}) *$
+          type: string
         overlap:
-          enum: [allow, skip, wait]
           default: allow
           description: 'What a tick does while an earlier job of the schedule has not ended: create its job anyway, be skipped, or wait.'
-    EnqueueResult:
+          enum: [allow, skip, wait]
+          type: string
+        zone:
+          default: UTC
+          description: A time zone that the database knows.
+          examples: [Europe/Berlin]
+          format: time-zone
+          pattern: ^[A-Za-z][A-Za-z0-9_+-]*(/[A-Za-z0-9_+-]+)*$
+          type: string
+      required: [every]
       type: object
-      description: The result for one job.
-      required: [key, type, status]
+    EnqueueResult:
       additionalProperties: false
+      description: The result for one job.
       properties:
+        code:
+          description: Only if the job was refused.
+          enum: [key_conflict, invalid_job, not_enqueued, not_confirmed]
+          type: string
         key: {type: string}
-        type: {type: string}
+        message: {description: 'The reason, if the status alone does not say it.', type: string}
+        next_at: {description: The next tick of a schedule., type: string}
         status:
-          enum: [queued, scheduled, duplicate, conflict, invalid, failed, unknown]
           description: '`queued`: stored, and can run now. `scheduled`: stored in the ledger. `duplicate`: the same job was enqueued
             before, or the same schedule exists. `conflict`: the key belongs to another job. `invalid`: the job or its payload is not
             valid, the fleet does not know its type, or it waits for a refused job of the same request. `failed`: not enqueued; send
             it again. `unknown`: it may be enqueued or not; send it again.'
-        code:
-          enum: [key_conflict, invalid_job, not_enqueued, not_confirmed]
-          description: Only if the job was refused.
-        message: {type: string, description: 'The reason, if the status alone does not say it.'}
-        next_at: {type: string, description: The next tick of a schedule.}
-    ScheduleName:
-      type: string
-      description: At most 100 bytes in UTF-8, no control characters.
-      minLength: 1
-      maxLength: 100
-      pattern: ^[^\u0000-\u001f\u007f]+$
-      examples: [morning]
-    api.batch.v1:
-      additionalProperties: false
-      description: makes many HTTP calls, several at a time; the output has the result of each
-      properties:
-        calls:
-          description: 1 to 500 calls, with the parameters of api.request.v1
-          items:
-            additionalProperties: false
-            properties:
-              body: {description: sent unchanged, type: string}
-              expected_status:
-                description: the statuses that mean success; 200 to 299 when absent
-                items: {maximum: 599, minimum: 100, type: integer}
-                type: array
-              file: {description: 'the file for the body, as root:path; when absent, a path derived from the job''s key', type: string}
-              follow_redirects: {description: maximum number of redirects to follow; none when absent, maximum: 20, minimum: 0, type: integer}
-              headers:
-                additionalProperties: {type: string}
-                description: Idempotency-Key is added with the job's key, unless it is set here
-                type: object
-              json: {description: 'a JSON body, in place of body'}
-              method:
-                description: GET when absent
-                enum: [GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS]
-                type: string
-              response:
-                description: where the response body goes; auto, when absent, uses a file only for large ones
-                enum: [inline, file, auto]
-                type: string
-              retry_status:
-                description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
-                items: {maximum: 599, minimum: 202, type: integer}
-                type: array
-              secrets:
-                additionalProperties: {type: string}
-                description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
-                type: object
-              timeout_ms: {description: for the whole call with its redirects; 30000 when absent, maximum: 240000, minimum: 1, type: integer}
-              url: {description: 'http:// or https://', format: uri, maxLength: 16384, type: string}
-            required: [url]
-            type: object
-          type: array
-        concurrency: {description: how many calls run at the same time; 8 when absent, maximum: 64, minimum: 1, type: integer}
-        keep_headers:
-          description: response headers to keep in the output, at most 16; content-type when absent
-          items: {type: string}
-          type: array
-        require:
-          description: 'which calls must succeed for the batch to succeed: any (when absent) or all'
-          enum: [any, all]
+          enum: [queued, scheduled, duplicate, conflict, invalid, failed, unknown]
           type: string
-      required: [calls]
-      title: api.batch.v1
+        type: {type: string}
+      required: [key, type, status]
       type: object
-    api.batch.v1.output:
-      additionalProperties: true
-      properties:
-        calls:
-          items:
-            additionalProperties: true
-            properties:
-              error:
-                additionalProperties: true
-                properties:
-                  code: {type: string}
-                  kind: {type: string}
-                  message: {type: string}
-                  retry_after_ms: {type: integer}
-                required: [code, kind, message]
-                type: object
-              response:
-                additionalProperties: true
-                properties:
-                  body: {type: string}
-                  body_base64: {type: string}
-                  bytes: {type: integer}
-                  duration_ms: {type: integer}
-                  file:
-                    additionalProperties: true
-                    properties:
-                      bytes: {type: integer}
-                      path: {type: string}
-                      sha256: {type: string}
-                    required: [bytes, path, sha256]
-                    type: object
-                  final_url: {type: string}
-                  headers:
-                    additionalProperties: {type: string}
-                    type: object
-                  status: {type: integer}
-                required: [bytes, duration_ms, headers, status]
-                type: object
-            type: object
-          type: array
-        failed: {type: integer}
-        succeeded: {type: integer}
-      required: [calls, failed, succeeded]
-      type: object
+    ScheduleName:
+      description: The key of the request that created the schedule. At most 100 bytes in UTF-8.
+      examples: [morning]
+      maxLength: 100
+      minLength: 1
+      pattern: ^[^\u0000-\u001f\u007f]*$
+      type: string
     api.request.v1:
       additionalProperties: false
       description: makes one HTTP call; the response is the output
@@ -1670,7 +1553,7 @@ components:
           description: how to return the content; auto, when absent, detects it
           enum: [auto, base64, utf-8, utf-16le, utf-16be, iso-8859-1, windows-1252, us-ascii]
           type: string
-        length: {description: maximum number of bytes; file.read_bytes when absent, minimum: 1, type: integer}
+        length: {description: maximum number of bytes; 262144 when absent, minimum: 1, type: integer}
         offset: {description: 'where to start, in bytes; 0 when absent', minimum: 0, type: integer}
         path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
       required: [path]
@@ -1934,105 +1817,25 @@ components:
         transfer_ms: {type: integer}
       required: [bytes, bytes_per_second, path, requests, resumed_bytes, sha256, status, transfer_ms]
       type: object
-    network.probe.v1:
-      additionalProperties: false
-      description: connects to a server; returns the connection times and the TLS certificate
-      properties:
-        host: {description: a name or an address, maxLength: 254, type: string}
-        port: {maximum: 65535, minimum: 1, type: integer}
-        require:
-          description: what the job needs to succeed; nothing when absent
-          enum: [nothing, connected, verified]
-          type: string
-        server_name: {description: name for SNI and for checking the certificate; the host when absent, maxLength: 254, type: string}
-        timeout_ms: {description: for the whole probe; 10000 when absent, maximum: 60000, minimum: 1, type: integer}
-        tls: {description: 'whether to make a TLS handshake; when absent, only on port 443', type: boolean}
-      required: [host, port]
-      title: network.probe.v1
-      type: object
-    network.probe.v1.output:
-      additionalProperties: true
-      properties:
-        address: {type: string}
-        connect_ms: {type: number}
-        error: {type: string}
-        host: {type: string}
-        port: {type: integer}
-        reachable: {type: boolean}
-        resolve_ms: {type: number}
-        tls:
-          additionalProperties: true
-          properties:
-            certificate:
-              additionalProperties: true
-              properties:
-                days_left: {type: integer}
-                fingerprint: {type: string}
-                issuer: {type: string}
-                name_count: {type: integer}
-                names:
-                  items: {type: string}
-                  type: array
-                not_after: {type: string}
-                not_before: {type: string}
-                subject: {type: string}
-              required: [fingerprint, issuer, name_count, names, subject]
-              type: object
-            chain_length: {type: integer}
-            cipher: {type: string}
-            flaw: {type: string}
-            handshake_ms: {type: number}
-            verified: {type: boolean}
-            version: {type: string}
-          required: [chain_length, verified]
-          type: object
-      required: [host, port, reachable, resolve_ms]
-      type: object
     network.resolve.v1:
       additionalProperties: false
-      description: looks up DNS records; answers are cached for their TTL
+      description: asks the system for the addresses of a name; answers are cached
       properties:
         fresh: {description: ignore the cached answer; false when absent, type: boolean}
-        name: {description: an absolute name; for PTR records also an address, maxLength: 254, type: string}
-        types:
-          description: record types to look up; A and AAAA when absent
-          items:
-            enum: [A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV]
-            type: string
-          type: array
+        name: {description: a host name, maxLength: 254, type: string}
       required: [name]
       title: network.resolve.v1
       type: object
     network.resolve.v1.output:
       additionalProperties: true
       properties:
-        answers:
-          items:
-            additionalProperties: true
-            properties:
-              cached: {type: boolean}
-              canonical_name: {type: string}
-              records:
-                items:
-                  additionalProperties: true
-                  properties:
-                    name: {type: string}
-                    ttl_s: {type: integer}
-                    type: {type: string}
-                    value: {type: string}
-                    value_base64: {type: string}
-                  required: [name, ttl_s, type, value]
-                  type: object
-                type: array
-              remaining_ttl_s: {type: integer}
-              status: {type: string}
-              type: {type: string}
-            required: [cached, canonical_name, records, remaining_ttl_s, status, type]
-            type: object
+        addresses:
+          items: {type: string}
           type: array
+        cached: {type: boolean}
         duration_ms: {type: integer}
         name: {type: string}
-      required: [answers, duration_ms, name]
+      required: [addresses, cached, duration_ms, name]
       type: object
     process.run-once.v1:
       additionalProperties: false
@@ -2323,84 +2126,57 @@ x-queues:
   gaia.jobs.api:
     type: quorum
     bindings: [gaia.jobs api.#]
-  gaia.jobs.api.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.api.#]
   gaia.parked.api:
     type: quorum
-    bindings: [gaia.parked api.#, gaia.parked urgent.api.#]
+    bindings: [gaia.parked api.#]
   gaia.jobs.browser:
     type: quorum
     bindings: [gaia.jobs browser.#]
-  gaia.jobs.browser.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.browser.#]
   gaia.parked.browser:
     type: quorum
-    bindings: [gaia.parked browser.#, gaia.parked urgent.browser.#]
+    bindings: [gaia.parked browser.#]
   gaia.jobs.file:
     type: quorum
     bindings: [gaia.jobs file.#]
-  gaia.jobs.file.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.file.#]
   gaia.parked.file:
     type: quorum
-    bindings: [gaia.parked file.#, gaia.parked urgent.file.#]
+    bindings: [gaia.parked file.#]
   gaia.jobs.gaia:
     type: quorum
     bindings: [gaia.jobs gaia.#]
-  gaia.jobs.gaia.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.gaia.#]
   gaia.parked.gaia:
     type: quorum
-    bindings: [gaia.parked gaia.#, gaia.parked urgent.gaia.#]
+    bindings: [gaia.parked gaia.#]
   gaia.jobs.memory:
     type: quorum
     bindings: [gaia.jobs memory.#]
-  gaia.jobs.memory.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.memory.#]
   gaia.parked.memory:
     type: quorum
-    bindings: [gaia.parked memory.#, gaia.parked urgent.memory.#]
+    bindings: [gaia.parked memory.#]
   gaia.jobs.network:
     type: quorum
     bindings: [gaia.jobs network.#]
-  gaia.jobs.network.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.network.#]
   gaia.parked.network:
     type: quorum
-    bindings: [gaia.parked network.#, gaia.parked urgent.network.#]
+    bindings: [gaia.parked network.#]
   gaia.jobs.process:
     type: quorum
     bindings: [gaia.jobs process.#]
-  gaia.jobs.process.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.process.#]
   gaia.parked.process:
     type: quorum
-    bindings: [gaia.parked process.#, gaia.parked urgent.process.#]
+    bindings: [gaia.parked process.#]
   gaia.jobs.session:
     type: quorum
     bindings: [gaia.jobs session.#]
-  gaia.jobs.session.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.session.#]
   gaia.parked.session:
     type: quorum
-    bindings: [gaia.parked session.#, gaia.parked urgent.session.#]
+    bindings: [gaia.parked session.#]
   gaia.jobs.usability:
     type: quorum
     bindings: [gaia.jobs usability.#]
-  gaia.jobs.usability.high:
-    type: quorum
-    bindings: [gaia.jobs urgent.usability.#]
   gaia.parked.usability:
     type: quorum
-    bindings: [gaia.parked usability.#, gaia.parked urgent.usability.#]
+    bindings: [gaia.parked usability.#]
   gaia.live:
     type: stream
     bindings: ['gaia.events #']

@@ -57,7 +57,7 @@ package enum Schemathesis {
                 environment: [
                     "HOME": directory, "HYPOTHESIS_STORAGE_DIRECTORY": directory,
                     "SCHEMATHESIS_HOOKS": "\(Program.root)/Tests/Web/FleetWebTests/Resources/schemathesis_hooks.py",
-                    "PYTHONDONTWRITEBYTECODE": "1", "PULL_WORKER": "\(worker.id)",
+                    "PULL_WORKER": "\(worker.id)",
                 ], within: .seconds(1_700))
             #expect(run.status.isSuccess, "\(run.output)")
             #expect(run.output.contains("Tested: \(operations)"), "\(run.output)")
