@@ -23,7 +23,7 @@ extension JobResult {
         guard let kind = JobEvent.Kind(ending: state) else { return [] }
         let event = JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }).message(of: self)
         guard job.subject != nil, state != .cancelled else { return [event] }
-        return [event, SubjectEvent(.failed, job: job, attempt: attempt).message(of: self)]
+        return [event, SubjectEvent(kind: .failed, job: job, attempt: attempt).message(of: self)]
     }
 
     private func properties(_ correlationID: String?) -> AMQPProperties {
@@ -184,7 +184,7 @@ extension Settlement {
         guard job.subject != nil else { return events }
         return events
             + SubjectEvent.Kind.kinds(of: self, slow: took > slow).map {
-                SubjectEvent($0, job: job, attempt: attempt, took: took).message(of: $0 == .failed ? result : nil)
+                SubjectEvent(kind: $0, job: job, attempt: attempt, took: took).message(of: $0 == .failed ? result : nil)
             }
     }
 }

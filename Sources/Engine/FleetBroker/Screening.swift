@@ -35,12 +35,11 @@ extension DeadLetter {
         let left = zip(requested, verdicts).compactMap { job, verdict -> String? in
             guard verdict.namesErased else { return job.text }
             guard let rest = verdict.rest else { return nil }
-            var json = JSONWriter()
-            json.beginObject()
-            for (name, value) in job.members ?? [] {
-                json.member(named: name, json: name == "payload" ? rest : value.text)
+            let json = JSONWriter.object { json in
+                for (name, value) in job.members ?? [] {
+                    json.member(named: name, json: name == "payload" ? rest : value.text)
+                }
             }
-            json.endObject()
             return String(decoding: json.bytes, as: UTF8.self)
         }
         return left.isEmpty ? [] : Array(#"{"jobs":[\#(left.joined(separator: ","))]}"#.utf8)

@@ -31,15 +31,8 @@ package struct SubjectEvent: Sendable {
     let kind: Kind
     let job: Job
     let attempt: Int
-    let took: Duration?
-
-    /// - Parameter took: the time since the job's first claim or since it was due. Nil if the job ended without running.
-    package init(_ kind: Kind, job: Job, attempt: Int, took: Duration? = nil) {
-        self.kind = kind
-        self.job = job
-        self.attempt = attempt
-        self.took = took
-    }
+    /// The time since the job's first claim or since it was due. Nil if the job ended without running.
+    var took: Duration?
 
     /// - Parameter result: the stored result that the event comes from, if it does. Without one, each call makes a new event.
     package func message(of result: JobResult? = nil) -> AMQPMessage {

@@ -1,6 +1,8 @@
 import FleetModel
+import FleetObservability
 import FleetWorker
 import FoundationEssentials
+import Logging
 
 /// The settings of a process, from a YAML file and from environment variables.
 ///
@@ -33,15 +35,12 @@ public struct FleetConfiguration: SettingGroup {
     package var adminToken: String?
     package var adminTokenFile: String?
     package var adminPreviousToken, adminPreviousTokenFile: String?
-    package var logLevel = LogLevel.info
-    package var logFormat = LogFormat.text
+    package var logLevel = Logger.Level.info
+    package var logFormat = FleetLogHandler.Format.text
     package var traceURL: String?
     package var traceRatio = 1.0
     package var traceToken: String?
     package var traceTokenFile: String?
-
-    package enum LogLevel: String, CaseIterable, Sendable { case trace, debug, info, notice, warning, error, critical }
-    package enum LogFormat: String, CaseIterable, Sendable { case text, json }
 
     package private(set) var shared = SharedSettings()
 

@@ -47,9 +47,8 @@ extension FleetConfiguration {
     ///
     /// - Parameter label: the member `logger` of JSON log lines.
     public func logger(_ label: String) -> Logger {
-        let format: FleetLogHandler.Format = logFormat == .json ? .json : .text
-        var logger = Logger(label: label) { FleetLogHandler($0, format) }
-        logger.logLevel = Logger.Level(rawValue: logLevel.rawValue) ?? .info
+        var logger = Logger(label: label) { FleetLogHandler($0, logFormat) }
+        logger.logLevel = logLevel
         return logger
     }
 
@@ -81,9 +80,7 @@ extension FleetConfiguration {
             throw ConfigurationError(
                 "no broker is configured: set amqp.url (GAIA_AMQP_URL), \(Self.developmentHint)" + Self.noteOnHTTP)
         }
-        let password = try amqpPasswordFile.map { file throws(ConfigurationError) in
-            try Self.secret("amqp.password_file", in: file)
-        }
+        let password = try secret("amqp", nil, amqpPasswordFile, named: "password")
         do {
             var configuration = try AMQPConfiguration(url: amqpURL)
             configuration.connectionName = name
@@ -104,9 +101,7 @@ extension FleetConfiguration {
                 "no database is configured: set database.url (GAIA_DATABASE_URL), \(Self.developmentHint)"
                     + Self.noteOnHTTP)
         }
-        let password = try databasePasswordFile.map { file throws(ConfigurationError) in
-            try Self.secret("database.password_file", in: file)
-        }
+        let password = try secret("database", nil, databasePasswordFile, named: "password")
         var setting = "database.url (GAIA_DATABASE_URL)"
         do {
             var configuration = try PostgresConfiguration(url: databaseURL, password: password)

@@ -51,10 +51,8 @@ package struct ProcessFailure: Error, CustomStringConvertible {
         case is RegistrationRefused: (status, description) = (.refused, "\(error)")
         case is UnknownZone: (status, description) = (.usage, "\(error)")
         case let error as AMQPError:
-            (status, description) = (
-                .unavailable,
-                "the broker: \(error); \(RequiredRole.text(for: error) ?? "check amqp.url (GAIA_AMQP_URL)")"
-            )
+            let advice = RequiredRole.text(for: error) ?? "check amqp.url (GAIA_AMQP_URL)"
+            (status, description) = (.unavailable, "the broker: \(error); \(advice)")
         // The ledger's own functions raise these two, with messages for people.
         case let error as PostgresError where error.sqlState == "22023": (status, description) = (.usage, error.advice)
         case let error as PostgresError where error.sqlState == "54000":
@@ -62,10 +60,8 @@ package struct ProcessFailure: Error, CustomStringConvertible {
         case let error as PostgresError where error.concernsData:
             (status, description) = (.refused, "the database rejected a value: \(error)")
         case let error as PostgresError:
-            (status, description) = (
-                .unavailable,
-                "the database: \(error); \(RequiredRole.text(for: error) ?? "check database.url (GAIA_DATABASE_URL)")"
-            )
+            let advice = RequiredRole.text(for: error) ?? "check database.url (GAIA_DATABASE_URL)"
+            (status, description) = (.unavailable, "the database: \(error); \(advice)")
         default: (status, description) = (.internalError, "\(error)")
         }
     }

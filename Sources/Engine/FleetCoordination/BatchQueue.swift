@@ -27,8 +27,7 @@ final class BatchQueue<Element: Sendable>: Sendable {
     private func wake(_ change: (inout State) -> Void) {
         let consumer = state.withLock { state -> CheckedContinuation<Void, Never>? in
             change(&state)
-            defer { state.consumer = nil }
-            return state.consumer
+            return state.consumer.take()
         }
         consumer?.resume()
     }
@@ -37,10 +36,7 @@ final class BatchQueue<Element: Sendable>: Sendable {
     /// queues are finished in order when the worker stops, so that no element is left behind.
     func next() async -> [Element]? {
         while true {
-            let (taken, isFinished) = state.withLock { state in
-                defer { state.elements = [] }
-                return (state.elements, state.isFinished)
-            }
+            let (taken, isFinished) = state.withLock { (exchange(&$0.elements, with: []), $0.isFinished) }
             if !taken.isEmpty { return taken }
             if isFinished { return nil }
             await withCheckedContinuation { continuation in

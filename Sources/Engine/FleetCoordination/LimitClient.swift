@@ -131,9 +131,7 @@ package final class LimitClient: JobLimits {
         try await store.returnPermits(of: owner) { name in
             state.withLock { $0.table.permits[ExactText(name)]?.isIdle(.now) == false }
         }
-        state.withLock { state in
-            for name in Array(state.table.permits.keys) { state.table.permits[name]?.hint() }
-        }
+        state.withLock { $0.table.hintAll() }
         permitsSignal.notify()
     }
 
@@ -226,8 +224,7 @@ package final class LimitClient: JobLimits {
     package func end() {
         let left = state.withLock { state in
             state.isEnded = true
-            defer { state.continuations = [:] }
-            return state.continuations
+            return exchange(&state.continuations, with: [:])
         }
         for (_, continuation) in left {
             continuation.resume(returning: .failure(.unavailable(name: "", reason: "the worker stops")))

@@ -119,10 +119,7 @@ struct LimitTable {
     }
 
     /// Whether a job has used a limit since the last call.
-    mutating func takeIsUsed() -> Bool {
-        defer { isUsed = false }
-        return isUsed
-    }
+    mutating func takeIsUsed() -> Bool { exchange(&isUsed, with: false) }
 
     /// Applies the current limits to the waiting jobs.
     private mutating func enforce(_ now: ContinuousClock.Instant) -> Update {

@@ -43,6 +43,10 @@ struct LockTable {
         var phase: Phase
         /// Why the last request failed.
         var lastError: String?
+
+        func release(_ request: Int64) -> Action {
+            .release(claimant.owner, LockRequestID(name: name, request: request))
+        }
     }
 
     struct Key: Hashable {
@@ -111,10 +115,7 @@ struct LockTable {
             return [.resume(continuation, .failure(error))]
         case .waiting(let continuation):
             remove(request)
-            return [
-                .resume(continuation, .failure(error)),
-                .release(entry.claimant.owner, LockRequestID(name: entry.name, request: request)),
-            ]
+            return [.resume(continuation, .failure(error)), entry.release(request)]
         case .unwanted, .held: return []
         }
     }
@@ -137,7 +138,7 @@ struct LockTable {
         switch entry.phase {
         case .unwanted:
             remove(request)
-            return [.release(entry.claimant.owner, LockRequestID(name: entry.name, request: request))]
+            return [entry.release(request)]
         case .held: return []
         case .requested(let continuation, let isHinted):
             if answer == .waiting {
@@ -148,10 +149,7 @@ struct LockTable {
                 if now < entry.deadline { return [.retry(request)] }
                 // It may be in the queue, if an answer was lost.
                 remove(request)
-                return [
-                    .resume(continuation, .failure(lateness(entry, now))),
-                    .release(entry.claimant.owner, LockRequestID(name: entry.name, request: request)),
-                ]
+                return [.resume(continuation, .failure(lateness(entry, now))), entry.release(request)]
             }
             return conclude(request, entry, continuation, answer, now)
         case .waiting(let continuation):

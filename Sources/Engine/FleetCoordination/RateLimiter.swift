@@ -49,7 +49,6 @@ package struct RateLimiter: Limiter {
     private(set) var rule: LimitRule
     private var grants: [Grant] = []
     private var queue = WaitQueue()
-    private var queuedUnits = 0.0
     private var unused = 0.0
     /// Recently used units per second.
     private var pace = 0.0
@@ -132,15 +131,14 @@ package struct RateLimiter: Limiter {
     ) -> LimitError? {
         let waiter = LimitWaiter(units: units, began: now, deadline: now + limit)
         // The best case: this worker gets the whole rate, and a full burst unless its last units are still to come.
-        let missing = queuedUnits + units - left
+        let missing = queue.units + units - left
         let ahead = end.map { ($0 - now) / .seconds(1) } ?? 0
         let best = ahead > 0 && missing > 0 ? ahead + missing / rate : (missing - (rule.burst ?? 0)) / rate
         if best > max(0, limit / .seconds(1)) { return .busy(name: name, retryAfter: .seconds(best)) }
         if waiter.isImpatient, !queue.isEmpty || !grants.isEmpty {
-            return .busy(name: name, retryAfter: max(.zero, (availableAt(queuedUnits + units) ?? now) - now))
+            return .busy(name: name, retryAfter: max(.zero, (availableAt(queue.units + units) ?? now) - now))
         }
         queue.append(waiter, id: id)
-        queuedUnits += units
         return nil
     }
 
@@ -154,17 +152,12 @@ package struct RateLimiter: Limiter {
         return nil
     }
 
-    package mutating func abandon(_ id: Int64) { leave(id) }
-
-    private mutating func leave(_ id: Int64) {
-        if let waiter = queue.remove(id) { queuedUnits = queue.isEmpty ? 0 : queuedUnits - waiter.units }
-    }
+    package mutating func abandon(_ id: Int64) { queue.remove(id) }
 
     /// Ends all waits: with this error, or successfully.
     package mutating func clear(_ error: LimitError? = nil) -> [LimitOutcome] {
         let outcomes = queue.all.map { id, _ in error.map { LimitOutcome.failed(id, $0) } ?? .done(id) }
         queue = WaitQueue()
-        queuedUnits = 0
         return outcomes
     }
 
@@ -179,18 +172,18 @@ package struct RateLimiter: Limiter {
     package mutating func advance(_ now: ContinuousClock.Instant) -> [LimitOutcome] {
         var outcomes: [LimitOutcome] = []
         while let (id, waiter) = queue.first, take(waiter.units, now: now) {
-            leave(id)
+            queue.remove(id)
             outcomes.append(.done(id))
         }
         expire(now)
         let isFar = end.map { $0 - now > Self.lead } ?? false
         let isAsking = pending != nil
+        let lateness = lateness
         let late = queue.remove { _, waiter in
             // It arrived while another job's request was being sent, which took the available units.
             waiter.isImpatient ? pending == nil && isFar : waiter.isLate(now, isAsking: isAsking)
         }
-        outcomes += late.map { id, waiter in .failed(id, lateness(waiter)) }
-        queuedUnits = queue.isEmpty ? 0 : queuedUnits - late.reduce(0) { $0 + $1.waiter.units }
+        outcomes += late.map { .failed($0.id, lateness) }
         let passed = now - measuredAt
         if passed >= Self.measure {
             pace = (pace + used / (passed / .seconds(1))) / 2
@@ -200,16 +193,16 @@ package struct RateLimiter: Limiter {
         return outcomes
     }
 
-    private func lateness(_ waiter: LimitWaiter) -> LimitError {
+    private var lateness: LimitError {
         if let lastError { return .unavailable(name: name, reason: lastError) }
-        return .busy(name: name, retryAfter: .seconds(min(3_600, max(0, queuedUnits - left) / rate)))
+        return .busy(name: name, retryAfter: .seconds(min(3_600, max(0, queue.units - left) / rate)))
     }
 
     /// When to call ``advance(_:)`` next. Nil if nothing waits for a time.
     package mutating func nextAdvance(_ now: ContinuousClock.Instant) -> ContinuousClock.Instant? {
         if let (_, waiter) = queue.first {
             var next = min(availableAt(waiter.units) ?? now + Self.tick, now + Self.tick)
-            if pending == nil, let end, queuedUnits > left { next = min(next, max(end - Self.lead, retryAt)) }
+            if pending == nil, let end, queue.units > left { next = min(next, max(end - Self.lead, retryAt)) }
             return next
         }
         return !grants.isEmpty || unused > 0 ? now + Self.tick : nil
@@ -223,11 +216,11 @@ package struct RateLimiter: Limiter {
         let isFar = end.map { $0 - now > Self.lead } ?? false
         if isFar, queue.isEmpty {
             // These were for a job that no longer waits.
-            unused += grants.reduce(0) { $0 + $1.left }
+            unused += self.left
             grants = []
         }
         let left = left
-        let surplus = left - queuedUnits
+        let surplus = left - queue.units
         let reserve = pace * Self.reserveSeconds >= 1 ? min(pace, rate) * Self.reserveSeconds : 0
         var asked = UnitsRequest(name: name, rule: rule.name, first: 0, wait: .zero, more: 0, unused: 0)
         var askedFor: Int64?
@@ -283,7 +276,7 @@ package struct RateLimiter: Limiter {
         var outcomes: [LimitOutcome] = []
         for (id, waiter) in Array(queue.all) {
             guard let pause = pause(id, waiter) else { continue }
-            leave(id)
+            queue.remove(id)
             outcomes.append(.failed(id, .busy(name: name, retryAfter: pause)))
         }
         return outcomes
@@ -298,7 +291,6 @@ package struct RateLimiter: Limiter {
         lastError = reason
         retryAt = now + pause
         let out = queue.remove { id, waiter in waiter.isImpatient && id <= pending.last }
-        queuedUnits = queue.isEmpty ? 0 : queuedUnits - out.reduce(0) { $0 + $1.waiter.units }
         return out.map { .failed($0.id, .unavailable(name: name, reason: reason)) }
     }
 }

@@ -25,6 +25,8 @@ struct WaitQueue {
     /// Ids in order. Ids of removed waiters are skipped.
     private var order: [Int64] = []
     private var head = 0
+    /// The sum of the units of all waiters.
+    private(set) var units = 0.0
 
     var count: Int { waiters.count }
     var isEmpty: Bool { waiters.isEmpty }
@@ -33,6 +35,7 @@ struct WaitQueue {
     mutating func append(_ waiter: Waiter, id: Int64) {
         waiters[id] = waiter
         order.append(id)
+        units += waiter.units
     }
 
     /// No waiter in the queue has a higher id.
@@ -50,16 +53,13 @@ struct WaitQueue {
         }
     }
 
-    @discardableResult
-    mutating func remove(_ id: Int64) -> Waiter? {
-        defer {
-            // Drop the skipped ids when they are more than half.
-            if head > 64, head * 2 > order.count {
-                order.removeFirst(head)
-                head = 0
-            }
+    mutating func remove(_ id: Int64) {
+        if let waiter = waiters.removeValue(forKey: id) { units = isEmpty ? 0 : units - waiter.units }
+        // Drop the skipped ids when they are more than half.
+        if head > 64, head * 2 > order.count {
+            order.removeFirst(head)
+            head = 0
         }
-        return waiters.removeValue(forKey: id)
     }
 
     /// All waiters, in order.

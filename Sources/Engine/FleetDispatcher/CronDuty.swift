@@ -4,16 +4,13 @@ import Logging
 
 /// Creates the jobs of schedules when a tick is due, and reports the ticks that create none. One statement writes the job and the
 /// time of the next tick. It names the term and the tick, so if two dispatchers try, the second one matches no row.
-struct CronDuty: Duty {
+struct CronDuty {
     let store: FleetStore
     let poll: Duration
-    let wakeUp: AsyncSignal
     /// Wakes `StageDuty`.
     let jobsDue: AsyncSignal
     let record: LeadershipRecord
     let logger: Logger
-
-    var name: String { "cron" }
 
     /// The most schedules per round.
     static let batchMax = 100

@@ -120,8 +120,6 @@ package final class Dispatcher: Service {
         }
     }
 
-    private enum Part { case stopped, other }
-
     private func serve() async throws {
         let requestStore = FleetStore(pool: requestPool)
         let requests = EnqueueService(
@@ -137,84 +135,64 @@ package final class Dispatcher: Service {
         let (resultsDue, epochEnded) = (AsyncSignal(), AsyncSignal())
         let record = self.leadership
         let demand = DemandService(store: store, amqp: configuration.amqp, record: record, logger: logger)
-        let more = try configuration.duties(
-            DutyContext(store: store, publisher: publisher, record: record, logger: logger))
+        let context = DutyContext(store: store, publisher: publisher, record: record, logger: logger)
+        let poll = configuration.poll
+        let stage = StageDuty(
+            store: store, publisher: publisher, poll: poll, payloadBytesMax: configuration.payloadBytesMax,
+            record: record, logger: logger)
+        let rescue = RescueDuty(
+            context, poll: poll, grace: configuration.grace, jobsDue: jobsDue, epochEnded: epochEnded)
+        let comparison = QueueComparison(store: store, publisher: publisher, amqp: configuration.amqp)
+        let duties = [
+            Duty("stage", wakeUp: jobsDue, stage.round),
+            Duty("cron", CronDuty(store: store, poll: poll, jobsDue: jobsDue, record: record, logger: logger).round),
+            Duty("release") { try await context.releaseHeldJobs(term: $0, poll: poll, jobsDue: jobsDue) },
+            Duty("retain", RetainDuty(context, retention: configuration.retention).round),
+            Duty("compare", CompareDuty(comparison, link: publishing, record: record, logger: logger).round),
+            Duty("rescue", rescue.round),
+            Duty("sweep", wakeUp: epochEnded, context.sweepBacklogs),
+            Duty("bulk", context.advanceBulkActions),
+            Duty("wake", wakeUp: wakesDue, WakeDuty(store: store, poll: poll).round),
+            Duty("workflow", WorkflowDuty(store: store, poll: poll).round),
+            Duty("outbox", wakeUp: eventsDue, context.publishOutbox),
+            Duty("results", wakeUp: resultsDue, ResultDuty(store: store, publisher: publisher, logger: logger).round),
+            Duty("cancel", context.cancelJobs),
+            Duty("history", context.foldHistory),
+            Duty("measure", context.measure),
+        ]
         let leadership = Leadership(
             store: store, database: configuration.database, name: configuration.name, logger: logger,
-            duties: [
-                StageDuty(
-                    store: store, publisher: publisher, poll: configuration.poll,
-                    payloadBytesMax: configuration.payloadBytesMax, wakeUp: jobsDue, record: record, logger: logger),
-                CronDuty(
-                    store: store, poll: configuration.poll, wakeUp: AsyncSignal(), jobsDue: jobsDue, record: record,
-                    logger: logger
-                ),
-                ReleaseDuty(
-                    store: store, poll: configuration.poll, jobsDue: jobsDue, record: record, logger: logger),
-                RetainDuty(store: store, retention: configuration.retention, record: record, logger: logger),
-                CompareDuty(
-                    QueueComparison(store: store, publisher: publisher, amqp: configuration.amqp), link: publishing,
-                    record: record,
-                    logger: logger),
-                RescueDuty(
-                    store: store, poll: configuration.poll, grace: configuration.grace, jobsDue: jobsDue,
-                    epochEnded: epochEnded, record: record, logger: logger),
-                SweepDuty(store: store, wakeUp: epochEnded, record: record, logger: logger),
-                BulkDuty(store: store),
-                WakeDuty(store: store, poll: configuration.poll, wakeUp: wakesDue),
-                WorkflowDuty(store: store, poll: configuration.poll),
-                OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),
-                ResultDuty(store: store, publisher: publisher, wakeUp: resultsDue, logger: logger),
-                CancelDuty(store: store),
-                HistoryDuty(store: store),
-                MeasureDuty(store: store, record: record),
-            ] + more, record: record, hasBroker: { [publisher] in publisher.isConnected })
-        try await withThrowingTaskGroup(of: Part.self) { group in
-            func add(_ body: @escaping @Sendable () async throws -> Void) {
-                group.addTask {
-                    try await body()
-                    return .other
+            duties: try duties + configuration.duties(context), record: record,
+            hasBroker: { [publisher] in publisher.isConnected })
+        @Sendable func followNotifications() async {
+            for await notification in leadership.connection.notifications {
+                switch notification {
+                case .message(let channel, let payload):
+                    let signals =
+                        switch channel {
+                        case FleetStore.outboxChannel: [eventsDue]
+                        case FleetStore.wakeChannel: [wakesDue]
+                        default: [jobsDue, resultsDue]
+                        }
+                    for signal in signals { signal.notify(repeating: payload == FleetStore.morePayload) }
+                case .reconnected, .lagged:
+                    for signal in [jobsDue, eventsDue, resultsDue, wakesDue] { signal.notify() }
                 }
             }
-            add { try await self.publisher.run() }
-            add { try await self.consumer.run() }
-            add { await leadership.run() }
-            add { await demand.run() }
-            add { await requests.run() }
-            add { await requests.followTypes() }
-            add { await unroutable.run() }
-            add { await ordered.run() }
-            add {
-                for await notification in leadership.connection.notifications {
-                    switch notification {
-                    case .message(let channel, let payload):
-                        let signals =
-                            switch channel {
-                            case FleetStore.outboxChannel: [eventsDue]
-                            case FleetStore.wakeChannel: [wakesDue]
-                            default: [jobsDue, resultsDue]
-                            }
-                        for signal in signals { signal.notify(repeating: payload == FleetStore.morePayload) }
-                    case .reconnected, .lagged:
-                        for signal in [jobsDue, eventsDue, resultsDue, wakesDue] { signal.notify() }
-                    }
-                }
-            }
-            group.addTask {
-                // Returns at a graceful shutdown, or when the group is cancelled because a connection has failed for good.
-                try? await gracefulShutdown()
-                await self.consumer.stopConsuming()
-                await requests.finished()
-                await self.consumer.close()
-                await self.publisher.close()
-                await self.requestPool.close()
-                return .stopped
-            }
+        }
+        try await runTogether([
+            publisher.run, consumer.run, leadership.run, demand.run, requests.run, requests.followTypes, unroutable.run,
+            ordered.run, followNotifications,
+        ]) { [self] in
             logger.info("dispatcher \(configuration.name) serves")
             onReady()
-            while let part = try await group.next() {
-                if part == .stopped { group.cancelAll() }
-            }
+            // Returns at a graceful shutdown, or when it is cancelled because a connection has failed for good.
+            try? await gracefulShutdown()
+            await consumer.stopConsuming()
+            await requests.finished()
+            await consumer.close()
+            await publisher.close()
+            await requestPool.close()
         }
     }
 }

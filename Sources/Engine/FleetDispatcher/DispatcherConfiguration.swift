@@ -4,15 +4,13 @@ import FleetStore
 import PostgresClient
 
 /// How a dispatcher connects to its servers, and how often it looks for work.
-@dynamicMemberLookup
-package struct DispatcherConfiguration: Sendable {
+package struct DispatcherConfiguration: ProcessConfiguration {
     package var amqp: AMQPConfiguration
     package var database: PostgresConfiguration
     /// Shown in tables and logs.
     package var name: String
     /// The dispatcher declares the queues of these subsystems when it starts, and of all that are in the ledger.
     package var subsystems: [String]
-    /// Can be used as properties of this type: `configuration.poll`.
     package var settings = DispatcherSettings()
     package var shared = SharedSettings()
     /// It waits until the database has these.
@@ -20,7 +18,7 @@ package struct DispatcherConfiguration: Sendable {
     /// For the jobs of enqueue requests.
     package var jobCheck = JobCheck()
     /// Creates the duties that the leader has besides those of the engine.
-    package var duties: @Sendable (DutyContext) throws -> [any Duty] = { _ in [] }
+    package var duties: @Sendable (DutyContext) throws -> [Duty] = { _ in [] }
 
     package init(amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, subsystems: [String]) {
         self.amqp = amqp
@@ -37,15 +35,6 @@ package struct DispatcherConfiguration: Sendable {
         return watched
     }
 
-    package subscript<Value>(dynamicMember path: WritableKeyPath<DispatcherSettings, Value>) -> Value {
-        get { settings[keyPath: path] }
-        set { settings[keyPath: path] = newValue }
-    }
-
-    package subscript<Value>(dynamicMember path: WritableKeyPath<SharedSettings, Value>) -> Value {
-        get { shared[keyPath: path] }
-        set { shared[keyPath: path] = newValue }
-    }
 }
 
 /// The settings `dispatcher.…` and `retention.…`.

@@ -9,18 +9,18 @@
 ///  gaia.ordered ──▶ OrderedService ──▶ ledger, in the order of the queue
 ///  queues, backlogs ──▶ DemandService, on the leader ──▶ metrics for autoscalers
 ///
-///  leader (advisory lock, term) ─┬─ StageDuty      jobs due ──▶ the backlog; or gaia.jobs, confirmed ──▶ removed
-///                                ├─ RescueDuty     dead worker ──▶ its epoch ends, its jobs are due
-///                                ├─ SweepDuty      row of the backlog that no worker settles ──▶ ready again, or removed
-///                                ├─ CompareDuty    job without a message ──▶ due
-///                                ├─ CronDuty       a schedule's tick ──▶ a scheduled job
-///                                ├─ ReleaseDuty    job of a paused type ──▶ due when the type is resumed
-///                                ├─ CancelDuty     paused job that was cancelled ──▶ ended
-///                                ├─ ResultDuty     result that no worker publishes ──▶ gaia.results, reply_to, gaia.events
-///                                ├─ WakeDuty       job whose signal, child or upstream job has come ──▶ due
-///                                ├─ WorkflowDuty   job whose upstream jobs have ended ──▶ due, blocked or cancelled
-///                                ├─ RetainDuty     finished long ago ──▶ details removed, later deleted
-///                                └─ MeasureDuty    the state of the fleet ──▶ metrics
+///  leader (advisory lock, term) ─┬─ stage     jobs due ──▶ the backlog; or gaia.jobs, confirmed ──▶ removed
+///                                ├─ rescue    dead worker ──▶ its epoch ends, its jobs are due
+///                                ├─ sweep     row of the backlog that no worker settles ──▶ ready again, or removed
+///                                ├─ compare   job without a message ──▶ due
+///                                ├─ cron      a schedule's tick ──▶ a scheduled job
+///                                ├─ release   job of a paused type ──▶ due when the type is resumed
+///                                ├─ cancel    paused job that was cancelled ──▶ ended
+///                                ├─ results   result that no worker publishes ──▶ gaia.results, reply_to, gaia.events
+///                                ├─ wake      job whose signal, child or upstream job has come ──▶ due
+///                                ├─ workflow  job whose upstream jobs have ended ──▶ due, blocked or cancelled
+///                                ├─ retain    finished long ago ──▶ details removed, later deleted
+///                                └─ measure   the state of the fleet ──▶ metrics
 /// ```
 ///
 /// If a dispatcher crashes between two steps, a job can be published twice. That is harmless: only one claim succeeds.

@@ -19,7 +19,7 @@ struct Leadership: Sendable {
     let store: FleetStore
     let name: String
     let logger: Logger
-    let duties: [any Duty]
+    let duties: [Duty]
     let record: LeadershipRecord
     /// It has the lock, and gets the notifications while this dispatcher leads.
     let connection: PostgresDedicated
@@ -41,7 +41,7 @@ struct Leadership: Sendable {
     static let settling: Duration = .seconds(2)
 
     init(
-        store: FleetStore, database: PostgresConfiguration, name: String, logger: Logger, duties: [any Duty],
+        store: FleetStore, database: PostgresConfiguration, name: String, logger: Logger, duties: [Duty],
         record: LeadershipRecord, hasBroker: @escaping @Sendable () -> Bool
     ) {
         self.hasBroker = hasBroker
@@ -221,13 +221,13 @@ struct Leadership: Sendable {
         }
     }
 
-    private func perform(_ duty: any Duty, term: Int64) async {
+    private func perform(_ duty: Duty, term: Int64) async {
         var failures = 0
         while !Task.isCancelled {
             var pause: Duration
             let began = ContinuousClock.now
             do {
-                pause = try await duty.round(term: term)
+                pause = try await duty.round(term)
                 failures = 0
                 record.done(duty.name, .now - began)
             } catch {

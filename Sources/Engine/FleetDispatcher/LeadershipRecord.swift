@@ -45,13 +45,9 @@ package final class LeadershipRecord: Sendable {
             $0[$1] = Counter(
                 label: "gaia_dispatcher_ticks_skipped_total", dimensions: [("reason", $1.rawValue)], factory: factory)
         }
-        counters = Dictionary(
-            uniqueKeysWithValues: JobAction.allCases.map {
-                (
-                    $0,
-                    Counter(label: "gaia_dispatcher_jobs_total", dimensions: [("what", $0.rawValue)], factory: factory)
-                )
-            })
+        counters = JobAction.allCases.reduce(into: [:]) {
+            $0[$1] = Counter(label: "gaia_dispatcher_jobs_total", dimensions: [("what", $1.rawValue)], factory: factory)
+        }
     }
 
     // MARK: Recording

@@ -117,10 +117,7 @@ struct OrderedService: Sendable {
         var busyAt = ContinuousClock.now
         while !Task.isCancelled, ContinuousClock.now - busyAt < Self.quietMax {
             await inbox.hasMore.wait(atMost: open.isEmpty ? Self.quietMax : Self.lockPause)
-            let arrived = inbox.deliveries.withLock { deliveries in
-                defer { deliveries = [] }
-                return deliveries
-            }
+            let arrived = inbox.deliveries.withLock { exchange(&$0, with: []) }
             var invalid: [(delivery: AMQPDelivery, rejection: Rejection)] = []
             for delivery in arrived {
                 do throws(Rejection) { open.append(try entry(delivery)) } catch { invalid.append((delivery, error)) }

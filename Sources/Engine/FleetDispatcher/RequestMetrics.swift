@@ -8,14 +8,9 @@ struct RequestMetrics: Sendable {
     private let refused: Counter
 
     init(_ factory: any MetricsFactory) {
-        lines = Dictionary(
-            uniqueKeysWithValues: EnqueueResult.Status.allCases.map {
-                (
-                    $0,
-                    Counter(
-                        label: "gaia_enqueue_jobs_total", dimensions: [("status", $0.rawValue)], factory: factory)
-                )
-            })
+        lines = EnqueueResult.Status.allCases.reduce(into: [:]) {
+            $0[$1] = Counter(label: "gaia_enqueue_jobs_total", dimensions: [("status", $1.rawValue)], factory: factory)
+        }
         requests = Counter(
             label: "gaia_enqueue_requests_total", dimensions: [("outcome", "answered")], factory: factory)
         refused = Counter(label: "gaia_enqueue_requests_total", dimensions: [("outcome", "refused")], factory: factory)

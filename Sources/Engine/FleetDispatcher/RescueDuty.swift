@@ -2,54 +2,38 @@ import FleetModel
 import FleetStore
 import Logging
 import PostgresClient
-import Synchronization
 
 /// Ends the epochs of dead workers, so that others can claim their jobs, and publishes jobs that were parked because a dead
 /// worker owned them.
-final class RescueDuty: Duty {
+actor RescueDuty {
     private let store: FleetStore
     private let poll: Duration
     /// Wakes `StageDuty`.
     private let jobsDue: AsyncSignal
-    /// Wakes `SweepDuty`.
+    /// Wakes the duty `sweep`.
     private let epochEnded: AsyncSignal
     private let record: LeadershipRecord
     private let logger: Logger
-    private let watch: Mutex<WorkerWatch>
-    private let term = Mutex<Int64>(0)
+    private var watch: WorkerWatch
+    private var term: Int64 = 0
 
-    init(
-        store: FleetStore, poll: Duration, grace: Duration, jobsDue: AsyncSignal, epochEnded: AsyncSignal,
-        record: LeadershipRecord,
-        logger: Logger
-    ) {
-        self.store = store
-        self.poll = poll
-        watch = Mutex(WorkerWatch(grace: grace, interval: poll))
-        self.jobsDue = jobsDue
-        self.epochEnded = epochEnded
-        self.record = record
-        self.logger = logger
+    init(_ context: DutyContext, poll: Duration, grace: Duration, jobsDue: AsyncSignal, epochEnded: AsyncSignal) {
+        (store, record, logger) = (context.store, context.record, context.logger)
+        (self.poll, self.jobsDue, self.epochEnded) = (poll, jobsDue, epochEnded)
+        watch = WorkerWatch(grace: grace, interval: poll)
     }
-
-    var name: String { "rescue" }
-    let wakeUp = AsyncSignal()
 
     func round(term: Int64) async throws -> Duration {
         // This dispatcher has not watched the workers since its last term.
-        let isNew = self.term.withLock { last in
-            defer { last = term }
-            return last != term
-        }
-        if isNew { watch.withLock { $0.interrupted() } }
+        if exchange(&self.term, with: term) != term { watch.interrupted() }
         let signs: [WorkerLiveness]
         do {
             signs = try await store.workerLiveness()
         } catch {
-            watch.withLock { $0.interrupted() }
+            watch.interrupted()
             throw error
         }
-        let gone = watch.withLock { $0.deadWorkers(signs, at: .now) }
+        let gone = watch.deadWorkers(signs, at: .now)
         for (worker, isSilent) in gone {
             do {
                 let renewal = isSilent ? worker.renewedAt : nil

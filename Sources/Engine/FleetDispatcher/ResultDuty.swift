@@ -6,13 +6,10 @@ import Logging
 
 /// Publishes the stored results that no worker publishes: of jobs that were cancelled or resolved while no worker had them, and of
 /// jobs from the backlog whose worker could not publish them. They pass through no job queue, so a pause does not delay them.
-struct ResultDuty: Duty {
+struct ResultDuty {
     let store: FleetStore
     let publisher: AMQPPublisher
-    let wakeUp: AsyncSignal
     let logger: Logger
-
-    var name: String { "results" }
 
     static let batchMax = 500
     /// For results that were postponed, and in case a notification is lost.

@@ -1,30 +1,24 @@
 import FleetModel
 import FleetStore
 import Logging
-import Synchronization
 
 /// Deletes old finished jobs, or removes their details. Types take turns, so one with many old jobs does not hold up the others.
-final class RetainDuty: Duty {
+actor RetainDuty {
     private let store: FleetStore
     private let retention: Retention
     private let record: LeadershipRecord
     private let logger: Logger
-    private let hasCheckedRules = Atomic(false)
-    let wakeUp = AsyncSignal()
+    private var hasCheckedRules = false
 
     /// The pause between two batches of other rows than jobs.
     private static let stepPause: Duration = .milliseconds(200)
     /// The longest pause between rounds. A round also ends after about this time, so that all types get their next turn.
     private static let roundTime: Duration = .seconds(60)
 
-    init(store: FleetStore, retention: Retention, record: LeadershipRecord, logger: Logger) {
-        self.store = store
+    init(_ context: DutyContext, retention: Retention) {
+        (store, record, logger) = (context.store, context.record, context.logger)
         self.retention = retention
-        self.record = record
-        self.logger = logger
     }
-
-    var name: String { "retain" }
 
     func round(term: Int64) async throws -> Duration {
         try await checkRules()
@@ -58,7 +52,7 @@ final class RetainDuty: Duty {
 
     /// Only warns, because a rule can be older than the first worker of its type.
     private func checkRules() async throws {
-        if retention.rules.isEmpty || hasCheckedRules.load(ordering: .relaxed) { return }
+        if retention.rules.isEmpty || hasCheckedRules { return }
         let known = try await store.knownTypes()
         for (name, times) in retention.rules {
             if !((try? JobType(validating: name)).map(known.accepts) ?? known.subsystems.contains(name)) {
@@ -70,6 +64,6 @@ final class RetainDuty: Duty {
                     "retention.types: the details of \(name) cannot stay longer than its jobs; set 'succeeded' too")
             }
         }
-        hasCheckedRules.store(true, ordering: .relaxed)
+        hasCheckedRules = true
     }
 }

@@ -8,16 +8,13 @@ import Synchronization
 /// Stages the due rows of `gaia.scheduled_job`: delayed jobs, retries, and jobs whose repeats were parked. Jobs that wait in the
 /// backlog go straight there, also while the broker is down. The others are published, and their rows are deleted only after the
 /// broker has confirmed the messages.
-struct StageDuty: Duty {
+struct StageDuty {
     let store: FleetStore
     let publisher: AMQPPublisher
     let poll: Duration
     let payloadBytesMax: Int
-    let wakeUp: AsyncSignal
     let record: LeadershipRecord
     let logger: Logger
-
-    var name: String { "stage" }
 
     /// The most rows per round: enough to keep the broker busy, but few enough for memory if payloads have a megabyte.
     static let batchMax = 500

@@ -1,14 +1,12 @@
 import FleetModel
 import FleetStore
-import Synchronization
 
 /// Follows `gaia.wake`: continues the jobs whose signal has come, whose child has ended, or whose upstream job has changed.
-final class WakeDuty: Duty {
+actor WakeDuty {
     private let store: FleetStore
     private let poll: Duration
     /// The pause while only rows of locked jobs are left. Most locks are short, and nothing announces their end.
-    private let retry = Mutex(WakeDuty.retryMin)
-    let wakeUp: AsyncSignal
+    private var retry = WakeDuty.retryMin
 
     /// Rows per round. Each job has a subtransaction, and more than 64 of those slow down other sessions.
     static let batchMax = 50
@@ -16,18 +14,12 @@ final class WakeDuty: Duty {
 
     private struct Failure: Error, CustomStringConvertible { let description: String }
 
-    init(store: FleetStore, poll: Duration, wakeUp: AsyncSignal) {
-        (self.store, self.poll, self.wakeUp) = (store, poll, wakeUp)
-    }
-
-    var name: String { "wake" }
+    init(store: FleetStore, poll: Duration) { (self.store, self.poll) = (store, poll) }
 
     func round(term: Int64) async throws -> Duration {
         let round = try await store.followWakes(atMost: Self.batchMax, term: term)
         if let failure = round.failure, round.followed == 0 { throw Failure(description: failure) }
-        return retry.withLock { retry in
-            retry = round.followed > 0 || !round.hasMore ? Self.retryMin : min(retry * 2, poll)
-            return !round.hasMore ? poll : round.followed > 0 ? .zero : retry
-        }
+        retry = round.followed > 0 || !round.hasMore ? Self.retryMin : min(retry * 2, poll)
+        return !round.hasMore ? poll : round.followed > 0 ? .zero : retry
     }
 }

@@ -1,15 +1,12 @@
-import FleetModel
 import FleetStore
-import Synchronization
 
 /// Releases, blocks or cancels the jobs that wait for other jobs. It compares all open dependencies with the ledger, a page at a
 /// time and over and over. So it finds whatever `WakeDuty` was not told, and there is no counter that a crash could lose.
-final class WorkflowDuty: Duty {
+actor WorkflowDuty {
     private let store: FleetStore
     private let poll: Duration
     /// Where the present pass is, and whether it has changed anything.
-    private let pass = Mutex<(last: Dependency?, hasChanged: Bool)>((nil, false))
-    let wakeUp = AsyncSignal()
+    private var pass: (last: Dependency?, hasChanged: Bool) = (nil, false)
 
     /// Dependencies per round.
     static let pageSize = 1_000
@@ -19,13 +16,11 @@ final class WorkflowDuty: Duty {
 
     init(store: FleetStore, poll: Duration) { (self.store, self.poll) = (store, poll) }
 
-    var name: String { "workflow" }
-
     func round(term: Int64) async throws -> Duration {
-        let (began, before) = (ContinuousClock.now, pass.withLock { $0 })
-        let review = try await store.reviewDependencies(after: before.last, atMost: Self.pageSize, term: term)
-        let hasChanged = before.hasChanged || review.hasChanged
-        pass.withLock { $0 = (review.last, review.last != nil && hasChanged) }
+        let began = ContinuousClock.now
+        let review = try await store.reviewDependencies(after: pass.last, atMost: Self.pageSize, term: term)
+        let hasChanged = pass.hasChanged || review.hasChanged
+        pass = (review.last, review.last != nil && hasChanged)
         let pause = review.hasChanged ? .zero : (.now - began) * Self.idleFactor
         // A change can lead to others, as when a chain is cancelled.
         return review.last != nil || hasChanged ? pause : max(pause, poll)

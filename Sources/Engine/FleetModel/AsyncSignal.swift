@@ -24,12 +24,8 @@ package final class AsyncSignal: Sendable {
     package func notify(repeating: Bool) {
         let waiter = state.withLock { state -> CheckedContinuation<Bool, Never>? in
             if repeating { state.repeatsSince = .now }
-            guard let waiter = state.waiter else {
-                state.isSignalled = true
-                return nil
-            }
-            state.waiter = nil
-            return waiter.continuation
+            if state.waiter == nil { state.isSignalled = true }
+            return state.waiter.take()?.continuation
         }
         waiter?.resume(returning: true)
     }
@@ -53,10 +49,7 @@ package final class AsyncSignal: Sendable {
         return await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
                 let isSignalled = state.withLock { state -> Bool? in
-                    if state.isSignalled || Task.isCancelled {
-                        defer { state.isSignalled = false }
-                        return state.isSignalled
-                    }
+                    if state.isSignalled || Task.isCancelled { return exchange(&state.isSignalled, with: false) }
                     state.waiter = (number, continuation)
                     return nil
                 }
@@ -75,11 +68,7 @@ package final class AsyncSignal: Sendable {
     }
 
     private func release(_ number: UInt64) {
-        let waiter = state.withLock { state -> CheckedContinuation<Bool, Never>? in
-            guard let waiter = state.waiter, waiter.number == number else { return nil }
-            state.waiter = nil
-            return waiter.continuation
-        }
-        waiter?.resume(returning: false)
+        let waiter = state.withLock { $0.waiter?.number == number ? $0.waiter.take() : nil }
+        waiter?.continuation.resume(returning: false)
     }
 }

@@ -12,20 +12,18 @@ package enum CloudEvent {
         reserving capacity: Int = 256,
         _ data: (inout JSONWriter) -> Void
     ) -> [UInt8] {
-        var json = JSONWriter(reserving: capacity)
-        json.beginObject()
-        json.member("specversion", "1.0")
-        json.member("id", id ?? UUID().uuidString.lowercased())
-        json.member("source", "/gaia/\(source)")
-        json.member("type", "gaia.\(type)")
-        json.member("subject", subject)
-        json.member("time", time ?? now)
-        json.member("datacontenttype", "application/json")
-        json.beginObject("data")
-        data(&json)
-        json.endObject()
-        json.endObject()
-        return json.bytes
+        JSONWriter.object(reserving: capacity) { json in
+            json.member("specversion", "1.0")
+            json.member("id", id ?? UUID().uuidString.lowercased())
+            json.member("source", "/gaia/\(source)")
+            json.member("type", "gaia.\(type)")
+            json.member("subject", subject)
+            json.member("time", time ?? now)
+            json.member("datacontenttype", "application/json")
+            json.beginObject("data")
+            data(&json)
+            json.endObject()
+        }.bytes
     }
 
     /// With six digits after the seconds, like the times from the ledger.

@@ -62,15 +62,13 @@ package struct EnqueueResult: Sendable, Equatable {
 
     /// JSON text of one object, the same over AMQP, over HTTP and from commands.
     package var document: String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("key", key)
-        json.member("type", type)
-        json.member("status", status.rawValue)
-        if let code { json.member("code", code) }
-        if let message { json.member("message", message) }
-        if let nextAt { json.member("next_at", nextAt) }
-        json.endObject()
-        return json.text
+        JSONWriter.object { json in
+            json.member("key", key)
+            json.member("type", type)
+            json.member("status", status.rawValue)
+            if let code { json.member("code", code) }
+            if let message { json.member("message", message) }
+            if let nextAt { json.member("next_at", nextAt) }
+        }.text
     }
 }

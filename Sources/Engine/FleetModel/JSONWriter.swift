@@ -8,6 +8,17 @@ package struct JSONWriter: Sendable {
 
     package init(reserving capacity: Int = 256) { bytes.reserveCapacity(capacity) }
 
+    /// An object with the members that `write` adds.
+    package static func object(
+        reserving capacity: Int = 256, _ write: (inout JSONWriter) throws -> Void
+    ) rethrows -> JSONWriter {
+        var json = JSONWriter(reserving: capacity)
+        json.beginObject()
+        try write(&json)
+        json.endObject()
+        return json
+    }
+
     package var text: String { String(decoding: bytes, as: UTF8.self) }
 
     package mutating func beginObject() {
@@ -18,7 +29,6 @@ package struct JSONWriter: Sendable {
 
     package mutating func beginObject(_ name: StaticString) {
         key(name)
-        needsComma = false
         beginObject()
     }
 
@@ -34,9 +44,7 @@ package struct JSONWriter: Sendable {
     }
 
     package mutating func member(_ name: StaticString, _ value: some BinaryInteger) {
-        key(name)
-        bytes.append(contentsOf: value.description.utf8)
-        needsComma = true
+        member(name, json: value.description)
     }
 
     /// A member whose name is not a literal.
@@ -44,7 +52,6 @@ package struct JSONWriter: Sendable {
         separate()
         string(name)
         bytes.append(UInt8(ascii: ":"))
-        needsComma = false
         string(value)
         needsComma = true
     }

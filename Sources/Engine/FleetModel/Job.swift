@@ -145,14 +145,12 @@ package struct JobResult: Sendable, Equatable {
 extension JobFailure {
     /// The error as JSON text, as stored in the ledger and published.
     package func document(attempt: Int, worker: String) -> String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("kind", kind.name)
-        json.member("code", code)
-        json.member("message", message)
-        json.member("attempt", attempt)
-        json.member("worker", worker)
-        json.endObject()
-        return json.text
+        JSONWriter.object { json in
+            json.member("kind", kind.name)
+            json.member("code", code)
+            json.member("message", message)
+            json.member("attempt", attempt)
+            json.member("worker", worker)
+        }.text
     }
 }

@@ -188,12 +188,10 @@ public struct JobProgress: Sendable, Equatable {
 
     /// The JSON that is stored and published: `{"fraction": 0.5, "note": "…"}`.
     package var document: String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("fraction", json: "\((fraction * 10_000).rounded() / 10_000)")
-        if let note { json.member("note", note) }
-        json.endObject()
-        return json.text
+        JSONWriter.object { json in
+            json.member("fraction", json: "\((fraction * 10_000).rounded() / 10_000)")
+            if let note { json.member("note", note) }
+        }.text
     }
 }
 
@@ -307,7 +305,13 @@ public struct JobDefinition: Sendable {
         let strictSchema = schema.limitsMembers ? schema : nil
         self.decode = { payload throws(InvalidParameters) in
             let parameters = try PayloadCoding.decode(Parameters.self, from: payload)
-            if let strictSchema, let json = try? RawJSON(payload) { try strictSchema.checkMembers(of: json) }
+            if let strictSchema {
+                let json: RawJSON
+                do throws(InvalidJSON) { json = try RawJSON(payload) } catch {
+                    throw InvalidParameters(error.description)
+                }
+                try strictSchema.checkMembers(of: json)
+            }
             try parameters.validate()
             return Prepared(isRepeatable: isRepeatable && parameters.isRepeatable) { context in
                 try await run(parameters, context)

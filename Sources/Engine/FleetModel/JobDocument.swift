@@ -160,44 +160,42 @@ extension JobDocument {
     package var line: String { line(hasKey: true) }
 
     func line(hasKey: Bool) -> String {
-        var text = JSONWriter()
-        text.beginObject()
-        text.member("type", job.type.name)
-        if hasKey { text.member("key", job.key) }
-        text.member("payload", json: payload)
-        if let delay { text.member("delay_ms", delay.milliseconds) }
-        if let cron {
-            text.beginObject("cron")
-            text.member("every", cron.expression.description)
-            text.member("zone", cron.zone)
-            text.member("catch_up", cron.catchUp.rawValue)
-            text.member("overlap", cron.overlap.rawValue)
-            text.endObject()
-        }
-        switch job.expiry {
-        case .at(let date): text.member("expires_at", RFC3339.text(date) ?? "\(date)")
-        case .after(let duration): text.member("expires_in_ms", duration.milliseconds)
-        case nil: break
-        }
-        if let deadline = job.deadline { text.member("deadline_ms", deadline.milliseconds) }
-        if let attemptsMax = job.attemptsMax { text.member("max_attempts", attemptsMax) }
-        if let replyTo = job.replyTo { text.member("reply_to", replyTo) }
-        if let correlationID = job.correlationID { text.member("correlation_id", correlationID) }
-        if let subject = job.subject { text.member("subject", subject) }
-        if let run = job.run { text.member("run", run) }
-        if let backoff = job.backoff { text.member("backoff", backoff.description) }
-        if job.priority != 0 { text.member("priority", job.priority) }
-        if let group = job.group {
-            text.member("group", group.name)
-            if group.onFailure != .block { text.member("group_failure", group.onFailure.rawValue) }
-            if let debounce = group.debounce {
-                text.member("debounce_ms", debounce.quietTime.milliseconds)
-                text.member("debounce_max_ms", debounce.delayMax.milliseconds)
+        JSONWriter.object { text in
+            text.member("type", job.type.name)
+            if hasKey { text.member("key", job.key) }
+            text.member("payload", json: payload)
+            if let delay { text.member("delay_ms", delay.milliseconds) }
+            if let cron {
+                text.beginObject("cron")
+                text.member("every", cron.expression.description)
+                text.member("zone", cron.zone)
+                text.member("catch_up", cron.catchUp.rawValue)
+                text.member("overlap", cron.overlap.rawValue)
+                text.endObject()
             }
-        }
-        if !after.isEmpty { text.member("after", json: after.document) }
-        text.endObject()
-        return text.text
+            switch job.expiry {
+            case .at(let date): text.member("expires_at", RFC3339.text(date) ?? "\(date)")
+            case .after(let duration): text.member("expires_in_ms", duration.milliseconds)
+            case nil: break
+            }
+            if let deadline = job.deadline { text.member("deadline_ms", deadline.milliseconds) }
+            if let attemptsMax = job.attemptsMax { text.member("max_attempts", attemptsMax) }
+            if let replyTo = job.replyTo { text.member("reply_to", replyTo) }
+            if let correlationID = job.correlationID { text.member("correlation_id", correlationID) }
+            if let subject = job.subject { text.member("subject", subject) }
+            if let run = job.run { text.member("run", run) }
+            if let backoff = job.backoff { text.member("backoff", backoff.description) }
+            if job.priority != 0 { text.member("priority", job.priority) }
+            if let group = job.group {
+                text.member("group", group.name)
+                if group.onFailure != .block { text.member("group_failure", group.onFailure.rawValue) }
+                if let debounce = group.debounce {
+                    text.member("debounce_ms", debounce.quietTime.milliseconds)
+                    text.member("debounce_max_ms", debounce.delayMax.milliseconds)
+                }
+            }
+            if !after.isEmpty { text.member("after", json: after.document) }
+        }.text
     }
 }
 

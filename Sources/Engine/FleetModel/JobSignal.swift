@@ -46,16 +46,14 @@ package struct JobSignal: Sendable, Equatable {
 
     /// The request to the dispatcher.
     package var request: [UInt8] {
-        var json = JSONWriter()
-        json.beginObject()
-        json.beginObject("signal")
-        json.member("job", job.description)
-        json.member("name", name)
-        json.member("payload", json: payload.text)
-        json.member("key", key)
-        json.endObject()
-        json.endObject()
-        return json.bytes
+        JSONWriter.object { json in
+            json.beginObject("signal")
+            json.member("job", job.description)
+            json.member("name", name)
+            json.member("payload", json: payload.text)
+            json.member("key", key)
+            json.endObject()
+        }.bytes
     }
 }
 

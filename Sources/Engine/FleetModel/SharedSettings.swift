@@ -17,3 +17,23 @@ package struct SharedSettings: SettingGroup {
         .number("limits.output_bytes", \.outputBytesMax, 1...16_777_216, "The largest output of a job."),
     ]
 }
+
+/// The configuration of a worker, a dispatcher or the HTTP API. Its settings can be used as its properties: `configuration.lease`.
+@dynamicMemberLookup
+package protocol ProcessConfiguration: Sendable {
+    associatedtype Settings
+    var settings: Settings { get set }
+    var shared: SharedSettings { get set }
+}
+
+extension ProcessConfiguration {
+    package subscript<Value>(dynamicMember path: WritableKeyPath<Settings, Value>) -> Value {
+        get { settings[keyPath: path] }
+        set { settings[keyPath: path] = newValue }
+    }
+
+    package subscript<Value>(dynamicMember path: WritableKeyPath<SharedSettings, Value>) -> Value {
+        get { shared[keyPath: path] }
+        set { shared[keyPath: path] = newValue }
+    }
+}

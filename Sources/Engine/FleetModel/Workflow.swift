@@ -89,13 +89,11 @@ extension [Upstream] {
     /// The value of `after` as JSON text.
     package var document: String {
         let entries = map { upstream in
-            var json = JSONWriter()
-            json.beginObject()
-            json.member("job", upstream.job)
-            if upstream.always { json.member("always", json: "true") }
-            if upstream.onFailure { json.member("on_failure", json: "true") }
-            json.endObject()
-            return json.text
+            return JSONWriter.object { json in
+                json.member("job", upstream.job)
+                if upstream.always { json.member("always", json: "true") }
+                if upstream.onFailure { json.member("on_failure", json: "true") }
+            }.text
         }
         return "[\(entries.joined(separator: ","))]"
     }

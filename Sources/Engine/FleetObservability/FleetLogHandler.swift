@@ -1,7 +1,7 @@
 import FleetModel
+import FoundationEssentials
 import Glibc
 import Logging
-import Synchronization
 
 /// Writes log lines as text for people, or as one JSON object per line for programs.
 ///
@@ -19,19 +19,17 @@ package struct FleetLogHandler: LogHandler {
 
     package var logLevel = Logger.Level.info
     package var metadata: Logger.Metadata = [:]
-    package var metadataProvider: Logger.MetadataProvider?
+    package var metadataProvider: Logger.MetadataProvider? = FleetLogHandler.jobMetadata
     private let label: String
     private let format: Format
     private let write: @Sendable (String) -> Void
 
     /// - Parameter write: writes a line, which includes the line break. The default is standard error.
     package init(
-        _ label: String, _ format: Format, metadataProvider: Logger.MetadataProvider? = FleetLogHandler.jobMetadata,
-        write: @escaping @Sendable (String) -> Void = StandardError.write
+        _ label: String, _ format: Format, write: @escaping @Sendable (String) -> Void = StandardError.write
     ) {
         self.label = label
         self.format = format
-        self.metadataProvider = metadataProvider
         self.write = write
     }
 
@@ -69,36 +67,22 @@ package struct FleetLogHandler: LogHandler {
     }
 
     private func json(_ level: Logger.Level, _ message: String, _ fields: Logger.Metadata) -> String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("time", Self.now)
-        json.member("level", level.rawValue)
-        json.member("logger", label)
-        json.member("message", message)
-        for (name, value) in fields.sorted(by: { $0.key < $1.key }) {
-            // These names are already used above.
-            let taken = ["time", "level", "logger", "message"].contains(name)
-            json.member(named: taken ? "\(name)_" : name, "\(value)")
+        let json = JSONWriter.object { json in
+            json.member("time", Self.now)
+            json.member("level", level.rawValue)
+            json.member("logger", label)
+            json.member("message", message)
+            for (name, value) in fields.sorted(by: { $0.key < $1.key }) {
+                // These names are already used above.
+                let taken = ["time", "level", "logger", "message"].contains(name)
+                json.member(named: taken ? "\(name)_" : name, "\(value)")
+            }
         }
-        json.endObject()
         return PrintableText(json: json.text).description + "\n"
     }
 
     /// The current time in UTC, with milliseconds.
-    private static var now: String {
-        var time = timespec()
-        clock_gettime(CLOCK_REALTIME, &time)
-        var parts = tm()
-        gmtime_r(&time.tv_sec, &parts)
-        func padded(_ number: some BinaryInteger, _ width: Int) -> String {
-            let digits = "\(number)"
-            return String(repeating: "0", count: max(0, width - digits.count)) + digits
-        }
-        let date = [(parts.tm_year + 1900, 4), (parts.tm_mon + 1, 2), (parts.tm_mday, 2)]
-        let clock = [(parts.tm_hour, 2), (parts.tm_min, 2), (parts.tm_sec, 2)]
-        return date.map { padded($0.0, $0.1) }.joined(separator: "-") + "T"
-            + clock.map { padded($0.0, $0.1) }.joined(separator: ":") + ".\(padded(time.tv_nsec / 1_000_000, 3))Z"
-    }
+    private static var now: String { Date.ISO8601FormatStyle(includingFractionalSeconds: true).format(.now) }
 }
 
 extension Logger.Metadata {

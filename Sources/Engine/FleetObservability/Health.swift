@@ -127,14 +127,9 @@ package final class HealthMonitor: Sendable {
 
     /// Runs all checks at the same time.
     package func report() async -> HealthReport {
-        let parts = await withTaskGroup(of: (Int, HealthReport.Part).self) { group in
-            for (index, part) in watched.withLock({ $0 }).enumerated() {
-                group.addTask { (index, await self.report(part)) }
-            }
-            var found: [(Int, HealthReport.Part)] = []
-            for await part in group { found.append(part) }
-            return found.sorted { $0.0 < $1.0 }.map(\.1)
-        }
+        let checks = watched.withLock { $0 }.map { check in Task { await report(check) } }
+        var parts: [HealthReport.Part] = []
+        for check in checks { parts.append(await check.value) }
         return HealthReport(stage: stage, uptime: .now - began, parts: parts)
     }
 
@@ -152,71 +147,33 @@ package final class HealthMonitor: Sendable {
     }
 
     /// Shares one run of a check between concurrent requests.
-    private final class CachedCheck: Sendable {
-        private struct State {
-            var isRunning = false
-            var last: (at: ContinuousClock.Instant, health: ComponentHealth)?
-            var waiters: [Int: Waiter] = [:]
-            var waitersMade = 0
-        }
-
-        private enum Step {
-            case reuse(ComponentHealth)
-            case run
-            case wait
-        }
-
-        private struct Waiter {
-            let continuation: CheckedContinuation<ComponentHealth?, Never>
-            /// Ends the wait if the check takes too long.
-            let timer: Task<Void, any Error>
-
-            func resume(_ health: ComponentHealth?) {
-                timer.cancel()
-                continuation.resume(returning: health)
-            }
-        }
-
+    private actor CachedCheck {
         let part: HealthCheck
-        private let state = Mutex(State())
+        private var isRunning = false
+        private var last: (at: ContinuousClock.Instant, health: ComponentHealth)?
+        private var waiters: [Int: CheckedContinuation<ComponentHealth?, Never>] = [:]
+        private var waitersMade = 0
 
         init(_ part: HealthCheck) { self.part = part }
 
         /// - Returns: nil if the check did not answer in time.
         func health(_ timeout: Duration, _ cacheTime: Duration) async -> ComponentHealth? {
-            await withCheckedContinuation { continuation in
-                // Decide and register in one step. Otherwise a result could arrive in between, and the check would run twice.
-                let step = state.withLock { state -> Step in
-                    if let last = state.last, .now - last.at < cacheTime { return .reuse(last.health) }
-                    state.waitersMade += 1
-                    let id = state.waitersMade
-                    // The timer cannot fire before the waiter is stored, because it needs this lock.
-                    let timer = Task {
-                        try await Task.sleep(for: timeout)
-                        self.timeOut(id)
-                    }
-                    state.waiters[id] = Waiter(continuation: continuation, timer: timer)
-                    defer { state.isRunning = true }
-                    return state.isRunning ? .wait : .run
-                }
-                switch step {
-                case .reuse(let health): continuation.resume(returning: health)
-                case .run: Task { self.answerAll(await self.part.run()) }
-                case .wait: break
-                }
+            if let last, .now - last.at < cacheTime { return last.health }
+            waitersMade += 1
+            let id = waitersMade
+            // Both tasks run on this actor, so they begin only after the waiter is stored.
+            if !exchange(&isRunning, with: true) { Task { answerAll(await part.run()) } }
+            let timer = Task {
+                try await Task.sleep(for: timeout)
+                waiters.removeValue(forKey: id)?.resume(returning: nil)
             }
+            defer { timer.cancel() }
+            return await withCheckedContinuation { waiters[id] = $0 }
         }
 
-        private func timeOut(_ id: Int) { state.withLock { $0.waiters.removeValue(forKey: id) }?.resume(nil) }
-
         private func answerAll(_ health: ComponentHealth) {
-            let waiters = state.withLock { state in
-                state.isRunning = false
-                state.last = (.now, health)
-                defer { state.waiters = [:] }
-                return state.waiters
-            }
-            for waiter in waiters.values { waiter.resume(health) }
+            (isRunning, last) = (false, (.now, health))
+            for waiter in exchange(&waiters, with: [:]).values { waiter.resume(returning: health) }
         }
     }
 }

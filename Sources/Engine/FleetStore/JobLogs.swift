@@ -33,14 +33,12 @@ package struct LogWrite: Sendable {
 
     fileprivate var json: String {
         let objects = lines.map { line in
-            var json = JSONWriter()
-            json.beginObject()
-            json.member("n", line.number)
-            json.member("ms", line.time)
-            json.member("level", line.level.rawValue)
-            json.member("text", line.text)
-            json.endObject()
-            return json.text
+            return JSONWriter.object { json in
+                json.member("n", line.number)
+                json.member("ms", line.time)
+                json.member("level", line.level.rawValue)
+                json.member("text", line.text)
+            }.text
         }
         return "[\(objects.joined(separator: ","))]"
     }

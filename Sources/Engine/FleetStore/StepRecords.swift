@@ -73,20 +73,18 @@ package struct StepRecord: Sendable {
 
     /// A JSON object.
     package var document: String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("number", number)
-        json.member("name", name)
-        json.member("kind", kind.rawValue)
-        json.member("state", state)
-        if let signal { json.member("signal", signal) }
-        if let child { json.member("child", child.description) }
-        json.member("started_at", startedAt)
-        if let until { json.member("until", until) }
-        if let finishedAt { json.member("finished_at", finishedAt) }
-        output?.write(as: "output", to: &json)
-        json.endObject()
-        return json.text
+        JSONWriter.object { json in
+            json.member("number", number)
+            json.member("name", name)
+            json.member("kind", kind.rawValue)
+            json.member("state", state)
+            if let signal { json.member("signal", signal) }
+            if let child { json.member("child", child.description) }
+            json.member("started_at", startedAt)
+            if let until { json.member("until", until) }
+            if let finishedAt { json.member("finished_at", finishedAt) }
+            output?.write(as: "output", to: &json)
+        }.text
     }
 }
 
@@ -97,14 +95,12 @@ package struct UnreadSignal: Sendable {
 
     /// A JSON object.
     var document: String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("name", name)
-        json.member("key", key)
-        json.member("sent_at", sentAt)
-        payload?.write(as: "payload", to: &json)
-        json.endObject()
-        return json.text
+        JSONWriter.object { json in
+            json.member("name", name)
+            json.member("key", key)
+            json.member("sent_at", sentAt)
+            payload?.write(as: "payload", to: &json)
+        }.text
     }
 }
 

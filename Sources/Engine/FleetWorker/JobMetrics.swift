@@ -102,13 +102,10 @@ package final class JobMetrics: Sendable {
     }
 
     private static func outcomes(_ labels: [(String, String)], _ factory: any MetricsFactory) -> [Outcome: Counter] {
-        Dictionary(
-            uniqueKeysWithValues: Outcome.allCases.map {
-                (
-                    $0,
-                    Counter(label: "gaia_jobs_total", dimensions: labels + [("outcome", $0.rawValue)], factory: factory)
-                )
-            })
+        Outcome.allCases.reduce(into: [:]) {
+            $0[$1] = Counter(
+                label: "gaia_jobs_total", dimensions: labels + [("outcome", $1.rawValue)], factory: factory)
+        }
     }
 
     func of(_ type: JobType) -> OfType {

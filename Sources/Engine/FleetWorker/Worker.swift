@@ -241,8 +241,6 @@ public final class Worker: Service {
         state.withLock { $0.core = core }
     }
 
-    private enum Part { case ended, other }
-
     private func serve() async throws {
         // This task is not in the group, because a cancelled worker still needs ticks to drain.
         let clock = Task {
@@ -253,43 +251,25 @@ public final class Worker: Service {
             }
         }
         defer { clock.cancel() }
-        try await withThrowingTaskGroup(of: Part.self) { group in
-            func add(_ body: @escaping @Sendable () async throws -> Void) {
-                group.addTask {
-                    try await body()
-                    return .other
-                }
-            }
-            add { try await self.publisher.run() }
-            add { try await self.consumer.run() }
-            add { await self.liveness?.keep() }
-            add { await self.locks.run { self.feed(.fenced($0)) } }
-            add { await self.limits.run(owner: { self.owner }) { self.feed(.fenced($0)) } }
-            add { await self.receive() }
-            add { await self.followControlMessages() }
-            add { await self.reportProgress() }
-            add { await self.keepWritingLogs() }
-            add { await self.compareWithLedger() }
-            add { await self.history.run() }
-            add {
-                // Returns at a graceful shutdown, or when the group is cancelled because a connection has failed for good.
+        // If a part throws, the others are cancelled, and the worker drains.
+        try await runTogether([
+            publisher.run, consumer.run, receive, followControlMessages, reportProgress, keepWritingLogs,
+            compareWithLedger, history.run,
+            { await self.liveness?.keep() },
+            { await self.locks.run { self.feed(.fenced($0)) } },
+            { await self.limits.run(owner: { self.owner }) { self.feed(.fenced($0)) } },
+            {
+                // Returns at a graceful shutdown, or when it is cancelled because a connection has failed for good.
                 try? await gracefulShutdown()
                 self.stop(immediately: Task.isCancelled)
-            }
-            group.addTask {
-                // A separate task, because a cancelled worker drains too.
-                await Task { for await _ in self.coreEnded.stream {} }.value
-                await self.close()
-                return .ended
-            }
-            logger.info(
-                "\(configuration.mode == .intake ? "intake" : "worker") \(configuration.name) serves \(definitions.keys.sorted().joined(separator: ", "))"
-            )
+            },
+        ]) { [self] in
+            let types = definitions.keys.sorted().joined(separator: ", ")
+            logger.info("\(configuration.mode == .intake ? "intake" : "worker") \(configuration.name) serves \(types)")
             onReady()
-            // If a task throws, the group cancels the others, and the worker drains.
-            while let part = try await group.next() {
-                if part == .ended { group.cancelAll() }
-            }
+            // A separate task, because a cancelled worker drains too.
+            await Task { for await _ in coreEnded.stream {} }.value
+            await close()
         }
     }
 

@@ -5,8 +5,7 @@ import FoundationEssentials
 import PostgresClient
 
 /// How a worker connects to its servers, and how many jobs it runs at once.
-@dynamicMemberLookup
-package struct WorkerConfiguration: Sendable {
+package struct WorkerConfiguration: ProcessConfiguration {
     package var amqp: AMQPConfiguration
     package var database: PostgresConfiguration
     /// The worker waits at its start until the database has them.
@@ -15,7 +14,6 @@ package struct WorkerConfiguration: Sendable {
     package var name: String
     package var host: String
     package var processID: Int32 = ProcessInfo.processInfo.processIdentifier
-    /// Can be used as properties of this type: `configuration.lease`.
     package var settings = WorkerSettings()
     package var shared = SharedSettings()
     /// How many resources a subsystem has, if each of its jobs needs one, such as a browser tab. The slots of such a subsystem
@@ -46,16 +44,6 @@ package struct WorkerConfiguration: Sendable {
         self.database = database
         self.name = name
         self.host = host
-    }
-
-    package subscript<Value>(dynamicMember path: WritableKeyPath<WorkerSettings, Value>) -> Value {
-        get { settings[keyPath: path] }
-        set { settings[keyPath: path] = newValue }
-    }
-
-    package subscript<Value>(dynamicMember path: WritableKeyPath<SharedSettings, Value>) -> Value {
-        get { shared[keyPath: path] }
-        set { shared[keyPath: path] = newValue }
     }
 
     /// This configuration with the limits and reports of the subsystems, under the names of their job types' queues.

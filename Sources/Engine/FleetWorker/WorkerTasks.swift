@@ -93,16 +93,11 @@ extension Worker {
         for job in jobs { counts[job.type, default: [:]][job.stage.rawValue, default: 0] += 1 }
         let (held, wanted) = locks.counts
         return WorkerTasks(
-            subsystems: Dictionary(
-                uniqueKeysWithValues: load.subsystems.map { subsystem in
-                    (
-                        subsystem.name,
-                        WorkerTasks.Subsystem(
-                            slots: subsystem.slots, busy: subsystem.busy, waiting: subsystem.waiting,
-                            paused: isPaused(subsystem.name),
-                            notices: subsystem.notices, holdings: subsystem.holdings)
-                    )
-                }),
+            subsystems: load.subsystems.reduce(into: [:]) {
+                $0[$1.name] = WorkerTasks.Subsystem(
+                    slots: $1.slots, busy: $1.busy, waiting: $1.waiting, paused: isPaused($1.name), notices: $1.notices,
+                    holdings: $1.holdings)
+            },
             queued: .init(
                 claim: load.subsystems.reduce(0) { $0 + $1.waiting }, settle: settle, publish: publish),
             database: .init(connected: pool.connected, busy: pool.busy, waiting: pool.waiting),

@@ -201,24 +201,22 @@ extension GatewayAPI {
     /// The answer to `GET /api/status`.
     private static func readStatus(_ store: FleetStore) async throws -> [UInt8] {
         let (services, fleet) = try await retryingOnce { try await (store.services(), store.fleetState()) }
-        var json = JSONWriter()
-        json.beginObject()
-        json.beginObject("services")
-        for service in services {
-            let counts = ["up", "draining", "doubtful", "failing"].map { health in
-                "\"\(health)\":\(service.instances.count { service.health(of: $0) == health })"
+        return JSONWriter.object { json in
+            json.beginObject("services")
+            for service in services {
+                let counts = ["up", "draining", "doubtful", "failing"].map { health in
+                    "\"\(health)\":\(service.instances.count { service.health(of: $0) == health })"
+                }
+                json.member(named: service.name, json: "{\(counts.joined(separator: ","))}")
             }
-            json.member(named: service.name, json: "{\(counts.joined(separator: ","))}")
-        }
-        json.endObject()
-        json.beginObject("fleet")
-        json.member("workers", fleet.workers)
-        json.member("workers_late", fleet.workersLate)
-        json.member("jobs_scheduled", fleet.scheduledJobs)
-        json.member("jobs_overdue", fleet.overdue)
-        json.member("jobs_discarded", fleet.discardedJobs)
-        json.endObject()
-        json.endObject()
-        return json.bytes
+            json.endObject()
+            json.beginObject("fleet")
+            json.member("workers", fleet.workers)
+            json.member("workers_late", fleet.workersLate)
+            json.member("jobs_scheduled", fleet.scheduledJobs)
+            json.member("jobs_overdue", fleet.overdue)
+            json.member("jobs_discarded", fleet.discardedJobs)
+            json.endObject()
+        }.bytes
     }
 }

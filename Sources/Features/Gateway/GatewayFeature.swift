@@ -52,8 +52,8 @@ package struct GatewayFeature: Feature {
         [GatewayCommand.self, ServiceCommand.self, RouteCommand.self]
     }
 
-    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {
-        [RegistryDuty(store: context.store, logger: context.logger)]
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [Duty] {
+        [Duty("registry", context.expireInstances)]
     }
 
     package func services(beside process: FleetProcess) throws -> [any Service] { [try SelfRegistration(process)] }

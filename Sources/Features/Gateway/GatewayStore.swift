@@ -119,19 +119,16 @@ package struct GatewayState: Sendable, Equatable, Decodable {
 package struct InvalidEntry: Error, Sendable, CustomStringConvertible {
     package let description: String
 
-    private static let serviceRule =
-        "the name of a service must begin with a letter, and have at most 63 lower-case letters, digits and hyphens"
     fileprivate static let rules: [String?: String] = [
-        "service_name": serviceRule,
-        "instance_name":
-            "the name of an instance must begin with a letter or digit, and have at most 100 letters, digits and _ . -",
+        "service_name": ServiceInstance.serviceRule,
+        "instance_name": ServiceInstance.nameRule,
         "instance_port": "port must be from 1 to 65535",
         "instance_weight": "weight must be from 1 to 256",
         "instance_metadata": "metadata can have at most 1024 bytes as JSON",
         "route_host": "write the host in lower case and without a port, such as api.example.org",
         "route_prefix":
             "write the prefix like /api/chat: at most 200 letters, digits and / _ . ~ -, without a slash at the end",
-        "route_service": serviceRule + "; it cannot begin with gaia-",
+        "route_service": ServiceInstance.serviceRule + "; it cannot begin with gaia-",
         "route_job": "write the job type like api.request.v1",
         "route_jobs": "name 1 to 32 job types or subsystems, such as api.request.v1 or api, in at most 2000 characters",
         "route_wait": "the wait must be from 0 to 60 seconds",

@@ -282,18 +282,16 @@ final class LiveConnection: ChannelInboundHandler {
 
     /// For `GET /connections`.
     var json: String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("id", id)
-        json.member("user", grant.caller.name)
-        json.member("transport", transport.kind.rawValue)
-        json.member("address", transport.channel.remoteAddress?.ipAddress ?? "")
-        json.member("age_ms", (NIODeadline.now() - since).nanoseconds / 1_000_000)
-        json.member("topics", json: JSONValue.array(subscriptions.map { .string($0.pattern.text) }).text())
-        json.member("behind", max(0, (shard.head ?? -1) - position))
-        json.member("sent", sent)
-        json.member("acknowledged", acknowledged)
-        json.endObject()
-        return json.text
+        JSONWriter.object { json in
+            json.member("id", id)
+            json.member("user", grant.caller.name)
+            json.member("transport", transport.kind.rawValue)
+            json.member("address", transport.channel.remoteAddress?.ipAddress ?? "")
+            json.member("age_ms", (NIODeadline.now() - since).nanoseconds / 1_000_000)
+            json.member("topics", json: JSONValue.array(subscriptions.map { .string($0.pattern.text) }).text())
+            json.member("behind", max(0, (shard.head ?? -1) - position))
+            json.member("sent", sent)
+            json.member("acknowledged", acknowledged)
+        }.text
     }
 }

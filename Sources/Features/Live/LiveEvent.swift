@@ -61,11 +61,10 @@ struct LiveEvent: Sendable {
 extension ByteBuffer {
     /// A message to a client: a JSON object on one line.
     static func message(_ type: String, _ members: (inout JSONWriter) -> Void) -> ByteBuffer {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("type", type)
-        members(&json)
-        json.endObject()
+        let json = JSONWriter.object { json in
+            json.member("type", type)
+            members(&json)
+        }
         return ByteBuffer(bytes: json.bytes)
     }
 }

@@ -280,15 +280,14 @@ package final class LiveHub: WebPart {
             shard.connections.values.filter { $0.id > after && (user == nil || $0.grant.caller.name == user) }
                 .sorted { $0.id < $1.id }.prefix(limit).map { (id: $0.id, json: $0.json) }
         }
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("process", configuration.name)
-        json.member("count", admission.withLock(\.clients))
-        json.member("sent", sentOverWebSocket.load(ordering: .relaxed))
-        json.member("acknowledged", acknowledged.load(ordering: .relaxed))
-        let first = listed.joined().sorted { $0.id < $1.id }.prefix(limit)
-        json.member("connections", json: "[\(first.map(\.json).joined(separator: ","))]")
-        json.endObject()
+        let json = JSONWriter.object { json in
+            json.member("process", configuration.name)
+            json.member("count", admission.withLock(\.clients))
+            json.member("sent", sentOverWebSocket.load(ordering: .relaxed))
+            json.member("acknowledged", acknowledged.load(ordering: .relaxed))
+            let first = listed.joined().sorted { $0.id < $1.id }.prefix(limit)
+            json.member("connections", json: "[\(first.map(\.json).joined(separator: ","))]")
+        }
         return .json(.ok, json.bytes)
     }
 

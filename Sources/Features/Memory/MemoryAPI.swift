@@ -162,9 +162,7 @@ extension HTTPCall {
     }
 
     private func time(_ name: String) throws -> Date? {
-        try value(name, "a time such as 2026-01-31T08:00:00Z; write + as %2B") {
-            try? PayloadCoding.decode(Date.self, from: Array(JSONValue.string($0).text().utf8))
-        }
+        try value(name, "a time such as 2026-01-31T08:00:00Z; write + as %2B", RFC3339.date)
     }
 
     private func value<Value>(_ name: String, _ rule: String, _ read: (String) -> Value?) throws -> Value? {

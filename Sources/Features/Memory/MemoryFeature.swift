@@ -50,8 +50,8 @@ package struct MemoryFeature: Feature {
     package func web(_ context: WebContext) throws -> (any WebPart)? { try MemoryAPI(context) }
 
     /// Enqueues jobs that embed new memories, in batches. The rules are in `gaia.memory_tick`.
-    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {
-        [StatementDuty(name, SQL.tick, store: context.store)]
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [Duty] {
+        [Duty(name, SQL.tick, store: context.store)]
     }
 
     package func forget(_ person: String, in store: FleetStore) async throws -> [Erasure] {

@@ -74,10 +74,8 @@ package struct MemorySubsystem: Subsystem {
     }
 
     private static func explaining<Output>(_ body: () async throws -> Output) async throws -> Output {
-        do { return try await body() } catch let error as InvalidParameters {
-            throw JobFailure(.permanent, code: "memory.refused", message: error.description)
-        } catch let error as MemoryError {
-            throw JobFailure(.permanent, code: "memory.refused", message: error.description)
+        do { return try await body() } catch  where error is InvalidParameters || error is MemoryError {
+            throw JobFailure(.permanent, code: "memory.refused", message: "\(error)")
         }
     }
 }

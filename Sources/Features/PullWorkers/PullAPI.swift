@@ -176,14 +176,13 @@ final class PullAPI: WebPart {
         let (owner, jobs) = try await retryingOnce {
             try await store.register(profile, with: credential, lease: lease, workersMax: settings.workersMax)
         }
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("worker", owner.worker)
-        json.member("epoch", owner.epoch)
-        json.member("lease_ms", lease.milliseconds)
-        json.member("heartbeat_ms", (lease / 3).milliseconds)
-        json.member("jobs", json: Self.list(jobs))
-        json.endObject()
+        let json = JSONWriter.object { json in
+            json.member("worker", owner.worker)
+            json.member("epoch", owner.epoch)
+            json.member("lease_ms", lease.milliseconds)
+            json.member("heartbeat_ms", (lease / 3).milliseconds)
+            json.member("jobs", json: Self.list(jobs))
+        }
         return .json(.ok, json.bytes)
     }
 
@@ -297,14 +296,12 @@ final class PullAPI: WebPart {
         let hasLogFailed: Bool
 
         var document: String {
-            var json = JSONWriter()
-            json.beginObject()
-            json.member("id", claim.identity.description)
-            json.member("state", state?.rawValue ?? "stale")
-            if let cancelReason { json.member("cancel", cancelReason) }
-            if hasLogFailed { json.member("log_failed", json: "true") }
-            json.endObject()
-            return json.text
+            JSONWriter.object { json in
+                json.member("id", claim.identity.description)
+                json.member("state", state?.rawValue ?? "stale")
+                if let cancelReason { json.member("cancel", cancelReason) }
+                if hasLogFailed { json.member("log_failed", json: "true") }
+            }.text
         }
     }
 

@@ -4,40 +4,33 @@ import FleetDispatcher
 import FleetModel
 import FleetStore
 import Logging
-import Synchronization
 
 /// Ends the claims of pull workers that report no progress, counts the workers, and deletes old receipts.
-final class PullDuty: Duty {
-    private struct State {
-        var watch = ClaimWatch()
-        var tidyAt = ContinuousClock.now
-    }
+actor PullDuty {
 
     private let store: FleetStore
     private let publisher: AMQPPublisher
     private let record: LeadershipRecord
     private let logger: Logger
     private let history: HistoryRecorder
-    private let state = Mutex(State())
-    let wakeUp = AsyncSignal()
+    private var watch = ClaimWatch()
+    private var tidyAt = ContinuousClock.now
 
     static let interval: Duration = .milliseconds(500)
     static let tidyInterval: Duration = .seconds(10)
 
     init(_ context: DutyContext) {
         (store, publisher, record, logger) = (context.store, context.publisher, context.record, context.logger)
-        history = HistoryRecorder(store: store, logger: logger)
+        history = HistoryRecorder(store: context.store, logger: context.logger)
     }
-
-    var name: String { "pull" }
 
     func round(term: Int64) async throws -> Duration {
         try await expireClaims(term: term)
         try await store.releaseEndedHolds()
-        if state.withLock({ $0.tidyAt <= .now }) {
-            state.withLock { $0.tidyAt = .now + Self.tidyInterval }
+        if tidyAt <= .now {
+            tidyAt = .now + Self.tidyInterval
             let workers = Double(try await store.pullWorkerStates().count)
-            record.measured(by: name, [("pull_workers", "Pull workers and sessions that have a lease.", workers)])
+            record.measured(by: "pull", [("pull_workers", "Pull workers and sessions that have a lease.", workers)])
             try await store.tidyReceipts(term: term)
         }
         try await history.send()
@@ -47,7 +40,7 @@ final class PullDuty: Duty {
     private func expireClaims(term: Int64) async throws {
         let claims = try await store.timedClaims(term: term)
         var events: [AMQPMessage] = []
-        for (claim, failure) in state.withLock({ $0.watch.expired(claims, at: .now) }) {
+        for (claim, failure) in watch.expired(claims, at: .now) {
             do {
                 guard
                     case .written(let attempt, let settlement, _, _) = try await store.expire(

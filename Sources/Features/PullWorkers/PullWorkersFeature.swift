@@ -47,7 +47,9 @@ package struct PullWorkersFeature: Feature {
         ]
     }
 
-    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [PullDuty(context)] }
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [Duty] {
+        [Duty("pull", PullDuty(context).round)]
+    }
 
     package func forget(_: String, in _: FleetStore) -> [Erasure] {
         let detail = """

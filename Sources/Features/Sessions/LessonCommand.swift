@@ -41,11 +41,9 @@ struct LessonCommand: AsyncParsableCommand {
         var title: String?
 
         func run() async throws {
-            try await report {
-                let isClosed = try await settings.load().withMigratedStore("gaia lesson") { store in
-                    try await store.recordCommand("set lesson", on: name) {
-                        try await store.putLesson(name, title: title)
-                    }
+            try await settings.withLedger("gaia lesson") { store in
+                let isClosed = try await store.recordCommand("set lesson", on: name) {
+                    try await store.putLesson(name, title: title)
                 }
                 Terminal.print(
                     isClosed
@@ -63,12 +61,10 @@ struct LessonCommand: AsyncParsableCommand {
         var name: String
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia lesson") { store in
-                    _ = try await find(name, store)
-                    try await store.recordCommand("open lesson", on: name) {
-                        try await store.putLesson(name, isClosed: false)
-                    }
+            try await settings.withLedger("gaia lesson") { store in
+                _ = try await find(name, store)
+                try await store.recordCommand("open lesson", on: name) {
+                    try await store.putLesson(name, isClosed: false)
                 }
                 Terminal.print("the lesson \(name) is open")
             }
@@ -83,8 +79,8 @@ struct LessonCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let lessons = try await settings.load().withMigratedStore("gaia lesson") { try await $0.lessons() }
+            try await settings.withLedger("gaia lesson") { store in
+                let lessons = try await store.lessons()
                 Terminal.print(
                     json ? try Terminal.json(lessons) : lessons.isEmpty ? "there are no lessons" : table(lessons))
             }
@@ -109,10 +105,9 @@ struct LessonCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let view = try await settings.load().withMigratedStore("gaia lesson") {
-                    View(lesson: try await find(name, $0), tasks: try await $0.tasks(ofLesson: name, atMost: pageSize))
-                }
+            try await settings.withLedger("gaia lesson") { store in
+                let view = View(
+                    lesson: try await find(name, store), tasks: try await store.tasks(ofLesson: name, atMost: pageSize))
                 if json { return Terminal.print(try Terminal.json(view)) }
                 Terminal.print(table([view.lesson]))
                 if view.tasks.isEmpty { return }
@@ -136,14 +131,12 @@ struct LessonCommand: AsyncParsableCommand {
         var cancel = false
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia lesson") { store in
-                    _ = try await find(name, store)
-                    let verb = cancel ? "close and cancel lesson" : "close lesson"
-                    try await store.recordCommand(verb, on: name) { try await store.putLesson(name, isClosed: true) }
-                    Terminal.print("the lesson \(name) is closed")
-                    if cancel { Terminal.print("\(try await cancelTasks(store)) tasks were cancelled") }
-                }
+            try await settings.withLedger("gaia lesson") { store in
+                _ = try await find(name, store)
+                let verb = cancel ? "close and cancel lesson" : "close lesson"
+                try await store.recordCommand(verb, on: name) { try await store.putLesson(name, isClosed: true) }
+                Terminal.print("the lesson \(name) is closed")
+                if cancel { Terminal.print("\(try await cancelTasks(store)) tasks were cancelled") }
             }
         }
 

@@ -23,8 +23,8 @@ struct SessionCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let sessions = try await settings.load().withMigratedStore("gaia session") { try await $0.sessions() }
+            try await settings.withLedger("gaia session") { store in
+                let sessions = try await store.sessions()
                 if json { return Terminal.print(try Terminal.json(sessions)) }
                 if sessions.isEmpty { return Terminal.print("no session is registered") }
                 let rows = sessions.map { session -> [String] in
@@ -50,10 +50,8 @@ struct SessionCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let found = try await settings.load().withMigratedStore("gaia session") {
-                    try await $0.sessions(named: name)
-                }
+            try await settings.withLedger("gaia session") { store in
+                let found = try await store.sessions(named: name)
                 guard let session = found.first else { throw missing(name) }
                 Terminal.print(json ? try Terminal.json(session) : session.text)
             }
@@ -69,11 +67,9 @@ struct SessionCommand: AsyncParsableCommand {
         var name: String
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia session") { store in
-                    try await store.recordCommand("drain", on: name) {
-                        guard try await store.drain(session: name) else { throw missing(name) }
-                    }
+            try await settings.withLedger("gaia session") { store in
+                try await store.recordCommand("drain", on: name) {
+                    guard try await store.drain(session: name) else { throw missing(name) }
                 }
                 Terminal.print("\(name) gets no new tasks")
             }
@@ -90,13 +86,11 @@ struct SessionCommand: AsyncParsableCommand {
         var text: String
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia session") { store in
-                    try await store.recordCommand("answer", on: name) {
-                        if try await store.answer(session: name, with: text) { return }
-                        if try await store.sessions(named: name).isEmpty { throw missing(name) }
-                        throw ProcessFailure(.refused, "\(name) has not asked anything")
-                    }
+            try await settings.withLedger("gaia session") { store in
+                try await store.recordCommand("answer", on: name) {
+                    if try await store.answer(session: name, with: text) { return }
+                    if try await store.sessions(named: name).isEmpty { throw missing(name) }
+                    throw ProcessFailure(.refused, "\(name) has not asked anything")
                 }
                 Terminal.print("\(name) gets the answer with its next heartbeat")
             }

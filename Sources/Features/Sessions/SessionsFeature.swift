@@ -27,7 +27,9 @@ package struct SessionsFeature: PullSubsystemFeature {
 
     package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? { LessonPages.part }
 
-    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [TaskDuty(context)] }
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [Duty] {
+        [Duty("tasks", context.watchTasks)]
+    }
 
     package var faults: [Fault] { [.offersStuck] }
 

@@ -30,20 +30,12 @@ extension FleetStore {
     }
 }
 
-/// Measures for how long tasks have been stuck, and deletes old rows of `gaia.task_cursor`.
-final class TaskDuty: Duty {
-    private let store: FleetStore
-    private let record: LeadershipRecord
-    let wakeUp = AsyncSignal()
-
-    init(_ context: DutyContext) { (store, record) = (context.store, context.record) }
-
-    var name: String { "tasks" }
-
-    func round(term _: Int64) async throws -> Duration {
+extension DutyContext {
+    /// Measures for how long tasks have been stuck, and deletes old rows of `gaia.task_cursor`.
+    func watchTasks(term _: Int64) async throws -> Duration {
         let oldest = try await store.stuckTasks().map(\.oldest).max() ?? .zero
         record.measured(
-            by: name,
+            by: "tasks",
             [("stuck_offer_seconds", "Age of the oldest task that no live session can take.", oldest / .seconds(1))])
         try await store.pool.execute(SQL.taskCursorsExpire)
         return .seconds(10)

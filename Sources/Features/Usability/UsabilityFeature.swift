@@ -94,8 +94,8 @@ package struct UsabilityFeature: Feature {
 
     /// Takes snapshots of classes, escalates alerts, and asks the workers to review silent learners. This is not a job, because it must
     /// also happen while no worker runs. The rules are in `usability.tick`.
-    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {
-        [StatementDuty(name, SQL.tick, store: context.store)]
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [Duty] {
+        [Duty(name, SQL.tick, store: context.store)]
     }
 }
 

@@ -73,7 +73,7 @@ package protocol Feature: Sendable {
     func web(_ context: WebContext) throws -> (any WebPart)?
 
     /// Periodic tasks of the leading dispatcher.
-    func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
+    func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [Duty]
     /// Erases what it has about a person, for all principals, and names what it cannot erase. It must be safe to repeat. The
     /// person's jobs are erased before, and no new ones run. It is also called while the feature is off, if its schema is current.
     func forget(_ person: String, in store: FleetStore) async throws -> [Erasure]
@@ -106,7 +106,7 @@ extension Feature {
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
     package func topics(of _: Caller) -> [String] { [] }
     package func web(_: WebContext) throws -> (any WebPart)? { nil }
-    package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
+    package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [Duty] { [] }
     package func forget(_: String, in _: FleetStore) async throws -> [Erasure] { [] }
     package func tools(_: MCPContext) -> MCPToolSet? { nil }
     package func services(beside _: FleetProcess) throws -> [any Service] { [] }

@@ -170,7 +170,7 @@ package struct Features: Sendable {
     /// For ``HTTPService``.
     package var webParts: [(WebContext) throws -> (any WebPart)?] { on.map { feature in { try feature.web($0) } } }
 
-    package func duties(_ settings: FleetConfiguration) -> @Sendable (DutyContext) throws -> [any Duty] {
+    package func duties(_ settings: FleetConfiguration) -> @Sendable (DutyContext) throws -> [Duty] {
         { context in try on.flatMap { try $0.duties(context, settings: settings) } }
     }
 }

@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetDispatcher
 import FleetModel
+import FleetStore
 import FleetWeb
 import Foundation
 import Logging
@@ -31,6 +32,12 @@ package struct SettingsOptions: ParsableArguments {
                 "this command needs the feature \(name); remove it from the list, and run: gaia migrate")
         }
         return configuration
+    }
+
+    /// Runs the body of a command with a store whose schema is current, and reports its error.
+    package func withLedger(_ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Void) async throws
+    {
+        try await report { try await load().withMigratedStore(applicationName, body) }
     }
 
     /// The name of the feature whose command is running.

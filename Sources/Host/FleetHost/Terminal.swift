@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStatus
 import Foundation
 import Synchronization
 
@@ -44,30 +45,16 @@ package enum Terminal {
         "  \(name.padding(toLength: width, withPad: " ", startingAt: 0))\(value)"
     }
 
-    package static func grouped(_ number: Int) -> String {
-        var text = ""
-        for (index, digit) in String(number.magnitude).reversed().enumerated() {
-            if index > 0, index % 3 == 0 { text.append(",") }
-            text.append(digit)
-        }
-        return (number < 0 ? "-" : "") + String(text.reversed())
-    }
+    package static func grouped(_ number: Int) -> String { Format.count(number) }
 
     package static func megabytes(_ bytes: Int) -> String { String(format: "%.1f MB", Double(bytes) / 1e6) }
 
-    package static func seconds(_ duration: Duration) -> String { String(format: "%.1f s", duration.inSecondsValue) }
+    package static func seconds(_ duration: Duration) -> String { String(format: "%.1f s", duration / .seconds(1)) }
 
     package static func json(_ value: some Encodable) throws -> PrintableText {
         let encoder = JSONEncoder()
         encoder.outputFormatting = [.prettyPrinted, .sortedKeys, .withoutEscapingSlashes]
         return PrintableText(json: String(decoding: try encoder.encode(value), as: UTF8.self))
-    }
-}
-
-extension Duration {
-    fileprivate var inSecondsValue: Double {
-        let (seconds, attoseconds) = components
-        return Double(seconds) + Double(attoseconds) / 1e18
     }
 }
 
@@ -99,10 +86,7 @@ package final class Progress: Sendable {
 
     /// Removes the line, so that the next output starts there.
     package func clear() {
-        let wasShown = state.withLock { state in
-            defer { state = State() }
-            return state.isShown
-        }
+        let wasShown = state.withLock { exchange(&$0, with: State()).isShown }
         if wasShown { Terminal.write("\r\u{1B}[2K", to: .standardError) }
     }
 

@@ -82,6 +82,7 @@ package struct RunTree {
         let job = jobs[index]
         let isChild = parents[index].map { jobs[$0].identity == job.parent && !job.after.contains(jobs[$0].identity) }
         let relation = isChild == true ? [job.isCalled ? "called" : "enqueued"] : []
-        return relation + (job.isCleanup ? ["clean-up"] : [])
+        let cut = job.hasMoreAfter ? ["waits for more than \(RunJob.afterMax) jobs"] : []
+        return relation + cut + (job.isCleanup ? ["clean-up"] : [])
     }
 }

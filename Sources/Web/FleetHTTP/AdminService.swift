@@ -1,3 +1,4 @@
+import FleetModel
 import FleetObservability
 import Foundation
 import HTTPTypes
@@ -83,7 +84,7 @@ package final class AdminService: Service {
             guard let part = await self.monitor.report(of: name) else {
                 return Self.text(.notFound, "there is no health check '\(name.prefix(40))'; /health lists them\n")
             }
-            return Self.json(part.health.status < .fail ? .ok : .serviceUnavailable, HealthDocument.Part(part))
+            return Self.json(part.health.status < .fail ? .ok : .serviceUnavailable, part.document)
         }
         router.get("metrics") { request, _ in
             if let refusal = self.refusal(request) { return refusal }
@@ -128,12 +129,13 @@ package final class AdminService: Service {
     }
 
     private func document(_ report: HealthReport) -> Response {
-        Self.json(
-            report.status < .fail ? .ok : .serviceUnavailable,
-            HealthDocument(
-                status: report.status.rawValue, process: configuration.kind, name: configuration.name,
-                version: configuration.version, stage: "\(report.stage)", uptime: report.uptime / .seconds(1),
-                parts: Dictionary(uniqueKeysWithValues: report.parts.map { ($0.name, HealthDocument.Part($0)) })))
+        let members: [String: JSONValue] = [
+            "status": .string(report.status.rawValue), "process": .string(configuration.kind),
+            "name": .string(configuration.name), "version": .string(configuration.version),
+            "stage": .string("\(report.stage)"), "uptime_s": .number(report.uptime / .seconds(1)),
+            "parts": .object(report.parts.reduce(into: [:]) { $0[$1.name] = $1.document }),
+        ]
+        return Self.json(report.status < .fail ? .ok : .serviceUnavailable, .object(members))
     }
 
     private func answer(_ page: AdminPage, _ request: Request) async -> Response {
@@ -177,7 +179,7 @@ package final class AdminService: Service {
             body: ResponseBody(byteBuffer: ByteBuffer(string: text)))
     }
 
-    private static func json(_ status: HTTPResponse.Status, _ document: some Encodable) -> Response {
+    private static func json(_ status: HTTPResponse.Status, _ document: JSONValue) -> Response {
         let encoder = JSONEncoder()
         encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes, .prettyPrinted]
         // Only a number that is NaN or infinite cannot be encoded, and no check reports one.
@@ -191,47 +193,20 @@ package final class AdminService: Service {
     }
 }
 
-/// The JSON form of a health report.
-private struct HealthDocument: Encodable {
-    struct Part: Encodable {
-        let part: HealthReport.Part
-
-        init(_ part: HealthReport.Part) { self.part = part }
-
-        func encode(to encoder: any Encoder) throws {
-            var container = encoder.container(keyedBy: Key.self)
-            let health = part.health
-            try container.encode(health.status.rawValue, forKey: Key("status"))
-            try container.encode(part.isNeeded, forKey: Key("needed"))
-            try container.encodeIfPresent(health.reason, forKey: Key("reason"))
-            try container.encodeIfPresent(
-                health.lastSuccess.map { Self.rounded((.now - $0) / .seconds(1)) }, forKey: Key("last_success_age_s"))
-            for (name, fact) in health.facts {
-                switch fact {
-                case .number(let number): try container.encode(Self.rounded(number), forKey: Key(name))
-                case .text(let text): try container.encode(text, forKey: Key(name))
-                case .flag(let flag): try container.encode(flag, forKey: Key(name))
-                }
+extension HealthReport.Part {
+    /// Its JSON form.
+    fileprivate var document: JSONValue {
+        func rounded(_ number: Double) -> JSONValue { .number((number * 1_000).rounded() / 1_000) }
+        var members: [String: JSONValue] = ["status": .string(health.status.rawValue), "needed": .bool(isNeeded)]
+        members["reason"] = health.reason.map { .string($0) }
+        members["last_success_age_s"] = health.lastSuccess.map { rounded((.now - $0) / .seconds(1)) }
+        for (name, fact) in health.facts {
+            switch fact {
+            case .number(let number): members[name] = rounded(number)
+            case .text(let text): members[name] = .string(text)
+            case .flag(let flag): members[name] = .bool(flag)
             }
         }
-
-        private static func rounded(_ number: Double) -> Double { (number * 1_000).rounded() / 1_000 }
-    }
-
-    struct Key: CodingKey {
-        let stringValue: String
-        var intValue: Int? { nil }
-        init(_ name: String) { stringValue = name }
-        init?(stringValue: String) { self.stringValue = stringValue }
-        init?(intValue: Int) { nil }
-    }
-
-    let status, process, name, version, stage: String
-    let uptime: Double
-    let parts: [String: Part]
-
-    enum CodingKeys: String, CodingKey {
-        case status, process, name, version, stage, parts
-        case uptime = "uptime_s"
+        return .object(members)
     }
 }

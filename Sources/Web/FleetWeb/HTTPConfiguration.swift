@@ -6,14 +6,12 @@ import FoundationEssentials
 import PostgresClient
 
 /// The address, connections and limits of the HTTP interface.
-@dynamicMemberLookup
-package struct HTTPConfiguration: Sendable {
+package struct HTTPConfiguration: ProcessConfiguration {
     package var address: HTTPAddress
     package var amqp: AMQPConfiguration
     package var database: PostgresConfiguration
     /// Shown in the broker's and the database's lists of connections.
     package var name: String
-    /// Can be used as properties of this type: `configuration.waitsMax`.
     package var settings = HTTPSettings()
     package var shared = SharedSettings()
     package var jwt = JWTSettings()
@@ -52,15 +50,6 @@ package struct HTTPConfiguration: Sendable {
         self.name = name
     }
 
-    package subscript<Value>(dynamicMember path: WritableKeyPath<HTTPSettings, Value>) -> Value {
-        get { settings[keyPath: path] }
-        set { settings[keyPath: path] = newValue }
-    }
-
-    package subscript<Value>(dynamicMember path: WritableKeyPath<SharedSettings, Value>) -> Value {
-        get { shared[keyPath: path] }
-        set { shared[keyPath: path] = newValue }
-    }
 }
 
 /// The settings `http.…`.

@@ -159,29 +159,13 @@ package final class HTTPService: Service {
 
     /// Returns when the server has stopped and all parts have finished.
     private func runParts() async throws {
-        try await withThrowingTaskGroup(of: Ended.self) { group in
-            for part in context.parts {
-                group.addTask {
-                    do { try await part.run() } catch  where Task.isCancelled {}
-                    return .other
-                }
-            }
-            group.addTask {
-                await self.context.authenticator.run()
-                return .other
-            }
-            group.addTask {
-                await self.context.unfinished.run()
-                return .other
-            }
-            group.addTask {
-                try await self.serve()
-                await self.context.authenticator.storeUsage()
-                for part in self.context.parts.reversed() { await part.finish() }
-                return .served
-            }
-            while let ended = try await group.next(), ended != .served {}
-            group.cancelAll()
+        let parts = context.parts.map { part -> @Sendable () async throws -> Void in
+            { do { try await part.run() } catch  where Task.isCancelled {} }
+        }
+        try await runTogether(parts + [context.authenticator.run, context.unfinished.run]) { [self] in
+            try await serve()
+            await context.authenticator.storeUsage()
+            for part in context.parts.reversed() { await part.finish() }
         }
     }
 

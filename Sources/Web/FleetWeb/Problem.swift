@@ -26,16 +26,15 @@ package struct Problem: Error, Sendable {
     private static let codes = [413: "too_large", 422: "invalid", 500: "internal_error", 503: "unavailable"]
 
     package var response: Response {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("type", "about:blank")
-        json.member("title", status.reasonPhrase)
-        json.member("status", status.code)
-        json.member("code", code)
-        json.member("detail", detail)
-        for (name, value) in members { json.member(name, value) }
-        for (name, text) in documents { json.member(name, json: text) }
-        json.endObject()
+        let json = JSONWriter.object { json in
+            json.member("type", "about:blank")
+            json.member("title", status.reasonPhrase)
+            json.member("status", status.code)
+            json.member("code", code)
+            json.member("detail", detail)
+            for (name, value) in members { json.member(name, value) }
+            for (name, text) in documents { json.member(name, json: text) }
+        }
         return .json(status, json.bytes, headers, type: "application/problem+json")
     }
 

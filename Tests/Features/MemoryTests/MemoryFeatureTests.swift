@@ -22,7 +22,7 @@ struct MemoryFeatureTests {
     func openTransaction() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await fleet.store.leadBesideOpenTransaction { term in
-                _ = try await StatementDuty("memory", SQL.tick, store: fleet.store).round(term: term)
+                _ = try await Duty("memory", SQL.tick, store: fleet.store).round(term)
             }
         }
     }

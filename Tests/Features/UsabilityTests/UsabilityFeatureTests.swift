@@ -21,7 +21,7 @@ struct UsabilityFeatureTests {
         try await TestSchool.use { school in
             let store = FleetStore(pool: school.store.pool)
             try await store.leadBesideOpenTransaction(calling: "usability.answer_alert(1, 'helped', 'kim')") { term in
-                _ = try await StatementDuty("usability", SQL.tick, store: store).round(term: term)
+                _ = try await Duty("usability", SQL.tick, store: store).round(term)
             }
         }
     }

@@ -1,4 +1,3 @@
-import Digests
 import FleetPages
 import FleetStatus
 import FleetStore

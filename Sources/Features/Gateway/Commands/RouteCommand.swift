@@ -134,10 +134,8 @@ struct RouteCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let routes = try await settings.load().withMigratedStore("gaia route") {
-                    try await $0.gatewayState().routes
-                }
+            try await settings.withLedger("gaia route") { store in
+                let routes = try await store.gatewayState().routes
                 let rows = routes.map {
                     Row(
                         prefix: $0.prefix, host: $0.host, grant: $0.isPublic ? nil : $0.grant.description,
@@ -160,13 +158,11 @@ struct RouteCommand: AsyncParsableCommand {
         @OptionGroup var match: Match
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia route") { store in
-                    try await store.recordCommand("remove route", on: match.text) {
-                        if try await store.removeRoute(host: match.host, prefix: match.prefix) { return }
-                        throw ProcessFailure(
-                            .notFound, "there is no route '\(match.text)'; to see all: gaia route list")
-                    }
+            try await settings.withLedger("gaia route") { store in
+                try await store.recordCommand("remove route", on: match.text) {
+                    if try await store.removeRoute(host: match.host, prefix: match.prefix) { return }
+                    throw ProcessFailure(
+                        .notFound, "there is no route '\(match.text)'; to see all: gaia route list")
                 }
                 Terminal.print("the route \(match.text) was removed")
             }

@@ -25,8 +25,8 @@ struct ServiceCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let services = try await settings.load().withMigratedStore("gaia service") { try await $0.services() }
+            try await settings.withLedger("gaia service") { store in
+                let services = try await store.services()
                 let all = services.flatMap { service in service.instances.map { ($0, service.health(of: $0)) } }
                 if json {
                     let rows = all.map {
@@ -62,12 +62,10 @@ struct ServiceCommand: AsyncParsableCommand {
 
         func run() async throws {
             let target = service + (instance.map { "/\($0)" } ?? "")
-            try await report {
-                try await settings.load().withMigratedStore("gaia service") { store in
-                    try await store.recordCommand("remove service", on: target) {
-                        if try await store.removeInstance(service: service, name: instance) { return }
-                        throw ProcessFailure(.notFound, "'\(target)' is not registered; to see all: gaia service list")
-                    }
+            try await settings.withLedger("gaia service") { store in
+                try await store.recordCommand("remove service", on: target) {
+                    if try await store.removeInstance(service: service, name: instance) { return }
+                    throw ProcessFailure(.notFound, "'\(target)' is not registered; to see all: gaia service list")
                 }
                 Terminal.print("\(target) was removed")
             }

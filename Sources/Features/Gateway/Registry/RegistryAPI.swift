@@ -186,18 +186,16 @@ final class RegistryAPI: Sendable {
 
     private static func text(_ service: RegisteredService) -> String {
         let instances = service.instances.map { instance in
-            var json = JSONWriter()
-            json.beginObject()
-            json.member("name", instance.name)
-            json.member("address", instance.address)
-            json.member("port", instance.port)
-            json.member("weight", instance.weight)
-            json.member("health", service.health(of: instance))
-            json.beginObject("metadata")
-            for (key, value) in instance.metadata.sorted(by: { $0.key < $1.key }) { json.member(named: key, value) }
-            json.endObject()
-            json.endObject()
-            return json.text
+            return JSONWriter.object { json in
+                json.member("name", instance.name)
+                json.member("address", instance.address)
+                json.member("port", instance.port)
+                json.member("weight", instance.weight)
+                json.member("health", service.health(of: instance))
+                json.beginObject("metadata")
+                for (key, value) in instance.metadata.sorted(by: { $0.key < $1.key }) { json.member(named: key, value) }
+                json.endObject()
+            }.text
         }
         return #"{"name":"\#(service.name)","instances":[\#(instances.joined(separator: ","))]}"#
     }

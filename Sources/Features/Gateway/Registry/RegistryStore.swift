@@ -50,8 +50,6 @@ package struct RegisteredService: Sendable, Equatable {
     /// The names of the instances that fail the checks of all gateways.
     package var failing: Set<String> = []
 
-    package init(name: String) { self.name = name }
-
     /// The lease and the gateways' checks together: `up`, `draining`, `doubtful` or `failing`.
     package func health(of instance: ServiceInstance) -> String {
         instance.state != .draining && failing.contains(instance.name) ? "failing" : instance.state.rawValue

@@ -117,29 +117,24 @@ final class ContextAPI: Sendable {
             } while next != nil && results.count < Self.resultsMax && bytes < Self.resultBytesMax
         }
         let documents = results.map { result in
-            var json = JSONWriter()
-            json.beginObject()
-            json.member("id", result.job.description)
-            if let state = result.state { json.member("state", state.rawValue) }
-            if let output = result.output { json.member("output", json: output.text) }
-            if result.state == .succeeded, result.output == nil { json.member("details_removed", json: "true") }
-            if let error = result.error {
-                var inner = JSONWriter()
-                inner.beginObject()
-                inner.member("code", error.code)
-                inner.member("message", error.message)
-                inner.endObject()
-                json.member("error", json: inner.text)
-            }
-            json.endObject()
-            return json.text
+            return JSONWriter.object { json in
+                json.member("id", result.job.description)
+                if let state = result.state { json.member("state", state.rawValue) }
+                if let output = result.output { json.member("output", json: output.text) }
+                if result.state == .succeeded, result.output == nil { json.member("details_removed", json: "true") }
+                if let error = result.error {
+                    let inner = JSONWriter.object { inner in
+                        inner.member("code", error.code)
+                        inner.member("message", error.message)
+                    }
+                    json.member("error", json: inner.text)
+                }
+            }.text
         }
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("jobs", json: "[\(documents.joined(separator: ","))]")
-        if let next { json.member("next", next.description) }
-        json.endObject()
-        return json.text
+        return JSONWriter.object { json in
+            json.member("jobs", json: "[\(documents.joined(separator: ","))]")
+            if let next { json.member("next", next.description) }
+        }.text
     }
 
     private func enqueue(_ request: Request) async throws -> String {
@@ -175,11 +170,9 @@ final class ContextAPI: Sendable {
             always: always, onFailure: onFailure, by: request.job)
         for child in children { web.unfinished.add(child, for: caller) }
         let ids = children.map { child in
-            var json = JSONWriter()
-            json.beginObject()
-            json.member("id", child.job.identity.description)
-            json.endObject()
-            return json.text
+            return JSONWriter.object { json in
+                json.member("id", child.job.identity.description)
+            }.text
         }
         return #"{"jobs":[\#(ids.joined(separator: ","))]}"#
     }

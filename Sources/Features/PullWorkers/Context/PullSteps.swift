@@ -166,11 +166,10 @@ extension RawJSON {
     /// A job document with this JSON as its key, or without a key. Anything but an object stays as it is.
     fileprivate func setting(key: String?) -> RawJSON {
         guard let members else { return self }
-        var json = JSONWriter()
-        json.beginObject()
-        for (name, value) in members where name != "key" { json.member(named: name, json: value.text) }
-        if let key { json.member("key", json: key) }
-        json.endObject()
+        let json = JSONWriter.object { json in
+            for (name, value) in members where name != "key" { json.member(named: name, json: value.text) }
+            if let key { json.member("key", json: key) }
+        }
         return RawJSON(unchecked: json.text)
     }
 }

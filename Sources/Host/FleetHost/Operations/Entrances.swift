@@ -66,23 +66,22 @@ extension FleetOperation {
     ///   - numbers: those that are numbers or Booleans.
     fileprivate init(_ call: HTTPCall, members: [String], numbers: [String]) throws {
         let endpoint = Self.endpoint
-        var json = JSONWriter()
-        json.beginObject()
-        for name in endpoint.placeholders { json.member(named: name, call.parameter(name)) }
-        if endpoint.hasBody {
-            let fields = try call.fields(of: "this request", known: members)
-            for name in members {
-                if let value = fields.json(name) { json.member(named: name, json: value.text) }
+        let json = try JSONWriter.object { json in
+            for name in endpoint.placeholders { json.member(named: name, call.parameter(name)) }
+            if endpoint.hasBody {
+                let fields = try call.fields(of: "this request", known: members)
+                for name in members {
+                    if let value = fields.json(name) { json.member(named: name, json: value.text) }
+                }
+            }
+            for (name, text) in call.target.query {
+                if numbers.contains(name), let value = Int(text).map({ "\($0)" }) ?? Bool(text).map({ "\($0)" }) {
+                    json.member(named: name, json: value)
+                } else {
+                    json.member(named: name, text)
+                }
             }
         }
-        for (name, text) in call.target.query {
-            if numbers.contains(name), let value = Int(text).map({ "\($0)" }) ?? Bool(text).map({ "\($0)" }) {
-                json.member(named: name, json: value)
-            } else {
-                json.member(named: name, text)
-            }
-        }
-        json.endObject()
         do { self = try PayloadCoding.decode(Self.self, from: json.bytes) } catch {
             throw Problem(endpoint.hasBody ? .unprocessableContent : .badRequest, error.description)
         }

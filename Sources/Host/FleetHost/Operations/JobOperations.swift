@@ -105,12 +105,11 @@ extension OperationContext {
         let hidden = [
             "payload", "output", "errors", "progress", "subject", "group", "producer", "reply_to", "correlation_id",
         ]
-        var json = JSONWriter()
-        json.beginObject()
-        for (name, value) in whole.members ?? [] where !hidden.contains(name) {
-            json.member(named: name, json: value.text)
+        let json = JSONWriter.object { json in
+            for (name, value) in whole.members ?? [] where !hidden.contains(name) {
+                json.member(named: name, json: value.text)
+            }
         }
-        json.endObject()
         return RawJSON(unchecked: json.text)
     }
 }

@@ -153,16 +153,11 @@ package struct StatusView: Codable {
         }
         workers = ledger.workers.map {
             Worker(
-                load: Dictionary(
-                    uniqueKeysWithValues: $0.load.map {
-                        (
-                            $0.name,
-                            Worker.Load(
-                                busy: $0.busy, slots: $0.slots, waiting: $0.waiting,
-                                notices: context.hides($0.name) ? [] : $0.notices,
-                                holdings: $0.holdings)
-                        )
-                    }), mode: $0.mode, id: $0.id, name: $0.name, host: $0.host, state: $0.state, version: $0.version,
+                load: $0.load.reduce(into: [:]) {
+                    $0[$1.name] = Worker.Load(
+                        busy: $1.busy, slots: $1.slots, waiting: $1.waiting,
+                        notices: context.hides($1.name) ? [] : $1.notices, holdings: $1.holdings)
+                }, mode: $0.mode, id: $0.id, name: $0.name, host: $0.host, state: $0.state, version: $0.version,
                 processID: $0.processID, subsystems: $0.subsystems, busy: $0.busy, slots: $0.slots, epoch: $0.epoch,
                 leaseMilliseconds: $0.leaseMilliseconds)
         }

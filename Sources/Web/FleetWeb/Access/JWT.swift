@@ -29,15 +29,14 @@ package enum JWT {
         user: String, grants: [Grant], lifetime: Duration, secret: String, settings: JWTSettings = JWTSettings()
     ) -> String {
         let now = WallClock.milliseconds / 1_000
-        var claims = JSONWriter()
-        claims.beginObject()
-        claims.member("sub", user)
-        claims.member("aud", settings.audience)
-        if let issuer = settings.issuer { claims.member("iss", issuer) }
-        claims.member("iat", now)
-        claims.member("exp", now + lifetime.components.seconds)
-        claims.member("scope", grants.map(\.description).joined(separator: " "))
-        claims.endObject()
+        let claims = JSONWriter.object { claims in
+            claims.member("sub", user)
+            claims.member("aud", settings.audience)
+            if let issuer = settings.issuer { claims.member("iss", issuer) }
+            claims.member("iat", now)
+            claims.member("exp", now + lifetime.components.seconds)
+            claims.member("scope", grants.map(\.description).joined(separator: " "))
+        }
         let text = Base64URL.encoded(#"{"alg":"HS256","typ":"JWT"}"#.utf8) + "." + Base64URL.encoded(claims.bytes)
         return text + "." + Base64URL.encoded(Digest.hmac(of: Array(text.utf8), key: Array(secret.utf8)))
     }
