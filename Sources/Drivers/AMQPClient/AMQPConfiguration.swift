@@ -37,63 +37,37 @@ package struct AMQPTLSOptions: Sendable, Hashable {
     /// PEM file of the client's private key.
     package var keyFile: String?
     /// False accepts any certificate for any host. Use it only for experiments.
-    package var verifyPeer: Bool
+    package var verifyPeer = true
 
-    package init(
-        caFile: String? = nil, certificateFile: String? = nil, keyFile: String? = nil, verifyPeer: Bool = true
-    ) {
-        self.caFile = caFile
-        self.certificateFile = certificateFile
-        self.keyFile = keyFile
-        self.verifyPeer = verifyPeer
-    }
 }
 
 /// How to connect to a broker, with the time limits.
 package struct AMQPConfiguration: Sendable, Hashable {
     /// Tried one after another in random order, so that a fleet spreads over a cluster. Never empty.
     package var endpoints: [AMQPEndpoint]
-    package var user: String
-    package var password: String
-    package var virtualHost: String
+    package var user = "guest"
+    package var password = "guest"
+    package var virtualHost = "/"
     /// Shown in the broker's list of connections.
-    package var connectionName: String
+    package var connectionName = "gaia"
     /// The interval that we ask the broker for, in whole seconds. Each side sends twice as often. Zero turns heartbeats off.
-    package var heartbeat: Duration
+    package var heartbeat: Duration = .seconds(10)
     /// Limit for the TCP connect, and again for the TLS and AMQP handshakes.
-    package var connectTimeout: Duration
+    package var connectTimeout: Duration = .seconds(5)
     /// The connection counts as dead when a send makes no progress, or a call gets no answer, for this long.
-    package var stallTimeout: Duration
+    package var stallTimeout: Duration = .seconds(20)
     /// How long closing waits for confirms, and then for each answer of the broker.
     package var closeTimeout: Duration = .seconds(5)
     /// Whether a publisher or consumer retries when its first login is refused. Set it if you have checked the login before.
     package var retriesFirstLogin = false
-    package var backoff: AMQPBackoff
+    package var backoff = AMQPBackoff()
     /// Largest frame size that we offer the broker, in bytes. RabbitMQ 4.1 and later need at least 8192.
-    package var frameMax: Int
+    package var frameMax = 131_072
     /// In bytes. A larger delivery arrives without its body and with a flag; a larger message is not sent.
-    package var maxBodyBytes: Int
-    package var tls: AMQPTLSOptions
+    package var maxBodyBytes = 16 << 20
+    package var tls = AMQPTLSOptions()
 
-    package init(
-        endpoints: [AMQPEndpoint], user: String = "guest", password: String = "guest", virtualHost: String = "/",
-        connectionName: String = "gaia", heartbeat: Duration = .seconds(10), connectTimeout: Duration = .seconds(5),
-        stallTimeout: Duration = .seconds(20), backoff: AMQPBackoff = AMQPBackoff(), frameMax: Int = 131_072,
-        maxBodyBytes: Int = 16 << 20, tls: AMQPTLSOptions = AMQPTLSOptions()
-    ) {
-        self.endpoints = endpoints
-        self.user = user
-        self.password = password
-        self.virtualHost = virtualHost
-        self.connectionName = connectionName
-        self.heartbeat = heartbeat
-        self.connectTimeout = connectTimeout
-        self.stallTimeout = stallTimeout
-        self.backoff = backoff
-        self.frameMax = frameMax
-        self.maxBodyBytes = maxBodyBytes
-        self.tls = tls
-    }
+    package init(endpoints: [AMQPEndpoint]) { self.endpoints = endpoints }
 }
 
 extension AMQPConfiguration: CustomStringConvertible, CustomReflectable {

@@ -211,21 +211,19 @@ package struct AMQPSubscription: Sendable, Hashable {
     package var prefetch: UInt16
     /// Chosen by the broker when nil.
     package var consumerTag: String?
-    package var exclusive: Bool
     package var arguments: [String: AMQPValue]
     /// For a queue with a single active consumer. The consumer does not renew this subscription when it is quiet: a delivery can
     /// cross the cancellation, and the next consumer would get later messages meanwhile. So replace a quiet connection yourself.
     package var keepsOrder = false
 
     package init(
-        queue: String, prefetch: UInt16, consumerTag: String? = nil, exclusive: Bool = false,
+        queue: String, prefetch: UInt16, consumerTag: String? = nil,
         arguments: [String: AMQPValue] = [:]
     ) {
         self.queue = queue
         // Zero means "no limit" to the broker, so the buffer would be unbounded.
         self.prefetch = max(prefetch, 1)
         self.consumerTag = consumerTag
-        self.exclusive = exclusive
         self.arguments = arguments
     }
 }

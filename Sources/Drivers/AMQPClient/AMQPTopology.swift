@@ -13,21 +13,16 @@ package struct AMQPTopology: Sendable, Hashable {
     var isEmpty: Bool { exchanges.isEmpty && queues.isEmpty && bindings.isEmpty }
 }
 
+/// A durable exchange.
 package struct AMQPExchange: Sendable, Hashable {
     package var name: String
     /// `direct`, `fanout`, `topic`, `headers`, or the kind of a plugin.
     package var kind: String
-    package var durable: Bool
-    package var autoDelete: Bool
     package var arguments: [String: AMQPValue]
 
-    package init(
-        name: String, kind: String, durable: Bool = true, autoDelete: Bool = false, arguments: [String: AMQPValue] = [:]
-    ) {
+    package init(name: String, kind: String, arguments: [String: AMQPValue] = [:]) {
         self.name = name
         self.kind = kind
-        self.durable = durable
-        self.autoDelete = autoDelete
         self.arguments = arguments
     }
 }
@@ -53,28 +48,15 @@ package struct AMQPQueue: Sendable, Hashable {
 }
 
 package struct AMQPBinding: Sendable, Hashable {
-    package enum Destination: Sendable, Hashable {
-        case queue(String)
-        case exchange(String)
-    }
-
-    package var destination: Destination
+    package var queue: String
     /// The exchange that messages come from.
     package var exchange: String
     package var routingKey: String
-    package var arguments: [String: AMQPValue]
 
-    package init(
-        destination: Destination, exchange: String, routingKey: String, arguments: [String: AMQPValue] = [:]
-    ) {
-        self.destination = destination
+    package init(queue: String, exchange: String, routingKey: String) {
+        self.queue = queue
         self.exchange = exchange
         self.routingKey = routingKey
-        self.arguments = arguments
-    }
-
-    package init(queue: String, exchange: String, routingKey: String, arguments: [String: AMQPValue] = [:]) {
-        self.init(destination: .queue(queue), exchange: exchange, routingKey: routingKey, arguments: arguments)
     }
 }
 

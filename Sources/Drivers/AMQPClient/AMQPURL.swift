@@ -41,9 +41,10 @@ extension AMQPConfiguration {
             if parts.count == 2 { password = try Self.decoded(parts[1], "the password") }
         }
         let virtualHost = try Self.decoded(path, "the virtual host")
-        self.init(
-            endpoints: try Self.endpoints(rest, tls: tls), user: user, password: password,
-            virtualHost: virtualHost.isEmpty ? "/" : virtualHost)
+        self.init(endpoints: try Self.endpoints(rest, tls: tls))
+        self.user = user
+        self.password = password
+        if !virtualHost.isEmpty { self.virtualHost = virtualHost }
         for pair in query.split(separator: "&") { try apply(pair) }
         if (self.tls.certificateFile == nil) != (self.tls.keyFile == nil) {
             throw Self.invalid("certfile and keyfile must be set together")

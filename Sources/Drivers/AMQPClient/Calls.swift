@@ -56,7 +56,7 @@ final class Call {
             amqp_basic_consume_t(
                 ticket: 0, queue: $0.shortString(subscription.queue, "the queue's name"),
                 consumer_tag: $0.shortString(subscription.consumerTag ?? "", "the consumer tag"), no_local: 0,
-                no_ack: 0, exclusive: subscription.exclusive.amqp, nowait: 0,
+                no_ack: 0, exclusive: 0, nowait: 0,
                 arguments: $0.table(subscription.arguments))
         }
     }
@@ -78,7 +78,7 @@ final class Call {
             amqp_exchange_declare_t(
                 ticket: 0, exchange: $0.shortString(exchange.name, "the exchange's name"),
                 type: $0.shortString(exchange.kind, "the exchange's kind"), passive: passive.amqp,
-                durable: exchange.durable.amqp, auto_delete: exchange.autoDelete.amqp, internal: 0, nowait: 0,
+                durable: 1, auto_delete: 0, internal: 0, nowait: 0,
                 arguments: $0.table(exchange.arguments))
         }
     }
@@ -93,23 +93,12 @@ final class Call {
     }
 
     static func bind(_ binding: AMQPBinding) throws(AMQPError) -> Call {
-        switch binding.destination {
-        case .queue(let name):
-            try Call(AMQP_QUEUE_BIND_METHOD, AMQP_QUEUE_BIND_OK_METHOD) {
-                amqp_queue_bind_t(
-                    ticket: 0, queue: $0.shortString(name, "the binding's destination"),
-                    exchange: $0.shortString(binding.exchange, "the exchange's name"),
-                    routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), nowait: 0,
-                    arguments: $0.table(binding.arguments))
-            }
-        case .exchange(let name):
-            try Call(AMQP_EXCHANGE_BIND_METHOD, AMQP_EXCHANGE_BIND_OK_METHOD) {
-                amqp_exchange_bind_t(
-                    ticket: 0, destination: $0.shortString(name, "the binding's destination"),
-                    source: $0.shortString(binding.exchange, "the exchange's name"),
-                    routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), nowait: 0,
-                    arguments: $0.table(binding.arguments))
-            }
+        try Call(AMQP_QUEUE_BIND_METHOD, AMQP_QUEUE_BIND_OK_METHOD) {
+            amqp_queue_bind_t(
+                ticket: 0, queue: $0.shortString(binding.queue, "the binding's destination"),
+                exchange: $0.shortString(binding.exchange, "the exchange's name"),
+                routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), nowait: 0,
+                arguments: $0.table([:]))
         }
     }
 

@@ -11,11 +11,11 @@ package struct CurlConfiguration: Sendable {
     /// connection.
     package var maxInFlight: Int
     /// Maximum number of waiting requests. More are refused with ``CurlError/Kind/overloaded``.
-    package var maxWaiting: Int
+    package var maxWaiting = 16_384
     /// Maximum size of the response headers of one hop, including interim responses and trailers.
-    package var maxResponseHeaderBytes: Int
+    package var maxResponseHeaderBytes = 64 << 10
     /// A connection that was idle for longer is not reused. If the client was idle for this long, all connections are closed.
-    package var idleConnectionTimeout: Duration
+    package var idleConnectionTimeout: Duration = .seconds(30)
     package var userAgent: String
     /// Decides whether a connection to an address is allowed. It is called for every connection of every hop, on the client's
     /// thread, so it must return at once. `nil` allows all addresses. For URLs from untrusted sources, use
@@ -25,29 +25,21 @@ package struct CurlConfiguration: Sendable {
     /// the client's thread. `nil` connects directly.
     package var router: (@Sendable (CurlURL, [IPAddress]) -> AddressPolicy.Route)?
     /// Called if the client is deallocated without ``CurlMulti/close()``.
-    package var onMisuse: @Sendable (String) -> Void
+    package var onMisuse: @Sendable (String) -> Void = { message in
+        let line = Array("CurlClient: \(message)\n".utf8)
+        // If this fails, there is nowhere to report it.
+        _ = write(STDERR_FILENO, line, line.count)
+    }
 
     package init(
-        maxConnections: Int = 1024, maxConnectionsPerHost: Int = 64, maxInFlight: Int = 1024, maxWaiting: Int = 16_384,
-        maxResponseHeaderBytes: Int = 64 << 10, idleConnectionTimeout: Duration = .seconds(30),
+        maxConnections: Int = 1024, maxConnectionsPerHost: Int = 64, maxInFlight: Int = 1024,
         userAgent: String = "gaia-fleet",
-        resolveGuard: (@Sendable (CurlAddress) -> Bool)? = nil,
-        onMisuse: @escaping @Sendable (String) -> Void = CurlConfiguration.writeToStandardError
+        resolveGuard: (@Sendable (CurlAddress) -> Bool)? = nil
     ) {
         self.maxConnections = maxConnections
         self.maxConnectionsPerHost = maxConnectionsPerHost
         self.maxInFlight = maxInFlight
-        self.maxWaiting = maxWaiting
-        self.maxResponseHeaderBytes = maxResponseHeaderBytes
-        self.idleConnectionTimeout = idleConnectionTimeout
         self.userAgent = userAgent
         self.resolveGuard = resolveGuard
-        self.onMisuse = onMisuse
-    }
-
-    package static let writeToStandardError: @Sendable (String) -> Void = { message in
-        let line = Array("CurlClient: \(message)\n".utf8)
-        // If this fails, there is nowhere to report it.
-        _ = write(STDERR_FILENO, line, line.count)
     }
 }

@@ -101,7 +101,7 @@ package struct BrokerDefinitions: Sendable {
                 topology.exchanges.map { exchange in
                     .object([
                         "vhost": host, "name": .string(exchange.name), "type": .string(exchange.kind),
-                        "durable": .bool(exchange.durable), "auto_delete": .bool(exchange.autoDelete),
+                        "durable": .bool(true), "auto_delete": .bool(false),
                         "internal": .bool(false), "arguments": JSONValue(exchange.arguments),
                     ])
                 }
@@ -118,15 +118,10 @@ package struct BrokerDefinitions: Sendable {
             (
                 "bindings",
                 topology.bindings.map { binding in
-                    let (kind, name) =
-                        switch binding.destination {
-                        case .queue(let name): ("queue", name)
-                        case .exchange(let name): ("exchange", name)
-                        }
-                    return .object([
-                        "vhost": host, "source": .string(binding.exchange), "destination": .string(name),
-                        "destination_type": .string(kind), "routing_key": .string(binding.routingKey),
-                        "arguments": JSONValue(binding.arguments),
+                    .object([
+                        "vhost": host, "source": .string(binding.exchange), "destination": .string(binding.queue),
+                        "destination_type": .string("queue"), "routing_key": .string(binding.routingKey),
+                        "arguments": JSONValue([String: AMQPValue]()),
                     ])
                 }
             ),

@@ -24,7 +24,7 @@ extension Checks {
                 advice: "apply the topology, or import the definitions")
         }
         guard let traits = found.traits else { return }
-        guard traits.kind == wanted.kind, traits.isDurable == wanted.durable else {
+        guard traits.kind == wanted.kind, traits.isDurable else {
             let kind = traits.isDurable ? traits.kind : "non-durable \(traits.kind)"
             return add(
                 .exchangeKind, place, "This is a \(kind) exchange instead of a durable \(wanted.kind) exchange.",
@@ -62,8 +62,8 @@ extension Checks {
     }
 
     private func binding(_ wanted: AMQPBinding, _ broker: BrokerState) {
-        guard let bindings = broker.bindings, case .queue(let queue) = wanted.destination,
-            broker.queues[queue] != nil, broker.exchanges[wanted.exchange] != nil
+        let queue = wanted.queue
+        guard let bindings = broker.bindings, broker.queues[queue] != nil, broker.exchanges[wanted.exchange] != nil
         else { return }
         let found = bindings.contains { binding in
             guard binding.exchange == wanted.exchange, binding.queue == queue else { return false }

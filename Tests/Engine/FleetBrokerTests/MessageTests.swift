@@ -453,7 +453,6 @@ struct TopologyTests {
                     "gaia.dead", "gaia.enqueue", "gaia.jobs.api", "gaia.jobs.gaia",
                     "gaia.ordered", "gaia.parked.api", "gaia.parked.gaia", "gaia.unroutable",
                 ])
-        #expect(topology.exchanges.allSatisfy { $0.durable && !$0.autoDelete })
         #expect(topology.queues.allSatisfy { $0.durable && !$0.autoDelete && !$0.exclusive })
         #expect(
             topology.bindings.contains(AMQPBinding(queue: "gaia.jobs.api", exchange: "gaia.jobs", routingKey: "api.#")))

@@ -154,7 +154,7 @@ struct HealthyDeployment: Sendable {
         try await place.withBroker { [queue] session in
             try await session.deleteQueue(name)
             try await session.declare(
-                AMQPTopology(queues: [queue], bindings: topology.bindings.filter { $0.destination == .queue(name) }))
+                AMQPTopology(queues: [queue], bindings: topology.bindings.filter { $0.queue == name }))
         }
     }
 

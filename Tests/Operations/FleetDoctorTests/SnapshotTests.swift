@@ -228,9 +228,8 @@ struct SnapshotTests {
                     kind: "quorum", arguments: arguments, policy: ["max-length": .number(1_000)], members: nodes))
         }
         broker.bindings = Set(
-            needs.topology.bindings.compactMap { binding in
-                guard case .queue(let queue) = binding.destination else { return nil }
-                return .init(exchange: binding.exchange, queue: queue, routingKey: binding.routingKey)
+            needs.topology.bindings.map { binding in
+                .init(exchange: binding.exchange, queue: binding.queue, routingKey: binding.routingKey)
             })
         broker.server = .init(
             version: "3.10.8", nodes: nodes.map { BrokerState.Node(name: $0) }, disabledFlags: [], clockAhead: .zero,
