@@ -14,8 +14,6 @@ package struct ScreenshotOptions: Codable, Sendable, Hashable {
         case fullPage = "full_page"
     }
 
-    package init(fullPage: Bool? = nil, file: String? = nil) { (self.fullPage, self.file) = (fullPage, file) }
-
     /// The maximum height and width in device pixels. Chromium cannot draw more in one piece.
     static let heightMax = 16_384
 
@@ -52,12 +50,6 @@ package struct PDFOptions: Codable, Sendable, Hashable {
     package var background: Bool?
     /// The file, as `root:path`; when absent, a path derived from the job's key.
     package var file: String?
-
-    package init(
-        paper: Paper? = nil, landscape: Bool? = nil, background: Bool? = nil, file: String? = nil
-    ) {
-        (self.paper, self.landscape, self.background, self.file) = (paper, landscape, background, file)
-    }
 
     static let members: [String: JSONSchema] = [
         "paper": .string(description: "a4 when absent", values: Paper.allCases.map(\.rawValue)),

@@ -35,10 +35,6 @@ package struct PageOptions: Codable, Sendable, Hashable {
         /// Whether to use a phone's layout, with touch.
         package var mobile: Bool?
 
-        package init(width: Int, height: Int, scale: Double? = nil, mobile: Bool? = nil) {
-            (self.width, self.height, self.scale, self.mobile) = (width, height, scale, mobile)
-        }
-
         package static let `default` = Viewport(width: 1_280, height: 720)
         static let sideMax = 10_000
     }
@@ -66,9 +62,6 @@ package struct PageOptions: Codable, Sendable, Hashable {
             case sameSite = "same_site"
         }
 
-        package init(name: String, value: String, url: String? = nil, domain: String? = nil, path: String? = nil) {
-            (self.name, self.value, self.url, self.domain, self.path) = (name, value, url, domain, path)
-        }
     }
 
     package enum DialogAnswer: String, Codable, Sendable, CaseIterable { case accept, dismiss }

@@ -88,23 +88,6 @@ package struct VisitParameters: JobParameters {
             "page": PageOptions.schema,
         ], required: ["url"], additional: false)
 
-    package init(
-        url: String, waitUntil: WaitCondition? = nil, selector: String? = nil, timeoutMilliseconds: Int? = nil,
-        want: [Want]? = nil, evaluate: String? = nil, screenshot: ScreenshotOptions? = nil, pdf: PDFOptions? = nil,
-        failOnStatus: Bool? = nil, page: PageOptions? = nil
-    ) {
-        self.url = url
-        self.waitUntil = waitUntil
-        self.selector = selector
-        self.timeoutMilliseconds = timeoutMilliseconds
-        self.want = want
-        self.evaluate = evaluate
-        self.screenshot = screenshot
-        self.pdf = pdf
-        self.failOnStatus = failOnStatus
-        self.page = page
-    }
-
     package func validate() throws(InvalidParameters) {
         try PageURL.check(url, "url")
         try PageScript.check(selector: selector, "selector")

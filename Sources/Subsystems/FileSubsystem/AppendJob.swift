@@ -29,19 +29,6 @@ package struct AppendParameters: FileJob {
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
         ]) { $1 }, required: ["path"], additional: false)
 
-    package init(
-        path: String, content: String? = nil, contentBase64: String? = nil, create: Bool? = nil, mode: String? = nil,
-        parents: Bool? = nil, exclusive: Bool? = nil
-    ) {
-        self.path = path
-        self.content = content
-        self.contentBase64 = contentBase64
-        self.create = create
-        self.mode = mode
-        self.parents = parents
-        self.exclusive = exclusive
-    }
-
     package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         guard try !FileContent.bytes(content, contentBase64).isEmpty else {

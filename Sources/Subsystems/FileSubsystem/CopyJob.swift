@@ -21,18 +21,6 @@ package struct CopyParameters: FileJob {
             "exclusive": FileParameters.exclusiveSchema,
         ], required: ["from", "to"], additional: false)
 
-    package init(
-        from: String, to: String, when: AtomicFile.Placement? = nil, mode: String? = nil, parents: Bool? = nil,
-        exclusive: Bool? = nil
-    ) {
-        self.from = from
-        self.to = to
-        self.when = when
-        self.mode = mode
-        self.parents = parents
-        self.exclusive = exclusive
-    }
-
     package func validate() throws(InvalidParameters) {
         if try FileParameters.path(from, "from") == FileParameters.path(to, "to") {
             throw InvalidParameters("'from' and 'to' are the same file")

@@ -29,13 +29,6 @@ package struct DeleteParameters: FileJob {
             "exclusive": FileParameters.exclusiveSchema,
         ], required: ["path"], additional: false)
 
-    package init(path: String, recursive: Bool? = nil, missing: Missing? = nil, exclusive: Bool? = nil) {
-        self.path = path
-        self.recursive = recursive
-        self.missing = missing
-        self.exclusive = exclusive
-    }
-
     package func validate() throws(InvalidParameters) { try FileParameters.path(path, "path") }
 }
 

@@ -23,12 +23,6 @@ package struct HashParameters: FileJob {
             "expected": .string(description: "hexadecimal digits; the job fails if the file has another checksum"),
         ], required: ["path"], additional: false)
 
-    package init(path: String, algorithm: Digest.Algorithm? = nil, expected: String? = nil) {
-        self.path = path
-        self.algorithm = algorithm
-        self.expected = expected
-    }
-
     package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         if let expected {

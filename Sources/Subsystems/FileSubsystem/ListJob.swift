@@ -37,18 +37,6 @@ package struct ListParameters: FileJob {
             "cursor": .string(description: "next_cursor of the previous page", lengthMax: RootedPath.bytesMax),
         ], required: ["path"], additional: false)
 
-    package init(
-        path: String, glob: String? = nil, depth: Int? = nil, types: [FileStatus.Kind]? = nil, limit: Int? = nil,
-        cursor: String? = nil
-    ) {
-        self.path = path
-        self.glob = glob
-        self.depth = depth
-        self.types = types
-        self.limit = limit
-        self.cursor = cursor
-    }
-
     package func validate() throws(InvalidParameters) {
         let path = try FileParameters.path(path, "path", mayBeRoot: true)
         if let glob, Glob(glob) == nil {

@@ -19,16 +19,6 @@ package struct MoveParameters: FileJob {
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
         ], required: ["from", "to"], additional: false)
 
-    package init(
-        from: String, to: String, when: AtomicFile.Placement? = nil, parents: Bool? = nil, exclusive: Bool? = nil
-    ) {
-        self.from = from
-        self.to = to
-        self.when = when
-        self.parents = parents
-        self.exclusive = exclusive
-    }
-
     package func validate() throws(InvalidParameters) {
         if try FileParameters.path(from, "from") == FileParameters.path(to, "to") {
             throw InvalidParameters("'from' and 'to' are the same file")

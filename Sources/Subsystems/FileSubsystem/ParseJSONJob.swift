@@ -44,19 +44,6 @@ package struct ParseJSONParameters: FileJob {
                 description: "ndjson: count and skip lines that are not valid JSON; false when absent"),
         ], required: ["path"], additional: false)
 
-    package init(
-        path: String, pointer: String? = nil, format: Format? = nil, whole: Bool? = nil, offset: Int64? = nil,
-        limit: Int? = nil, skipMalformed: Bool? = nil
-    ) {
-        self.path = path
-        self.pointer = pointer
-        self.format = format
-        self.whole = whole
-        self.offset = offset
-        self.limit = limit
-        self.skipMalformed = skipMalformed
-    }
-
     package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         do throws(DocumentError) {

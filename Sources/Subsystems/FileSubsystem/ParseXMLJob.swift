@@ -32,17 +32,6 @@ package struct ParseXMLParameters: FileJob {
                 description: "read the whole document, to check it and count all matches; false when absent"),
         ], required: ["path", "xpath"], additional: false)
 
-    package init(
-        path: String, xpath: String, limit: Int? = nil, skip: Int? = nil, markup: Bool? = nil, whole: Bool? = nil
-    ) {
-        self.path = path
-        self.xpath = xpath
-        self.limit = limit
-        self.skip = skip
-        self.markup = markup
-        self.whole = whole
-    }
-
     package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         do throws(DocumentError) {

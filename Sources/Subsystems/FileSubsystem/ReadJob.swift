@@ -27,13 +27,6 @@ package struct ReadParameters: FileJob {
                 description: "how to return the content; auto, when absent, detects it", values: encodings),
         ], required: ["path"], additional: false)
 
-    package init(path: String, offset: Int64? = nil, length: Int? = nil, encoding: String? = nil) {
-        self.path = path
-        self.offset = offset
-        self.length = length
-        self.encoding = encoding
-    }
-
     package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         try FileParameters.check(offset: offset)

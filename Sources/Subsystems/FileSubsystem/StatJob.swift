@@ -12,8 +12,6 @@ package struct StatParameters: FileJob {
     package static let schema = JSONSchema.object(
         ["path": FileParameters.pathSchema], required: ["path"], additional: false)
 
-    package init(path: String) { self.path = path }
-
     package func validate() throws(InvalidParameters) { try FileParameters.path(path, "path", mayBeRoot: true) }
 }
 

@@ -1,6 +1,7 @@
-import BrowserSubsystem
 import FleetModel
 import FoundationEssentials
+
+@testable import BrowserSubsystem
 
 /// Runs many browser jobs as a worker does, and reports the resources in use. The caller provides the pages.
 package struct BrowserJobLoad: Sendable {

@@ -1,6 +1,7 @@
 import CFloors
-import FileSubsystem
 import Foundation
+
+@testable import FileSubsystem
 
 extension FileLoad {
     /// The results for a large file.

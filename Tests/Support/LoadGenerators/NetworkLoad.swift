@@ -1,6 +1,7 @@
 import FleetModel
 import FoundationEssentials
-import NetworkSubsystem
+
+@testable import NetworkSubsystem
 
 /// Measures the speed of this subsystem, and of a minimal baseline on the same machine. Used by `gaia bench` and the tests.
 ///

@@ -1,8 +1,9 @@
 import CFloors
-import FileSubsystem
 import Foundation
 import Glibc
 import LoadGenerators
+
+@testable import FileSubsystem
 
 extension FileLoad {
     /// Runs operations of all kinds at once, in turns with plain C. Each round has its own directory.

@@ -74,20 +74,6 @@ package struct DownloadParameters: JobParameters {
                 min: 1_000, max: timeoutMillisecondsMax),
         ], required: ["url", "path"], additional: false)
 
-    package init(
-        url: String, path: String, headers: [String: String]? = nil, checksum: String? = nil, size: Int64? = nil,
-        bytesPerSecond: Int? = nil, ifExists: ExistingFile? = nil, timeoutMilliseconds: Int? = nil
-    ) {
-        self.url = url
-        self.path = path
-        self.headers = headers
-        self.checksum = checksum
-        self.size = size
-        self.bytesPerSecond = bytesPerSecond
-        self.ifExists = ifExists
-        self.timeoutMilliseconds = timeoutMilliseconds
-    }
-
     package func validate() throws(InvalidParameters) {
         _ = try host()
         _ = try target()

@@ -15,11 +15,6 @@ package struct ResolveParameters: JobParameters {
             "fresh": .boolean(description: "ignore the cached answer; false when absent"),
         ], required: ["name"], additional: false)
 
-    package init(name: String, fresh: Bool? = nil) {
-        self.name = name
-        self.fresh = fresh
-    }
-
     package func validate() throws(InvalidParameters) {
         let body = name.hasSuffix(".") ? name.dropLast() : name[...]
         guard body.allSatisfy({ $0.isASCII && ($0.isLetter || $0.isNumber || "-_.".contains($0)) }) else {
