@@ -22,7 +22,7 @@ enum BrowserArguments {
         if !hasSharedMemory { arguments.append("--disable-dev-shm-usage") }
         return arguments + [
             "--remote-debugging-pipe", "--user-data-dir=\(profile)",
-            "--window-size=\(settings.windowWidth),\(settings.windowHeight)",
+            "--window-size=1280,720",
         ]
     }
 

@@ -95,10 +95,10 @@ final class BrowserInstance: Sendable {
             state.userAgent = version.userAgent
             state.observers = observers
         }
-        try await browser.send(Target.SetDiscoverTargets(discover: true))
+        try await browser.send(Target.SetDiscoverTargets())
         for path in settings.extensions {
             try await browser.send(
-                Extensions.LoadUnpacked(path: path, enableInIncognito: true), within: settings.startTimeout)
+                Extensions.LoadUnpacked(path: path), within: settings.startTimeout)
         }
         let processes = try await browser.send(SystemInfo.GetProcessInfo()).processInfo
         state.withLock { $0.processID = processes.first { $0.type == "browser" }?.id }
@@ -126,14 +126,14 @@ final class BrowserInstance: Sendable {
         do {
             let browser = connection.browser
             let contextID = try await browser.send(
-                Target.CreateBrowserContext(proxyServer: listener.proxyServer, proxyBypassList: "<-loopback>")
+                Target.CreateBrowserContext(proxyServer: listener.proxyServer)
             ).browserContextId
             context = contextID
             state.withLock { $0.tabs[contextID] = .some(nil) }
             async let downloads = browser.send(
-                Browser.SetDownloadBehavior(.deny, browserContextId: contextID, eventsEnabled: true))
+                Browser.SetDownloadBehavior(.deny, browserContextId: contextID))
             let targetID = try await browser.send(
-                Target.CreateTarget(url: "about:blank", browserContextId: contextID)
+                Target.CreateTarget(browserContextId: contextID)
             ).targetId
             let sessionID = try await browser.send(Target.AttachToTarget(targetId: targetID)).sessionId
             let tab = BrowserTab(

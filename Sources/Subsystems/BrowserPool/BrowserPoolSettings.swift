@@ -19,32 +19,32 @@ package struct BrowserPoolSettings: Sendable {
     /// Maximum number of tabs at once, including warm ones, 1 to 10,000.
     package var tabsMax: Int
     /// Maximum number of tabs at once in one browser.
-    package var tabsPerInstanceMax: Int
+    package var tabsPerInstanceMax = 32
     /// How many tabs to keep open for the next jobs, once the first job has run.
     package var warmTabs: Int
     /// After this many leases a browser gets no more. It is replaced when its last tab is returned.
-    package var leasesPerInstanceMax: Int
+    package var leasesPerInstanceMax = 1_000
     /// A browser that uses more memory than this gets no more leases. At twice as much it is killed, and the jobs that use it
     /// fail.
-    package var instanceMemoryBytesMax: Int
+    package var instanceMemoryBytesMax = 2 << 30
     /// A browser that is older than this gets no more leases. At twice this age it is killed.
-    package var instanceAgeMax: Duration
+    package var instanceAgeMax: Duration = .seconds(6 * 3_600)
     /// The time limit for starting a browser.
     package var startTimeout: Duration
     /// The time limit for commands to the browser. Jobs can set their own.
     package var commandTimeout: Duration
     /// How often to check that a browser responds, and how much memory it uses.
-    package var checkInterval: Duration
+    package var checkInterval: Duration = .seconds(10)
     /// A browser that does not respond within this time is killed.
     package var checkTimeout: Duration
     /// Maximum number of jobs that can wait for a tab. More get an error.
-    package var waitingMax: Int
+    package var waitingMax = 1_000
     /// Absolute paths of unpacked extensions. They need the full Chromium, because the headless shell does not support them.
-    package var extensions: [String]
-    package var sandbox: Sandbox
+    package var extensions: [String] = []
+    package var sandbox: Sandbox = .required
     /// The user that browsers run as, if this process is root. All browsers of a pool have the same user. Chromium's sandbox does
     /// not work for root.
-    package var user: ProgramUser
+    package var user: ProgramUser = .separate
     /// The directory for profiles and their locks, as an absolute path. Only this process's user can change it, or it has the
     /// sticky bit, like /tmp.
     package var profileParent: String
@@ -52,40 +52,20 @@ package struct BrowserPoolSettings: Sendable {
     package var addresses: AddressPolicy
     /// The network limits of each lease.
     package var egress: EgressLimits
-    /// The size of a tab's window, in CSS pixels.
-    package var windowWidth: Int
-    package var windowHeight: Int
 
     package init(
-        executable: String? = nil, instancesMax: Int = 4, tabsMax: Int = 64, tabsPerInstanceMax: Int = 32,
-        warmTabs: Int = 4, leasesPerInstanceMax: Int = 1_000, instanceMemoryBytesMax: Int = 2 << 30,
-        instanceAgeMax: Duration = .seconds(6 * 3_600), startTimeout: Duration = .seconds(30),
-        commandTimeout: Duration = .seconds(15), checkInterval: Duration = .seconds(10),
-        checkTimeout: Duration = .seconds(10), waitingMax: Int = 1_000, extensions: [String] = [],
-        sandbox: Sandbox = .required, user: ProgramUser = .separate, profileParent: String = "/tmp",
-        addresses: AddressPolicy = .globalOnly, egress: EgressLimits = EgressLimits(), windowWidth: Int = 1_280,
-        windowHeight: Int = 720
+        instancesMax: Int = 4, tabsMax: Int = 64, warmTabs: Int = 4, startTimeout: Duration = .seconds(30),
+        commandTimeout: Duration = .seconds(15), checkTimeout: Duration = .seconds(10), profileParent: String = "/tmp",
+        addresses: AddressPolicy = .globalOnly, egress: EgressLimits = EgressLimits()
     ) {
-        self.executable = executable
         self.instancesMax = instancesMax
         self.tabsMax = tabsMax
-        self.tabsPerInstanceMax = tabsPerInstanceMax
         self.warmTabs = warmTabs
-        self.leasesPerInstanceMax = leasesPerInstanceMax
-        self.instanceMemoryBytesMax = instanceMemoryBytesMax
-        self.instanceAgeMax = instanceAgeMax
         self.startTimeout = startTimeout
         self.commandTimeout = commandTimeout
-        self.checkInterval = checkInterval
         self.checkTimeout = checkTimeout
-        self.waitingMax = waitingMax
-        self.extensions = extensions
-        self.sandbox = sandbox
-        self.user = user
         self.profileParent = profileParent
         self.addresses = addresses
         self.egress = egress
-        self.windowWidth = windowWidth
-        self.windowHeight = windowHeight
     }
 }

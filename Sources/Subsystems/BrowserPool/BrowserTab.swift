@@ -100,7 +100,7 @@ package final class BrowserTab: Sendable {
     // MARK: Called by the pool
 
     /// Starts to answer dialogs, block local schemes and detect crashes.
-    func enableEvents(onCrash: @escaping @Sendable () -> Void) async throws(DevToolsError) {
+    func enableEvents(onCrash: @escaping @Sendable () -> Void) async throws {
         let observers = [
             session.observe([Page.JavaScriptDialogOpening.method]) { [weak self] in self?.answerDialog($0) },
             session.observe([Fetch.RequestPaused.method]) { [weak self] in self?.block($0) },
@@ -110,21 +110,9 @@ package final class BrowserTab: Sendable {
             },
         ]
         state.withLock { $0.observers = observers }
-        async let page = Self.result { () throws(DevToolsError) in try await self.session.send(Page.Enable()) }
-        async let fetch = Self.result { () throws(DevToolsError) in
-            try await self.session.send(
-                Fetch.Enable(patterns: Self.localSchemes.map { Fetch.Enable.Pattern("\($0):*") }))
-        }
-        let results = await (page, fetch)
-        _ = try results.0.get()
-        _ = try results.1.get()
-    }
-
-    /// For `async let`, which loses the type of an error.
-    private static func result<Value>(
-        _ body: @Sendable () async throws(DevToolsError) -> Value
-    ) async -> Result<Value, DevToolsError> {
-        do throws(DevToolsError) { return .success(try await body()) } catch { return .failure(error) }
+        async let page = session.send(Page.Enable())
+        try await session.send(Fetch.Enable(urls: Self.localSchemes.map { "\($0):*" }))
+        _ = try await page
     }
 
     /// Applies a job's options.
@@ -133,7 +121,7 @@ package final class BrowserTab: Sendable {
         guard case .into(let directory) = options.downloads else { return }
         try await browser.send(
             Browser.SetDownloadBehavior(
-                .allowAndName, browserContextId: contextID, downloadPath: directory, eventsEnabled: true))
+                .allowAndName, browserContextId: contextID, downloadPath: directory))
     }
 
     func countPopup() {
@@ -174,6 +162,6 @@ package final class BrowserTab: Sendable {
         // `try?`: if the event cannot be decoded, the request stays paused, and so blocked.
         state.withLock { $0.blockedCount += 1 }
         metrics.blockedNavigation()
-        session.post(Fetch.FailRequest(requestId: paused.requestId, errorReason: "BlockedByClient"))
+        session.post(Fetch.FailRequest(requestId: paused.requestId))
     }
 }

@@ -146,7 +146,7 @@ extension JobFailure {
         case .tooLarge: self.init(.permanent, code: "browser.too-large", message: error.message)
         case .refused(_, let message):
             self.init(.transient, code: "browser.protocol", message: "\(error.message): \(message)")
-        case .malformed, .overloaded, .overflow:
+        case .malformed, .overloaded:
             self.init(.transient, code: "browser.protocol", message: error.message)
         }
     }

@@ -80,19 +80,15 @@ extension OpenPage {
 
     /// - Parameter scale: device pixels per CSS pixel.
     func screenshot(fullPage: Bool, scale: Double, _ deadline: Deadline) async throws -> Picture {
-        // Better compression would make files a fifth smaller, but take a third more processor time.
-        var command = Page.CaptureScreenshot(captureBeyondViewport: fullPage, optimizeForSpeed: true)
+        var area: (width: Double, height: Double)?
         var isCut = false
         if fullPage {
             let extent = try await call("extent", [], in: top, as: Extent.self, deadline)
             let most = Double(ScreenshotOptions.heightMax) / scale
             isCut = extent.height > most || extent.width > most
-            command.clip = Page.CaptureScreenshot.Clip(
-                Page.Rectangle(
-                    x: 0, y: 0, width: min(extent.width, most).rounded(.down),
-                    height: min(extent.height, most).rounded(.down)))
+            area = (min(extent.width, most).rounded(.down), min(extent.height, most).rounded(.down))
         }
-        let png = Array(try await send(command, deadline).data)
+        let png = Array(try await send(Page.CaptureScreenshot(size: area), deadline).data)
         guard let size = PNGHeader(png) else {
             throw JobFailure(
                 .transient, code: "browser.protocol", message: "the browser returned a screenshot that is not a PNG")
@@ -107,7 +103,6 @@ extension OpenPage {
         command.landscape = capture.landscape ?? false
         command.printBackground = capture.background ?? true
         (command.paperWidth, command.paperHeight) = size
-        command.preferCSSPageSize = true
         let stream = try await send(command, deadline).stream
         try await session.read(stream: stream, within: try deadline.remaining()) { piece in
             try await sink.write(Array(piece))

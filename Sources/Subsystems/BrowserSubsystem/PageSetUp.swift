@@ -18,9 +18,9 @@ struct PageSetUp {
     func apply() async throws -> HeaderInjector? {
         let session = page.session
         // The browser runs commands in order, so there is no need to wait for these.
-        session.post(Page.SetLifecycleEventsEnabled(enabled: true))
+        session.post(Page.SetLifecycleEventsEnabled())
         if use.countsRequests || use.readsRetryAfter {
-            session.post(Network.Enable(maxTotalBufferSize: 0, maxResourceBufferSize: 0))
+            session.post(Network.Enable())
         }
         if use.countsConsoleErrors {
             session.post(Runtime.Enable())
@@ -102,8 +102,7 @@ final class HeaderInjector: Sendable {
         let session = tab.session.connection.session(id)
         let gate = HeaderInjector(session, headers, urls)
         // Intercept all requests, because a redirected request keeps the headers that were added before.
-        let enable = Fetch.Enable(patterns: [Fetch.Enable.Pattern("*")])
-        try await session.send(enable, within: try deadline.remaining())
+        try await session.send(Fetch.Enable(urls: ["*"]), within: try deadline.remaining())
         return gate
     }
 

@@ -3,10 +3,7 @@ import NIOPosix
 import Synchronization
 
 /// A receiver of events.
-enum Subscriber: Sendable {
-    case queue(EventQueue)
-    case observer(@Sendable (DevToolsEventMessage) -> Void)
-}
+typealias Subscriber = @Sendable (DevToolsEventMessage) -> Void
 
 /// The state that a connection shares with its event loop. It exists until the socket is closed.
 final class ConnectionCore: Sendable {
@@ -18,7 +15,6 @@ final class ConnectionCore: Sendable {
     private struct State {
         var pending = PendingCalls()
         var subscribers: [Interest: [UInt64: Subscriber]] = [:]
-        var subscriberCount = 0
         var statistics = DevToolsStatistics()
         var closed: DevToolsError?
         /// The sessions whose pages have crashed, until they are closed.
@@ -63,7 +59,6 @@ final class ConnectionCore: Sendable {
         state.withLock { state in
             var statistics = state.statistics
             statistics.pending = state.pending.count
-            statistics.subscribers = state.subscriberCount
             return statistics
         }
     }
@@ -113,27 +108,22 @@ final class ConnectionCore: Sendable {
 
     // MARK: Subscribing
 
-    func subscribe(_ methods: [String], session: String?, _ subscriber: Subscriber) -> EventSubscription {
+    func subscribe(_ methods: [String], session: String?, _ subscriber: @escaping Subscriber) -> EventSubscription {
         let ticket = tickets.add(1, ordering: .relaxed).newValue
         let interests = methods.map { Interest(session: session, method: $0) }
-        let closed = state.withLock { state -> DevToolsError? in
-            if let closed = state.closed { return closed }
+        state.withLock { state in
+            guard state.closed == nil else { return }
             for interest in interests { state.subscribers[interest, default: [:]][ticket] = subscriber }
-            state.subscriberCount += 1
-            return nil
         }
-        if let closed, case .queue(let queue) = subscriber { queue.end(closed) }
         return EventSubscription { [weak self] in self?.unsubscribe(interests, ticket) }
     }
 
     private func unsubscribe(_ interests: [Interest], _ ticket: UInt64) {
         state.withLock { state in
-            var wasSubscribed = false
             for interest in interests {
-                if state.subscribers[interest]?.removeValue(forKey: ticket) != nil { wasSubscribed = true }
+                state.subscribers[interest]?[ticket] = nil
                 if state.subscribers[interest]?.isEmpty == true { state.subscribers[interest] = nil }
             }
-            if wasSubscribed { state.subscriberCount -= 1 }
         }
     }
 
@@ -149,7 +139,6 @@ final class ConnectionCore: Sendable {
             state.timer?.task.cancel()
             defer {
                 state.subscribers = [:]
-                state.subscriberCount = 0
                 state.closers = [:]
             }
             return (
@@ -162,7 +151,8 @@ final class ConnectionCore: Sendable {
         for call in calls {
             call.continuation.resume(returning: .failure(DevToolsError(.closed, "\(call.method): \(reason)")))
         }
-        for case .queue(let queue) in subscribers { queue.end(error) }
+        // Released outside the lock, because a subscriber can own a subscription, which takes the lock when it ends.
+        withExtendedLifetime(subscribers) {}
         for closer in closers { closer.resume(returning: error) }
     }
 
@@ -268,12 +258,7 @@ final class ConnectionCore: Sendable {
                 state.statistics.received += 1
                 return state.subscribers[Interest(session: message.session, method: method)].map { Array($0.values) }
             }
-            for subscriber in subscribers ?? [] {
-                switch subscriber {
-                case .queue(let queue): queue.add(event)
-                case .observer(let observe): observe(event)
-                }
-            }
+            for subscriber in subscribers ?? [] { subscriber(event) }
             endSession(event)
         }
     }
@@ -297,19 +282,14 @@ final class ConnectionCore: Sendable {
                 "\(call.method): the browser returned an error: \(refusal.message.prefix(300))"))
     }
 
-    /// Fails a session's commands and ends its events when its page is gone.
+    /// Fails a session's commands when its page is gone.
     private func endSession(_ event: DevToolsEventMessage) {
         switch event.method {
         case Target.DetachedFromTarget.method:
             guard let session = try? event.decode(Target.DetachedFromTarget.self).sessionId else { return }
             // `try?`: if it cannot be decoded, the commands end at their deadlines.
-            let queues = state.withLock { state in
-                state.crashed.remove(session)
-                let interests = state.subscribers.keys.filter { $0.session == session }
-                return interests.flatMap { state.subscribers[$0]?.values.map { $0 } ?? [] }
-            }
+            state.withLock { _ = $0.crashed.remove(session) }
             fail(session, DevToolsError(.detached, "the page was closed"))
-            for case .queue(let queue) in queues { queue.end(nil) }
         case Inspector.TargetCrashed.method:
             guard let session = event.sessionID else { return }
             state.withLock { _ = $0.crashed.insert(session) }

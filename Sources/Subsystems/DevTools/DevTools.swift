@@ -8,9 +8,7 @@
 ///       ▲                                             │
 ///       │ answer                                      ▼
 ///  PendingCalls ◀── MessageScanner ◀── MessageFrames ◀── an event loop of NIO
-///  EventQueue   ◀──┘  finds the parts of a message; the receiver decodes them
-///       └──batches──▶ DevToolsEvents, one bounded queue per subscriber
-/// ```
+///  subscribers  ◀──┘  finds the parts of a message; the receiver decodes them
 ///
 /// Sessions are flat: each message of a page has the session's id, and all sessions share one socket. A command always ends: with
 /// an answer, at its deadline, or when the session or the connection closes. Messages without a receiver are dropped and counted.

@@ -58,7 +58,7 @@ package final class DevToolsConnection: Sendable {
         core.post(Self.frame(core.nextID(), method, params, session))
     }
 
-    func subscribe(_ methods: [String], session: String?, _ subscriber: Subscriber) -> EventSubscription {
+    func subscribe(_ methods: [String], session: String?, _ subscriber: @escaping Subscriber) -> EventSubscription {
         core.subscribe(methods, session: session, subscriber)
     }
 

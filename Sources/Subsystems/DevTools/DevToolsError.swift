@@ -1,4 +1,4 @@
-/// Why a command failed or a sequence of events ended.
+/// Why a command failed.
 package struct DevToolsError: Error, Sendable, Hashable, CustomStringConvertible {
     package enum Reason: Sendable, Hashable {
         /// The browser has exited, or we closed the connection.
@@ -19,8 +19,6 @@ package struct DevToolsError: Error, Sendable, Hashable, CustomStringConvertible
         case malformed
         /// The browser does not read: ``DevToolsLimits/unsentBytesMax`` bytes are waiting to be sent.
         case overloaded
-        /// The subscriber's queue was full, and it wanted all events.
-        case overflow
     }
 
     package var reason: Reason
@@ -65,8 +63,4 @@ package struct DevToolsStatistics: Sendable, Hashable {
     package var dropped = 0
     /// Commands that wait for an answer.
     package var pending = 0
-    /// Subscribers to events.
-    package var subscribers = 0
-
-    package init() {}
 }

@@ -41,30 +41,12 @@ package struct DevToolsSession: Sendable {
     /// Waits until the page crashes or is closed, the connection ends, or the task is cancelled. Returns the reason.
     package func waitUntilLost() async -> DevToolsError { await connection.waitUntilLost(id) }
 
-    /// Subscribes to events by their methods. The subscription is active when this returns, so subscribe before you enable the
-    /// domain.
-    ///
-    /// - Parameter capacity: how many events can wait in the queue.
-    package func events(_ methods: [String], capacity: Int = 1_024, overflow: EventOverflow = .dropOldest)
-        -> DevToolsEvents
-    {
-        let queue = EventQueue(capacity: capacity, overflow: overflow)
-        let subscription = connection.subscribe(methods, session: id, .queue(queue))
-        return DevToolsEvents(queue, subscription)
-    }
-
-    /// Subscribes to events of one type.
-    package func events<Event: DevToolsEvent>(
-        _ type: Event.Type, capacity: Int = 1_024, overflow: EventOverflow = .dropOldest
-    ) -> DevToolsEvents {
-        events([Event.method], capacity: capacity, overflow: overflow)
-    }
-
     /// Calls `body` with each event, in order, on the connection's event loop. It must return quickly, because it delays all other
-    /// messages. It can send commands with ``post(_:)``. The subscription ends when the returned value is released.
+    /// messages. It can send commands with ``post(_:)``. The subscription is active when this returns, so subscribe before you
+    /// enable the domain. It ends when the returned value is released.
     package func observe(_ methods: [String], _ body: @escaping @Sendable (DevToolsEventMessage) -> Void)
         -> EventSubscription
     {
-        connection.subscribe(methods, session: id, .observer(body))
+        connection.subscribe(methods, session: id, body)
     }
 }

@@ -87,6 +87,16 @@ extension BrowserTab {
     }
 }
 
+extension DevToolsSession {
+    /// The events of one type from now on.
+    func events(_ type: (some DevToolsEvent).Type) -> AsyncStream<DevToolsEventMessage> {
+        let (events, continuation) = AsyncStream.makeStream(of: DevToolsEventMessage.self)
+        let subscription = observe([type.method]) { continuation.yield($0) }
+        continuation.onTermination = { _ in subscription.cancel() }
+        return events
+    }
+}
+
 /// The protocol error that a call throws; nil if it throws none.
 func reason<Value>(
     isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value

@@ -23,7 +23,7 @@ extension Browsers {
                             try await tab.session.send(
                                 Runtime.Evaluate("console.log('in'); globalThis.kept = new Promise(() => 0)"))
                         }
-                        for try await _ in spoken { break }
+                        for await _ in spoken { break }
                         async let crash = reason { try await tab.session.send(Page.Crash()) }
                         #expect(await waiting == .crashed)
                         #expect(await crash == .crashed)
@@ -68,7 +68,7 @@ extension Browsers {
                 let spoken = tab.session.events(Runtime.ConsoleAPICalled.self)
                 async let loop = tab.session.send(Runtime.Evaluate("console.log('in'); while (true) {}"))
                 // If this is sent before the script runs, it stops nothing.
-                for try await _ in spoken { break }
+                for await _ in spoken { break }
                 try await tab.session.send(Runtime.TerminateExecution())
                 _ = try? await loop
                 // `try?`: the browser reports the stop either as an answer or as an error.

@@ -180,7 +180,7 @@ extension Browsers {
                             try await tab.open(server.url)
                             let progress = tab.browser.events(Browser.DownloadProgress.self)
                             _ = try await tab.session.send(Runtime.Evaluate("location = '/file'"))
-                            for try await event in progress {
+                            for await event in progress {
                                 let state = try event.decode(Browser.DownloadProgress.self).state
                                 if state != "inProgress" { return state }
                             }

@@ -75,17 +75,15 @@ struct ConnectionTests {
         }
     }
 
-    @Test("If the browser exits, all commands fail at once, events end, and later commands fail")
+    @Test("If the browser exits, all commands fail at once, and later commands fail")
     func gone() async throws {
         try await FakeBrowser.with({ _ in [] }) { browser, connection in
-            let events = connection.browser.events(["Test.event"])
             try await withThrowingTaskGroup(of: DevToolsError.Reason?.self) { group in
                 for _ in 0..<20 { group.addTask { await failure { try await connection.browser.send(Ask()) } } }
                 await browser.received(20)
                 browser.hangUp()
                 for try await reason in group { #expect(reason == .closed) }
             }
-            #expect(await failure { for try await _ in events {} } == .closed)
             #expect(await failure { try await connection.browser.send(Ask()) } == .closed)
             #expect(await connection.waitUntilClosed().reason == .closed)
         }
@@ -163,7 +161,6 @@ struct ConnectionTests {
     func detached() async throws {
         let answer: @Sendable (FakeBrowser.Command) -> [String] = { $0.sessionId == nil ? [numbered($0, 1)] : [] }
         try await FakeBrowser.with(answer) { browser, connection in
-            let events = connection.session("A").events(["Test.event"])
             async let a = failure { try await connection.session("A").send(Ask()) }
             async let b = failure { try await connection.session("B").send(Ask()) }
             async let c = failure { try await connection.session("C").send(Ask()) }
@@ -172,7 +169,6 @@ struct ConnectionTests {
             browser.say(#"{"method":"Inspector.targetCrashed","params":{},"sessionId":"B"}"#)
             #expect(await a == .detached)
             #expect(await b == .crashed)
-            for try await _ in events {}
             let number = try await connection.browser.send(Ask()).number
             #expect(number == 1)
             #expect(connection.statistics.pending == 1)
@@ -199,7 +195,7 @@ struct BrowserFuzzTests {
             "\"method\":", "\"sessionId\":", "\"params\":", "\\ud800", "\u{FEFF}",
         ]
         try await FakeBrowser.with({ [numbered($0, $0.id)] }) { browser, connection in
-            let events = connection.session("B").events(["Test.event"], capacity: 4)
+            let events = connection.session("B").observe(["Test.event"]) { _ in }
             try await Fuzz.check("DevTools messages", 2_000) { random in
                 for _ in 0..<10 {
                     let bytes = random.mutated(random.pick(samples), words: words)

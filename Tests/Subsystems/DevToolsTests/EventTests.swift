@@ -34,12 +34,6 @@ struct EventTests {
         return #"{"method":"Test.tick","params":{"number":\#(number)}\#(of)}"#
     }
 
-    private func numbers(_ events: DevToolsEvents) async throws -> [Int] {
-        var numbers: [Int] = []
-        for try await event in events { numbers.append(try event.decode(Tick.self).number) }
-        return numbers
-    }
-
     @Test("Each subscriber gets only the events that it requested, from its own session, in order")
     func subscribers() async throws {
         let script = [
@@ -47,35 +41,21 @@ struct EventTests {
             Self.tick(4, session: "A"),
         ]
         try await withScript(script) { connection in
-            let (mine, again) = (connection.browser.events(Tick.self), connection.browser.events(Tick.self))
-            let page = connection.session("A").events(Tick.self)
-            let both = connection.browser.events(["Test.tick", "Test.other"])
-            try await connection.browser.send(Sync())
-            for events in [mine, again, page, both] { events.cancel() }
-            #expect(try await numbers(mine) == [1, 3])
-            #expect(try await numbers(again) == [1, 3])
-            #expect(try await numbers(page) == [2, 4])
-            var methods: [String] = []
-            for try await event in both { methods.append(event.method) }
-            #expect(methods == ["Test.tick", "Test.other", "Test.tick"])
-            #expect(connection.statistics.subscribers == 0)
-        }
-    }
-
-    @Test("A full queue drops and counts the oldest event, or fails, as the subscriber chose")
-    func overflow() async throws {
-        try await withScript((1...10).map { Self.tick($0) }) { connection in
-            let recent = connection.browser.events(Tick.self, capacity: 3)
-            let all = connection.browser.events(Tick.self, capacity: 3, overflow: .fail)
-            try await connection.browser.send(Sync())
-            recent.cancel()
-            #expect(try await numbers(recent) == [8, 9, 10])
-            #expect(recent.missedCount == 7)
-            var taken: [Int] = []
-            let reason = await failure {
-                for try await event in all { taken.append(try event.decode(Tick.self).number) }
+            let seen = Mutex<[String: [Int?]]>([:])
+            let subscriptions = [
+                ("mine", connection.browser, ["Test.tick"]), ("again", connection.browser, ["Test.tick"]),
+                ("page", connection.session("A"), ["Test.tick"]),
+                ("both", connection.browser, ["Test.tick", "Test.other"]),
+            ].map { name, session, methods in
+                session.observe(methods) { event in
+                    let number = try? event.decode(Tick.self).number
+                    seen.withLock { $0[name, default: []].append(number) }
+                }
             }
-            #expect(reason == .overflow && taken == [1, 2, 3])
+            try await connection.browser.send(Sync())
+            for subscription in subscriptions { subscription.cancel() }
+            let expected: [String: [Int?]] = ["mine": [1, 3], "again": [1, 3], "page": [2, 4], "both": [1, nil, 3]]
+            #expect(seen.withLock { $0 } == expected)
         }
     }
 
@@ -93,29 +73,6 @@ struct EventTests {
             subscription = nil
             try await connection.browser.send(Sync())
             #expect(seen.withLock { $0.count } == 50)
-        }
-    }
-
-    @Test("Cancelling a task ends its wait for an event")
-    func cancelled() async throws {
-        try await withScript([]) { connection in
-            let events = connection.browser.events(Tick.self)
-            let task = Task { try await numbers(events) }
-            try await connection.browser.send(Sync())
-            task.cancel()
-            #expect(try await task.value.isEmpty)
-        }
-    }
-
-    @Test("An event with an unexpected format is an error only for its receiver")
-    func malformed() async throws {
-        try await withScript([#"{"method":"Test.tick","params":{"number":"one"}}"#, Self.tick(2)]) { connection in
-            let events = connection.browser.events(Tick.self)
-            try await connection.browser.send(Sync())
-            events.cancel()
-            var found: [Int?] = []
-            for try await event in events { found.append(try? event.decode(Tick.self).number) }
-            #expect(found == [nil, 2])
         }
     }
 }

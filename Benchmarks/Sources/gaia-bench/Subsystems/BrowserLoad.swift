@@ -39,7 +39,7 @@ enum BrowserLoad {
                     for _ in 1..<tabs {
                         group.addTask {
                             try await tab.browser.send(
-                                Target.CreateTarget(url: "about:blank", browserContextId: tab.contextID))
+                                Target.CreateTarget(browserContextId: tab.contextID))
                         }
                     }
                 }

@@ -20,14 +20,12 @@ package enum Browser {
         package var behavior: Behavior
         package var browserContextId: String?
         package var downloadPath: String?
-        package var eventsEnabled: Bool
+        let eventsEnabled = true
 
-        package init(_ behavior: Behavior, browserContextId: String?, downloadPath: String? = nil, eventsEnabled: Bool)
-        {
+        package init(_ behavior: Behavior, browserContextId: String?, downloadPath: String? = nil) {
             self.behavior = behavior
             self.browserContextId = browserContextId
             self.downloadPath = downloadPath
-            self.eventsEnabled = eventsEnabled
         }
     }
 
@@ -84,11 +82,8 @@ package enum Extensions {
             package var id: String
         }
         package var path: String
-        /// Whether it also works in separate browser contexts.
-        package var enableInIncognito: Bool?
-        package init(path: String, enableInIncognito: Bool? = nil) {
-            self.path = path
-            self.enableInIncognito = enableInIncognito
-        }
+        /// It also works in separate browser contexts.
+        let enableInIncognito = true
+        package init(path: String) { self.path = path }
     }
 }

@@ -23,29 +23,15 @@ package enum Page {
     package struct SetLifecycleEventsEnabled: DevToolsCommand {
         package static let method = "Page.setLifecycleEventsEnabled"
         package typealias Answer = NoAnswer
-        package var enabled: Bool
-        package init(enabled: Bool) { self.enabled = enabled }
+        let enabled = true
+        package init() {}
     }
 
     package struct Frame: Decodable, Sendable {
         package var id: String
         package var loaderId: String
-        package var url: String
         /// The URL that failed, if an error page is shown.
         package var unreachableUrl: String?
-    }
-
-    package struct Rectangle: Codable, Sendable, Hashable {
-        package var x: Double
-        package var y: Double
-        package var width: Double
-        package var height: Double
-        package init(x: Double, y: Double, width: Double, height: Double) {
-            self.x = x
-            self.y = y
-            self.width = width
-            self.height = height
-        }
     }
 
     /// Answers a dialog that a script has opened. Until then the page is blocked.

@@ -14,40 +14,28 @@ extension Page {
                 data = try text.base64Decoded()
             }
         }
-        package enum Format: String, Encodable, Sendable { case png, jpeg, webp }
-        package struct Clip: Encodable, Sendable {
-            package var x: Double
-            package var y: Double
-            package var width: Double
-            package var height: Double
-            package var scale: Double
-            package init(_ area: Rectangle, scale: Double = 1) {
-                (x, y, width, height) = (area.x, area.y, area.width, area.height)
-                self.scale = scale
-            }
+        struct Clip: Encodable {
+            let x = 0
+            let y = 0
+            let scale = 1
+            var width: Double
+            var height: Double
         }
-        package var format: Format
-        /// 0 to 100, for JPEG and WebP.
-        package var quality: Int?
-        package var clip: Clip?
-        /// Whether the clip can be outside of the viewport, as for a screenshot of the whole page.
-        package var captureBeyondViewport: Bool
-        /// Whether to encode faster, into a larger file.
-        package var optimizeForSpeed: Bool?
-        package init(
-            format: Format = .png, quality: Int? = nil, clip: Clip? = nil, captureBeyondViewport: Bool = false,
-            optimizeForSpeed: Bool? = nil
-        ) {
-            self.format = format
-            self.quality = quality
-            self.clip = clip
-            self.captureBeyondViewport = captureBeyondViewport
-            self.optimizeForSpeed = optimizeForSpeed
+        let format = "png"
+        /// Better compression would make files a fifth smaller, but take a third more processor time.
+        let optimizeForSpeed = true
+        let clip: Clip?
+        let captureBeyondViewport: Bool
+
+        /// - Parameter size: how much of the page to capture, from its upper left corner; nil for the viewport.
+        package init(size: (width: Double, height: Double)?) {
+            clip = size.map { Clip(width: $0.width, height: $0.height) }
+            captureBeyondViewport = size != nil
         }
     }
 
     /// Prints the page as a PDF. The result is always a stream: read it with
-    /// ``DevToolsSession/read(stream:pieceBytes:within:_:)``.
+    /// ``DevToolsSession/read(stream:within:_:)``.
     package struct PrintToPDF: DevToolsCommand {
         package static let method = "Page.printToPDF"
         package struct Answer: DevToolsAnswer, Decodable {
@@ -56,11 +44,10 @@ extension Page {
         let transferMode = "ReturnAsStream"
         package var landscape: Bool?
         package var printBackground: Bool?
-        package var scale: Double?
         /// In inches.
         package var paperWidth: Double?
         package var paperHeight: Double?
-        package var preferCSSPageSize: Bool?
+        let preferCSSPageSize = true
         package init() {}
     }
 }
@@ -90,11 +77,8 @@ package enum IO {
         }
         package var handle: String
         /// In bytes, before base64.
-        package var size: Int?
-        package init(handle: String, size: Int? = nil) {
-            self.handle = handle
-            self.size = size
-        }
+        let size = 1 << 20
+        package init(handle: String) { self.handle = handle }
     }
 
     package struct Close: DevToolsCommand {
@@ -108,16 +92,14 @@ package enum IO {
 extension DevToolsSession {
     /// Reads a stream piece by piece, and closes it in any case.
     ///
-    /// - Parameters:
-    ///   - pieceBytes: the size of each piece.
-    ///   - limit: the time limit for each piece.
+    /// - Parameter limit: the time limit for each piece.
     /// - Throws: ``DevToolsError``, or what `take` throws.
     package func read(
-        stream: String, pieceBytes: Int = 1 << 20, within limit: Duration? = nil, _ take: (Data) async throws -> Void
+        stream: String, within limit: Duration? = nil, _ take: (Data) async throws -> Void
     ) async throws {
         defer { post(IO.Close(handle: stream)) }
         while true {
-            let piece = try await send(IO.Read(handle: stream, size: pieceBytes), within: limit)
+            let piece = try await send(IO.Read(handle: stream), within: limit)
             if !piece.data.isEmpty { try await take(piece.data) }
             if piece.isEnd { return }
         }

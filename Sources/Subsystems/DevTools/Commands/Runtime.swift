@@ -21,18 +21,15 @@ package enum Runtime {
         package var returnByValue: Bool
         package var awaitPromise: Bool
         package var userGesture: Bool?
-        /// In milliseconds; the script is stopped after that.
-        package var timeout: Double?
         package var contextId: Int?
         package init(
             _ expression: String, returnByValue: Bool = true, awaitPromise: Bool = true, userGesture: Bool? = nil,
-            timeout: Double? = nil, contextId: Int? = nil
+            contextId: Int? = nil
         ) {
             self.expression = expression
             self.returnByValue = returnByValue
             self.awaitPromise = awaitPromise
             self.userGesture = userGesture
-            self.timeout = timeout
             self.contextId = contextId
         }
     }

@@ -7,16 +7,12 @@ package enum Target {
         package struct Answer: DevToolsAnswer, Decodable {
             package var browserContextId: String
         }
-        package var disposeOnDetach: Bool
+        let disposeOnDetach = true
         /// As in the option `--proxy-server`.
-        package var proxyServer: String?
-        /// As in the option `--proxy-bypass-list`.
-        package var proxyBypassList: String?
-        package init(disposeOnDetach: Bool = true, proxyServer: String? = nil, proxyBypassList: String? = nil) {
-            self.disposeOnDetach = disposeOnDetach
-            self.proxyServer = proxyServer
-            self.proxyBypassList = proxyBypassList
-        }
+        package var proxyServer: String
+        /// As in the option `--proxy-bypass-list`: even connections to this machine use the proxy.
+        let proxyBypassList = "<-loopback>"
+        package init(proxyServer: String) { self.proxyServer = proxyServer }
     }
 
     /// Closes all pages of a context without running their unload handlers, and deletes its data.
@@ -32,17 +28,9 @@ package enum Target {
         package struct Answer: DevToolsAnswer, Decodable {
             package var targetId: String
         }
-        package var url: String
+        let url = "about:blank"
         package var browserContextId: String?
-        /// In CSS pixels.
-        package var width: Int?
-        package var height: Int?
-        package init(url: String, browserContextId: String?, width: Int? = nil, height: Int? = nil) {
-            self.url = url
-            self.browserContextId = browserContextId
-            self.width = width
-            self.height = height
-        }
+        package init(browserContextId: String?) { self.browserContextId = browserContextId }
     }
 
     package struct AttachToTarget: DevToolsCommand {
@@ -66,8 +54,8 @@ package enum Target {
     package struct SetDiscoverTargets: DevToolsCommand {
         package static let method = "Target.setDiscoverTargets"
         package typealias Answer = NoAnswer
-        package var discover: Bool
-        package init(discover: Bool) { self.discover = discover }
+        let discover = true
+        package init() {}
     }
 
     package struct GetTargets: DevToolsCommand {
@@ -89,12 +77,6 @@ package enum Target {
     package struct TargetCreated: DevToolsEvent {
         package static let method = "Target.targetCreated"
         package var targetInfo: Info
-    }
-
-    package struct TargetCrashed: DevToolsEvent {
-        package static let method = "Target.targetCrashed"
-        package var targetId: String
-        package var status: String
     }
 
     package struct DetachedFromTarget: DevToolsEvent {
