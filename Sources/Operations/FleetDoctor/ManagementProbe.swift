@@ -49,7 +49,7 @@ struct ManagementProbe: Sendable {
                             $0.name,
                             QueueTraits(
                                 kind: $0.type ?? "classic", arguments: $0.arguments.values,
-                                policy: $0.policy?.values ?? [:],
+                                policy: $0.effectivePolicyDefinition?.values ?? [:],
                                 members: $0.members)
                         )
                     }, uniquingKeysWith: { $1 }),
@@ -74,7 +74,9 @@ struct ManagementProbe: Sendable {
     private func readConsumers(_ client: ManagementClient) async throws -> [BrokerState.Consumer] {
         let consumers: [ManagementDocument.Consumer] = try await client.get("consumers/\(host)").content
         return consumers.compactMap { consumer in
-            consumer.channel.values["user"]?.text.map { BrokerState.Consumer(queue: consumer.queue.name, user: $0) }
+            consumer.channelDetails.values["user"]?.text.map {
+                BrokerState.Consumer(queue: consumer.queue.name, user: $0)
+            }
         }
     }
 
@@ -115,7 +117,7 @@ struct ManagementProbe: Sendable {
                     + "rabbitmqctl eval 'application:get_env(rabbit, consumer_timeout).'")
         }
         return BrokerState.Server(
-            version: overview.content.version, nodes: nodes.map(BrokerState.Node.init),
+            version: overview.content.rabbitmqVersion, nodes: nodes.map(BrokerState.Node.init),
             disabledFlags: flags?.filter { $0.stability != "experimental" && $0.state == "disabled" }.map(\.name),
             clockAhead: overview.date.map {
                 ClockReading(shown: $0...$0.addingTimeInterval(1), asked: overview.asked, answered: overview.answered)
@@ -129,7 +131,7 @@ struct ManagementProbe: Sendable {
         guard isLoopback(address.host) else { return nil }
         var found: [ConsumerTimeout] = []
         for node in nodes where node.running != false {
-            guard let timeout = ConsumerTimeout(readingFrom: node.configurationFiles ?? []) else { return nil }
+            guard let timeout = ConsumerTimeout(readingFrom: node.configFiles ?? []) else { return nil }
             found.append(timeout)
         }
         return found.min()
@@ -139,9 +141,9 @@ struct ManagementProbe: Sendable {
 extension BrokerState.Node {
     init(_ document: ManagementDocument.Node) {
         self.init(
-            name: document.name, isRunning: document.running ?? true, hasMemoryAlarm: document.memoryAlarm ?? false,
-            hasDiskAlarm: document.diskAlarm ?? false, memoryUsed: document.memoryUsed?.value,
-            memoryLimit: document.memoryLimit?.value, diskFree: document.diskFree?.value,
+            name: document.name, isRunning: document.running ?? true, hasMemoryAlarm: document.memAlarm ?? false,
+            hasDiskAlarm: document.diskFreeAlarm ?? false, memoryUsed: document.memUsed?.value,
+            memoryLimit: document.memLimit?.value, diskFree: document.diskFree?.value,
             diskFreeLimit: document.diskFreeLimit?.value, partitions: document.partitions ?? [])
     }
 }

@@ -78,19 +78,16 @@ struct BacklogCommand: AsyncParsableCommand {
                 """)
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "The idempotency key, or SUBSYSTEM/KEY.")
-        var key: String
-        @Option(name: .long, help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
-        var subsystem: String?
+        @OptionGroup var argument: JobArgument
         @Flag(name: .long, help: "Print JSON.")
         var json = false
 
         func run() async throws {
             try await report {
                 let loaded = try settings.load()
-                guard let job = try JobCommand.only(await loaded.perform(FindJobs(key, in: subsystem)).jobs, key) else {
+                guard let job = try await argument.lookUp(loaded) else {
                     throw ProcessFailure(
-                        .notFound, "no job has the key '\(key)'; 'gaia backlog list' shows blocked groups")
+                        .notFound, "no job has the key '\(argument.key)'; 'gaia backlog list' shows blocked groups")
                 }
                 let answer = try await loaded.perform(SkipJob(job))
                 Terminal.print(json ? try Terminal.json(answer) : "\(job) was skipped, and its group goes on")

@@ -75,22 +75,14 @@ struct JobCommand: AsyncParsableCommand {
             discussion: "Exit status 66 if no job has this key.")
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "The idempotency key, or SUBSYSTEM/KEY.")
-        var key: String
-        @Option(name: .long, help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
-        var subsystem: String?
+        @OptionGroup var job: JobArgument
         @Flag(name: .long, help: "Print JSON.")
         var json = false
 
         func run() async throws {
             try await report {
-                let found = try await settings.load().perform(FindJobs(key, in: subsystem)).jobs
-                if found.isEmpty {
-                    throw ProcessFailure(
-                        .notFound,
-                        "no job has the key '\(key)'; a job that was just published may still be in its queue: gaia status"
-                    )
-                }
+                let found = try await settings.load().perform(FindJobs(job.key, in: job.subsystem)).jobs
+                if found.isEmpty { throw ProcessFailure(.notFound, "\(job.absence): gaia status") }
                 if json {
                     let text = found.map(\.indented).joined(separator: ",\n")
                     Terminal.print("[\(PrintableText(json: text))]")
@@ -142,16 +134,14 @@ extension JobCommand {
                 """)
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "The idempotency key, or SUBSYSTEM/KEY.")
-        var key: String
-        @Option(name: .long, help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
-        var subsystem: String?
+        @OptionGroup var job: JobArgument
         @Flag(name: .long, help: "Print JSON.")
         var json = false
 
         func run() async throws {
             try await report {
-                let tree = try await settings.load().withMigratedStore("gaia job tree") { [key, subsystem] store in
+                let tree = try await settings.load().withMigratedStore("gaia job tree") {
+                    [key = job.key, subsystem = job.subsystem] store in
                     if let job = try await JobCommand.identity(key, subsystem, store) {
                         return try await JobTree(job, store)
                     }

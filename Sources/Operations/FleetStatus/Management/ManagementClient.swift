@@ -31,13 +31,11 @@ package struct ManagementClient: Sendable {
         package var answered: Date
     }
 
+    /// A property such as `memUsed` is read from the member `mem_used`.
+    ///
     /// - Parameter path: the escaped path under `/api/`.
     /// - Throws: ``ManagementError``.
-    package func get<Content: Decodable & Sendable>(_ path: String, as: Content.Type = Content.self) async throws
-        -> Answer<
-            Content
-        >
-    {
+    package func get<Content: Decodable & Sendable>(_ path: String) async throws -> Answer<Content> {
         let asked = Date()
         let response = try await send(path, user: address.user, password: address.password)
         let answered = Date()
@@ -46,8 +44,10 @@ package struct ManagementClient: Sendable {
         case 401, 403: throw ManagementError.denied(user: address.user)
         default: throw ManagementError.refused(path: path, status: response.status)
         }
+        let decoder = JSONDecoder()
+        decoder.keyDecodingStrategy = .convertFromSnakeCase
         do {
-            let content = try JSONDecoder().decode(Content.self, from: Data(response.body))
+            let content = try decoder.decode(Content.self, from: Data(response.body))
             return Answer(
                 content: content, date: response.header("Date").flatMap(Self.date), asked: asked, answered: answered)
         } catch {

@@ -26,9 +26,11 @@ package struct ManagementStats: Sendable {
                 ).content
                 return ManagementStats(
                     unacknowledged: Dictionary(
-                        queues.compactMap { queue in queue.unacknowledged.map { (queue.name, $0) } },
+                        queues.compactMap { queue in queue.messagesUnacknowledged.map { (queue.name, $0) } },
                         uniquingKeysWith: { $1 }),
-                    alarms: nodes.flatMap { ResourceAlarm.all(of: $0.name, memory: $0.memoryAlarm, disk: $0.diskAlarm) }
+                    alarms: nodes.flatMap {
+                        ResourceAlarm.all(of: $0.name, memory: $0.memAlarm, disk: $0.diskFreeAlarm)
+                    }
                 )
             }
         }
@@ -36,20 +38,11 @@ package struct ManagementStats: Sendable {
 
     private struct Node: Sendable, Decodable {
         let name: String
-        let memoryAlarm, diskAlarm: Bool?
-        enum CodingKeys: String, CodingKey {
-            case name
-            case memoryAlarm = "mem_alarm"
-            case diskAlarm = "disk_free_alarm"
-        }
+        let memAlarm, diskFreeAlarm: Bool?
     }
 
     private struct Queue: Sendable, Decodable {
         let name: String
-        let unacknowledged: Int?
-        enum CodingKeys: String, CodingKey {
-            case name
-            case unacknowledged = "messages_unacknowledged"
-        }
+        let messagesUnacknowledged: Int?
     }
 }
