@@ -484,7 +484,7 @@ let package = Package(
         // MARK: Lab: private servers, the demo and fault injection. Not part of the deployed program.
 
         lab.c("CClockShift"),
-        lab.library("FleetStack", ["CLinux", "Spawning", "SystemThreads"]),
+        lab.library("FleetStack", ["CLinux", "Spawning", "SystemThreads"], isTestable: true),
         lab.library(
             "FleetLab",
             process + hummingbird + ["FleetCommands", "FleetConfiguration", "FleetStack", arguments]),
@@ -500,8 +500,7 @@ let package = Package(
             "gaia-lab",
             process + [
                 "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetWorker", "FleetStack",
-                "FleetChaos", "FleetLab", "FleetDoctor", "APISubsystem", "FleetWeb", "FleetHTTP", "CurlClient",
-                arguments,
+                "FleetChaos", "FleetLab", "FleetDoctor", "APISubsystem", "FleetWeb", "FleetHTTP", arguments,
             ], linkerSettings: deployed),
 
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import FleetStack
 import PostgresClient
 
 /// Faults that the fleet must work around. Each lasts until the fleet has done so, and that time is its recovery.
@@ -121,9 +122,6 @@ extension Injector {
         var configuration = try Observer.configuration(stack.database.url)
         configuration.applicationName = "chaos application"
         let connection = PostgresDedicated(configuration: configuration, logger: observer.logger)
-        let result: Result<Value, any Error>
-        do { result = .success(try await body(try await connection.connect())) } catch { result = .failure(error) }
-        await connection.close()
-        return try result.get()
+        return try await withCleanup({ try await body(connection.connect()) }, cleanup: connection.close)
     }
 }

@@ -53,22 +53,16 @@ package struct ChaosRun: Sendable {
             stackOptions.databaseSettings = ["max_wal_size": "32MB", "min_wal_size": "2MB"]
         }
         stackOptions.databaseSettings["max_connections"] = "150"
-        let result: Result<ChaosReport, any Error>
-        do { result = .success(try await withStack(stackOptions) { try await perform(plan, $0, volume) }) } catch {
-            result = .failure(error)
+        return try await withCleanup {
+            let stack = try await Stack.up(stackOptions)
+            return try await withCleanup {
+                try await perform(plan, stack, volume)
+            } cleanup: {
+                try await stack.down()
+            }
+        } cleanup: {
+            try volume?.unmount()
         }
-        try volume?.unmount()
-        return try result.get()
-    }
-
-    private func withStack(
-        _ options: Stack.Options, _ body: (Stack) async throws -> ChaosReport
-    ) async throws -> ChaosReport {
-        let stack = try await Stack.up(options)
-        let result: Result<ChaosReport, any Error>
-        do { result = .success(try await body(stack)) } catch { result = .failure(error) }
-        try await stack.down()
-        return try result.get()
     }
 
     private func walVolume(_ plan: ChaosPlan) throws -> SmallVolume? {
@@ -92,21 +86,18 @@ package struct ChaosRun: Sendable {
         let pool = PostgresPool(configuration: database, logger: logger)
         let observer = Observer(pool: pool, amqp: amqp, logger: logger)
         let running = Task { try await pool.run() }
-        let result: Result<ChaosReport, any Error>
-        do {
+        return try await withCleanup {
             _ = try await FleetStore(pool: pool).migrate(Features.standard.schemas)
             try await observer.install()
             try await FleetBroker.awaitReady(amqp, Observer.topology, limit: ChaosOptions.patience, logger: logger)
             if let cluster = stack.cluster {
                 for queue in Observer.topology.queues { try await cluster.awaitQuorum(of: queue.name) }
             }
-            result = .success(try await withTarget(plan, stack, volume, observer))
-        } catch {
-            result = .failure(error)
+            return try await withTarget(plan, stack, volume, observer)
+        } cleanup: {
+            await pool.close()
+            try await running.value
         }
-        await pool.close()
-        try await running.value
-        return try result.get()
     }
 
     private func withTarget(
@@ -121,32 +112,25 @@ package struct ChaosRun: Sendable {
             try await target.run { portsIn.yield($0) }
         }
         defer { serving.cancel() }
-        var port: Int?
-        for await bound in ports {
-            port = bound
-            break
+        guard let port = await ports.first(where: { _ in true }) else {
+            throw ChaosError("the HTTP target did not start")
         }
-        guard let port else { throw ChaosError("the HTTP target did not start") }
         let consumer = observer.consumer()
         let reading = Task {
             async let link: Void = consumer.run()
             await observer.read(consumer)
             try await link
         }
-        let result: Result<ChaosReport, any Error>
         func run(_ databaseURL: String) async throws -> ChaosReport {
             try await withFleet(plan, stack, volume, observer, target, port, clock, databaseURL: databaseURL)
         }
-        do {
-            let url = stack.database.url
-            result = .success(
-                try await options.hasPooler ? PrivatePooler.with(.transaction, before: url, run) : run(url))
-        } catch {
-            result = .failure(error)
+        let url = stack.database.url
+        return try await withCleanup {
+            try await options.hasPooler ? PrivatePooler.with(.transaction, before: url, run) : run(url)
+        } cleanup: {
+            await consumer.close()
+            try await reading.value
         }
-        await consumer.close()
-        try await reading.value
-        return try result.get()
     }
 
     // MARK: The fleet

@@ -1,5 +1,6 @@
 import CurlClient
 import FleetModel
+import FleetStack
 import FleetStore
 import PullWorkersFeature
 import SessionsFeature
@@ -27,10 +28,7 @@ package struct ChaosSession: Sendable {
         var profile = PullProfile(name: name, host: "chaos", subsystems: Self.subsystems)
         (profile.slots, profile.lesson) = (20, String(name.prefix { $0 != "." }))
         let loop = PullLoop(client, profile) { try await handle($0, $1, curl) }
-        let result: Result<Void, any Error>
-        do { result = .success(try await loop.run()) } catch { result = .failure(error) }
-        await curl.close()
-        try result.get()
+        try await withCleanup(loop.run, cleanup: curl.close)
     }
 
     private func handle(_ job: JSONValue, _ lease: PullLoop.Lease, _ curl: CurlMulti) async throws {

@@ -346,7 +346,7 @@ final class Injector: Sendable {
             ]))
         try await chaosEventually("libClockShift.so to be loaded in \(supervisor.name)") {
             guard let id = supervisor.processID else { return false }
-            return ProcessStatus.read("/proc/\(id)/maps")?.contains("libClockShift") ?? false
+            return (try? readText("/proc/\(id)/maps"))?.contains("libClockShift") ?? false
         }
         let process = supervisor.process
         try await Task.sleep(for: length)

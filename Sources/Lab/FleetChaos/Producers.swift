@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import FleetStack
 import Logging
 import PostgresClient
 import Synchronization
@@ -75,22 +76,18 @@ struct Producers: Sendable {
         try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask { try await producer.run() }
             group.addTask { try await pool.run() }
-            let result: Result<Void, any Error>
-            do {
+            try await withCleanup {
                 try await withThrowingTaskGroup(of: Void.self) { lanes in
                     for lane in 0..<Self.lanes {
                         lanes.addTask { try await enqueue(lane, span, delay, producer, pool) }
                     }
                     for try await _ in lanes {}
                 }
-                result = .success(())
-            } catch {
-                result = .failure(error)
+            } cleanup: {
+                await producer.close()
+                await pool.close()
+                for try await _ in group {}
             }
-            await producer.close()
-            await pool.close()
-            for try await _ in group {}
-            try result.get()
         }
     }
 

@@ -1,3 +1,4 @@
+import FleetStack
 import FoundationEssentials
 import Synchronization
 
@@ -18,7 +19,7 @@ final class ResourceSampler: Sendable {
     }
 
     private static func sample(_ name: String, _ id: Int32, at now: Duration) -> Footprint.Sample? {
-        guard let status = ProcessStatus.read("/proc/\(id)/status") else { return nil }
+        guard let status = try? readText("/proc/\(id)/status") else { return nil }
         func number(_ name: String) -> Int {
             let line = status.split(separator: "\n").first { $0.hasPrefix(name) }
             return line?.split(whereSeparator: { $0 == "\t" || $0 == " " }).dropFirst().first.flatMap { Int($0) } ?? 0

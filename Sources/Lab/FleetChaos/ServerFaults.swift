@@ -38,7 +38,7 @@ extension Injector {
     private func refuseLogins(for length: Duration) async throws -> String {
         let broker = stack.broker
         func count() -> Int {
-            (ProcessStatus.read(broker.logFile) ?? "").split(separator: "\n").count {
+            ((try? readText(broker.logFile)) ?? "").split(separator: "\n").count {
                 $0.contains("invalid credentials")
             }
         }
@@ -63,7 +63,7 @@ extension Injector {
             _ = try await stack.broker.control(["close_all_connections", "chaos"])
         }
         func count() -> Int {
-            (ProcessStatus.read(stack.broker.logFile) ?? "").split(separator: "\n")
+            ((try? readText(stack.broker.logFile)) ?? "").split(separator: "\n")
                 .count { $0.contains("delivery acknowledgement") || $0.contains("acknowledgement timed out") }
         }
         let before = count()
@@ -78,15 +78,12 @@ extension Injector {
     }
 
     private func freeze(_ node: PrivateBroker, for length: Duration) async throws -> String {
-        let result: Result<Void, any Error>
-        do {
+        try await withCleanup {
             try await node.pause()
-            result = .success(try await Task.sleep(for: length))
-        } catch {
-            result = .failure(error)
+            try await Task.sleep(for: length)
+        } cleanup: {
+            try node.resume()
         }
-        try node.resume()
-        try result.get()
         return "\(node.nodeName) stopped for \(length.milliseconds) ms"
     }
 
@@ -153,17 +150,13 @@ extension Injector {
         _ node: PrivateBroker, of cluster: PrivateCluster, silently: Bool, for length: Duration
     ) async throws -> String {
         let others = cluster.nodes.filter { $0.nodeName != node.nodeName }
-        let result: Result<(stopped: Int, seen: String), any Error>
-        do {
+        let (stopped, seen) = try await withCleanup {
             for other in others { try await PrivateNetwork.cut(node, other, silently: silently) }
             try await Task.sleep(for: length)
-            result = .success(
-                (try await PrivateNetwork.packetsBlocked(), try await node.control(["eval", "nodes()."])))
-        } catch {
-            result = .failure(error)
+            return (try await PrivateNetwork.packetsBlocked(), try await node.control(["eval", "nodes()."]))
+        } cleanup: {
+            try await PrivateNetwork.restore()
         }
-        try await PrivateNetwork.restore()
-        let (stopped, seen) = try result.get()
         guard stopped > 0 else { throw ChaosError("no packet was blocked between \(node.nodeName) and the others") }
         guard silently || others.allSatisfy({ !seen.contains($0.nodeName) }) else {
             throw ChaosError("\(node.nodeName) was still connected to \(seen)")
@@ -335,7 +328,7 @@ extension Injector {
             guard (try? await stack.database.psql("select 1")) != nil else { return false }
             return (try? await observer.epoch()) != nil
         }
-        let log = ProcessStatus.read(stack.database.logFile) ?? ""
+        let log = (try? readText(stack.database.logFile)) ?? ""
         guard log.contains("No space left on device") else {
             throw ChaosError("the database's log does not mention a full disk")
         }

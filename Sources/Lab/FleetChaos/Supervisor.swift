@@ -109,7 +109,7 @@ final class Supervisor: Sendable {
     var processID: Int32? { state.withLock { $0.child.flatMap { $0.isRunning ? $0.processID : nil } } }
     var ends: [Exit] { state.withLock { $0.ends } }
     /// Whether the current process, a Swift worker, has logged that it is ready.
-    var hasServed: Bool { (ProcessStatus.read(logFile) ?? "").contains("\(process) serves") }
+    var hasServed: Bool { ((try? readText(logFile)) ?? "").contains("\(process) serves") }
 
     /// Keeps a process running until ``close(grace:)``.
     func run() async throws {
@@ -134,7 +134,7 @@ final class Supervisor: Sendable {
                 continue
             }
             let status = await child.exitStatus()
-            let log = if case .exited(1...) = status { ProcessStatus.read(logFile) ?? "" } else { "" }
+            let log = if case .exited(1...) = status { (try? readText(logFile)) ?? "" } else { "" }
             let wasReady = status == .exited(69) && log.contains("\(process) serves")
             let isForLease =
                 status == .exited(70)

@@ -14,8 +14,6 @@ import NIOCore
 ///     500                    no effect
 ///     500                    the effect was applied, but the caller does not know it and must repeat the request
 ///     200                    the effect was applied
-/// GET /counts[?keys=1]   the counts so far
-/// GET /health            200 when it listens
 /// ```
 ///
 /// An effect is applied once per key, as payment providers do with an `Idempotency-Key`. `raw` counts the requests that reached
@@ -52,27 +50,24 @@ package struct DemoTarget: Sendable {
     /// The number of connections that can wait to be accepted, since a fleet connects in bursts.
     package static let backlog = 2048
 
-    private let host: String
-    private let port: Int
     private let ledger: EffectLedger
 
-    /// - Parameters:
-    ///   - port: 0 for any free port, which `run` reports.
-    ///   - seed: the same seed gives the same outcome to the n-th request with a key, in any order of requests.
+    /// - Parameter seed: the same seed gives the same outcome to the n-th request with a key, in any order of requests.
     /// - Precondition: the shares are not negative and their sum is at most 1, and the latency is not negative.
-    package init(host: String = "127.0.0.1", port: Int = 0, seed: UInt64, behaviour: Behaviour = Behaviour()) {
+    package init(seed: UInt64, behaviour: Behaviour = Behaviour()) {
         let shares = [behaviour.failures, behaviour.throttled, behaviour.failuresAfterEffect]
         precondition(shares.allSatisfy { $0 >= 0 } && shares.reduce(0, +) <= 1, "the sum of the shares is at most 1")
         precondition(
             behaviour.latencyMilliseconds.lowerBound >= 0 && behaviour.maxKeys > 0,
             "the latency or the number of keys is invalid")
-        self.host = host
-        self.port = port
         ledger = EffectLedger(seed: seed, behaviour: behaviour)
     }
 
     /// The counts so far.
-    package var counts: DemoCounts { ledger.counts(withKeys: false) }
+    package var counts: DemoCounts { ledger.counts }
+
+    /// The keys whose effect was applied.
+    package var appliedKeys: Set<String> { ledger.appliedKeys }
 
     /// Runs until the service group shuts down gracefully, which lets current requests finish, or until its task is cancelled,
     /// which does not.
@@ -84,7 +79,7 @@ package struct DemoTarget: Sendable {
         logger.logLevel = .critical
         let application = Application(
             router: makeRouter(),
-            configuration: ApplicationConfiguration(address: .hostname(host, port: port), backlog: Self.backlog),
+            configuration: ApplicationConfiguration(address: .hostname("127.0.0.1", port: 0), backlog: Self.backlog),
             onServerRunning: { channel in
                 // A server that listens always has a port.
                 onReady(channel.localAddress?.port ?? 0)
@@ -94,12 +89,8 @@ package struct DemoTarget: Sendable {
 
     private func makeRouter() -> Router<BasicRequestContext> {
         let router = Router()
-        router.get("health") { _, _ in "ok\n" }
         router.get("page") { _, _ in
             EditedResponse(headers: [.contentType: "text/html"], response: "<title>Hello from the demo</title>")
-        }
-        router.get("counts") { [ledger] request, _ in
-            CountsAnswer(counts: ledger.counts(withKeys: request.uri.queryParameters["keys"] == "1"))
         }
         router.post("effect") { [ledger] request, _ in
             // Read the body, so that the connection can be reused. A larger body is answered with 413.
@@ -139,12 +130,6 @@ package struct DemoTarget: Sendable {
             status: status, headers: [.contentType: "text/plain; charset=utf-8"],
             body: .init(byteBuffer: ByteBuffer(string: text)))
     }
-}
-
-/// The counts as a JSON response. A separate type, so that `DemoCounts` does not depend on the HTTP framework.
-private struct CountsAnswer: ResponseEncodable {
-    let counts: DemoCounts
-    func encode(to encoder: any Encoder) throws { try counts.encode(to: encoder) }
 }
 
 extension HTTPField.Name {

@@ -2,42 +2,17 @@ import FleetModel
 import Synchronization
 
 /// The counts of a target since its start.
-package struct DemoCounts: Codable, Sendable, Equatable {
+package struct DemoCounts: Sendable {
     /// Requests with a key, except those answered with 507.
-    package var requests: Int
+    package var requests = 0
     /// Keys whose effect was applied.
-    package var effects: Int
+    package var effects = 0
     /// Requests that reached the effect.
-    package var raw: Int
+    package var raw = 0
     /// `raw - effects`: requests whose effect was already applied.
-    package var repeats: Int
-    package var failures500: Int
-    package var throttled429: Int
-    /// How many requests of each key reached the effect. Only with `?keys=1`.
-    package var keys: [String: Int]?
-
-    private enum CodingKeys: String, CodingKey {
-        case requests
-        case effects
-        case raw
-        case repeats
-        case keys
-        case failures500 = "failures_500"
-        case throttled429 = "throttled_429"
-    }
-
-    package init(
-        requests: Int = 0, effects: Int = 0, raw: Int = 0, repeats: Int = 0, failures500: Int = 0,
-        throttled429: Int = 0, keys: [String: Int]? = nil
-    ) {
-        self.requests = requests
-        self.effects = effects
-        self.raw = raw
-        self.repeats = repeats
-        self.failures500 = failures500
-        self.throttled429 = throttled429
-        self.keys = keys
-    }
+    package var repeats = 0
+    package var failures500 = 0
+    package var throttled429 = 0
 }
 
 /// The decision about one request.
@@ -115,13 +90,9 @@ final class EffectLedger: Sendable {
         }
     }
 
-    func counts(withKeys: Bool) -> DemoCounts {
-        state.withLock { state in
-            var counts = state.counts
-            if withKeys { counts.keys = state.entries.filter { $0.value.raw > 0 }.mapValues { Int($0.raw) } }
-            return counts
-        }
-    }
+    var counts: DemoCounts { state.withLock { $0.counts } }
+
+    var appliedKeys: Set<String> { state.withLock { Set($0.entries.filter { $0.value.raw > 0 }.keys) } }
 
     /// Depends only on the seed, the key and the attempt. So the order of requests does not change the outcomes.
     private func decide(_ key: String, _ attempt: UInt32) -> Attempt {

@@ -181,16 +181,11 @@ package func withBenchStack<Value>(
     options.databasePrefix = databasePrefix
     options.databaseSettings = databaseSettings
     let stack = try await Stack.up(options)
-    let result: Result<Value, any Error>
-    do {
-        let environment = stack.environment.merging(settings) { $1 }
-        let loaded = try FleetConfiguration(environment: environment.merging(["GAIA_LOG_LEVEL": "warning"]) { $1 })
-        let fleet = try Fleet(environment: environment, logs: "\(stack.directory)/logs")
-        result = .success(try await body(loaded, fleet, stack))
-    } catch {
-        result = .failure(error)
+    return try await withCleanup {
+        let fleet = try Fleet(environment: stack.environment.merging(settings) { $1 }, logs: "\(stack.directory)/logs")
+        return try await body(fleet.configuration(), fleet, stack)
+    } cleanup: {
+        try await stack.down(remove: true)
+        Progress.shared.clear()
     }
-    try await stack.down(remove: true)
-    Progress.shared.clear()
-    return try result.get()
 }

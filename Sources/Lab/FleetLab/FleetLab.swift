@@ -17,16 +17,6 @@ package func checkCounts(_ counts: Int..., orZero optional: Int = 0) throws {
     }
 }
 
-/// Runs `cleanup` also if `body` throws.
-package func withCleanup<Value>(_ body: () async throws -> Value, cleanup: () async throws -> Void) async throws
-    -> Value
-{
-    let result: Result<Value, any Error>
-    do { result = .success(try await body()) } catch { result = .failure(error) }
-    try await cleanup()
-    return try result.get()
-}
-
 /// Runs `body` in a task that SIGINT and SIGTERM cancel, so that it can clean up. A second signal ends the process.
 package func endingOnSignal<Value: Sendable>(_ body: @escaping @Sendable () async throws -> Value) async throws -> Value
 {

@@ -26,6 +26,16 @@ func polling<Value>(
     }
 }
 
+/// Runs `cleanup` also if `body` throws.
+package func withCleanup<Value>(
+    isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value, cleanup: () async throws -> Void
+) async throws -> Value {
+    let result: Result<Value, any Error>
+    do { result = .success(try await body()) } catch { result = .failure(error) }
+    try await cleanup()
+    return try result.get()
+}
+
 /// Starts a thread for code that blocks in system calls for a long time.
 func startThread(_ name: String, _ body: @escaping @Sendable () -> Void) throws {
     do { try SystemThread.start(name, body) } catch {
@@ -34,11 +44,7 @@ func startThread(_ name: String, _ body: @escaping @Sendable () -> Void) throws 
 }
 
 /// The system's message for an error number.
-func errorText(_ code: Int32) -> String {
-    var buffer = [CChar](repeating: 0, count: 256)
-    guard strerror_r(code, &buffer, buffer.count) == 0 else { return "error \(code)" }
-    return String(decoding: buffer.prefix { $0 != 0 }.map(UInt8.init(bitPattern:)), as: UTF8.self)
-}
+func errorText(_ code: Int32) -> String { String(cString: strerror(code)) }
 
 extension Duration {
     /// Whole milliseconds, rounded up, as poll(2) takes them.

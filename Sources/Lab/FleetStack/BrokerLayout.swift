@@ -9,8 +9,8 @@ struct BrokerRecord: PrivateServerRecord {
     let amqpPort: UInt16
     let amqpsPort: UInt16
     let managementPort: UInt16
-    /// The port for Prometheus; nil if an earlier version created the directory without one.
-    let metricsPort: UInt16?
+    /// The port for Prometheus.
+    let metricsPort: UInt16
     let mapperPort: UInt16
     let distributionPort: UInt16
     let password: String
@@ -18,9 +18,7 @@ struct BrokerRecord: PrivateServerRecord {
     let management: Bool
     let tls: Bool
     let settings: [String: String]
-    let plugins: [String]
     let detached: Bool
-    let prefix: String
     /// nil for a single node.
     let membership: ClusterMembership?
 
@@ -29,8 +27,7 @@ struct BrokerRecord: PrivateServerRecord {
 
     /// The ports that the node listens on. Ports of disabled plugins are not included, since another process may use them.
     var ports: [UInt16] {
-        [amqpPort, distributionPort] + (tls ? [amqpsPort] : [])
-            + (management ? [managementPort] + [metricsPort].compactMap { $0 } : [])
+        [amqpPort, distributionPort] + (tls ? [amqpsPort] : []) + (management ? [managementPort, metricsPort] : [])
     }
 
     /// The Erlang node name.
@@ -41,34 +38,21 @@ struct BrokerRecord: PrivateServerRecord {
         options.membership = record.membership
         self.init(
             options,
-            ports: [record.amqpPort, record.amqpsPort, record.managementPort, record.distributionPort]
-                + [record.metricsPort].compactMap { $0 },
+            ports: [
+                record.amqpPort, record.amqpsPort, record.managementPort, record.distributionPort, record.metricsPort,
+            ],
             mapperPort: record.mapperPort,
             secrets: BrokerSecrets(password: record.password, cookie: record.cookie)
         )
     }
 
-    func options(directory: String) -> PrivateBroker.Options {
-        var options = PrivateBroker.Options(
-            directory: directory,
-            management: management,
-            tls: tls,
-            settings: settings,
-            plugins: plugins,
-            detached: detached,
-            prefix: prefix
-        )
-        options.membership = membership
-        return options
-    }
-
-    /// - Parameter ports: the node's own ports: ``portCount``, or one less without ``metricsPort``.
+    /// - Parameter ports: the node's own ports, ``portCount`` of them.
     init(_ options: PrivateBroker.Options, ports: [UInt16], mapperPort: UInt16, secrets: BrokerSecrets) {
         amqpPort = ports[0]
         amqpsPort = ports[1]
         managementPort = ports[2]
         distributionPort = ports[3]
-        metricsPort = ports.count > 4 ? ports[4] : nil
+        metricsPort = ports[4]
         self.mapperPort = mapperPort
         password = secrets.password
         cookie = secrets.cookie
@@ -76,9 +60,7 @@ struct BrokerRecord: PrivateServerRecord {
         management = options.management
         tls = options.tls
         settings = options.settings
-        plugins = options.plugins
         detached = options.detached
-        prefix = options.prefix
     }
 }
 
@@ -138,13 +120,6 @@ struct BrokerLayout: Sendable {
     let account: Account?
     let record: BrokerRecord
 
-    init(_ directory: StateDirectory, _ package: BrokerPackage, _ account: Account?, _ record: BrokerRecord) {
-        self.directory = directory
-        self.package = package
-        self.account = account
-        self.record = record
-    }
-
     var outputLog: String { directory.file("output.log") }
     var nodeLog: String { "\(node)/log/broker.log" }
     var authority: TestAuthority { TestAuthority(directory: directory.file("tls")) }
@@ -155,12 +130,12 @@ struct BrokerLayout: Sendable {
     private var logins: String { "\(node)/logins.json" }
 
     /// Writes all files except the data.
-    func write(_ options: PrivateBroker.Options) throws {
+    func write() throws {
         for path in [node, "\(node)/data", "\(node)/log"] { try makeDirectory(path, mode: 0o700, owner: account) }
-        try writeHome(plugins(options))
+        try writeHome()
         try writeFile("\(node)/.erlang.cookie", record.cookie, mode: 0o400, owner: account)
-        try writeFile("\(node)/rabbitmq.conf", configuration(options), mode: 0o600, owner: account)
-        let enabled = plugins(options).joined(separator: ",")
+        try writeFile("\(node)/rabbitmq.conf", configuration(), mode: 0o600, owner: account)
+        let enabled = plugins.joined(separator: ",")
         try writeFile("\(node)/enabled_plugins", "[\(enabled)].\n", mode: 0o600, owner: account)
         // The file is empty but must exist. Otherwise the scripts read the system's file.
         try writeFile("\(node)/env.conf", "", mode: 0o600, owner: account)
@@ -181,13 +156,10 @@ struct BrokerLayout: Sendable {
     /// Later starts must not import the logins again, because that would undo changes to them.
     func forgetLogins() { unlink(logins) }
 
-    private func plugins(_ options: PrivateBroker.Options) -> [String] {
-        guard options.management else { return options.plugins }
-        return options.plugins + ["rabbitmq_management"] + (record.metricsPort == nil ? [] : ["rabbitmq_prometheus"])
-    }
+    private var plugins: [String] { record.management ? ["rabbitmq_management", "rabbitmq_prometheus"] : [] }
 
     /// Creates a RabbitMQ home directory of links. The package's scripts, when run from here, load the plugins from here.
-    private func writeHome(_ plugins: [String]) throws {
+    private func writeHome() throws {
         try makeDirectory(home, mode: 0o755)
         for name in ["sbin", "escript"] { try makeLink("\(home)/\(name)", to: "\(package.home)/\(name)") }
         let pluginDirectory = "\(home)/plugins"
@@ -205,7 +177,7 @@ struct BrokerLayout: Sendable {
         }
     }
 
-    private func configuration(_ options: PrivateBroker.Options) -> String {
+    private func configuration() -> String {
         var lines = [
             "listeners.tcp.default": "127.0.0.1:\(record.amqpPort)",
             "default_user": PrivateBroker.user,
@@ -227,15 +199,13 @@ struct BrokerLayout: Sendable {
             "log.console": "false",
         ]
         if access(logins, F_OK) == 0 { lines["load_definitions"] = logins }
-        if options.management {
+        if record.management {
             lines["management.tcp.ip"] = "127.0.0.1"
             lines["management.tcp.port"] = "\(record.managementPort)"
-            if let port = record.metricsPort {
-                lines["prometheus.tcp.ip"] = "127.0.0.1"
-                lines["prometheus.tcp.port"] = "\(port)"
-            }
+            lines["prometheus.tcp.ip"] = "127.0.0.1"
+            lines["prometheus.tcp.port"] = "\(record.metricsPort)"
         }
-        if options.tls {
+        if record.tls {
             lines["listeners.ssl.default"] = "127.0.0.1:\(record.amqpsPort)"
             lines["ssl_options.cacertfile"] = authority.authority
             lines["ssl_options.certfile"] = authority.server
@@ -256,7 +226,7 @@ struct BrokerLayout: Sendable {
             // RabbitMQ recommends this for quorum queues: nodes in a minority pause.
             lines["cluster_partition_handling"] = "pause_minority"
         }
-        lines.merge(options.settings) { $1 }
+        lines.merge(record.settings) { $1 }
         return lines.sorted { $0.key < $1.key }.map { "\($0.key) = \($0.value)\n" }.joined()
     }
 

@@ -7,7 +7,7 @@ import Synchronization
 
 /// A child process.
 ///
-/// By default it ends with this process, even if this process is killed. One thread per child waits in poll(2) and collects its
+/// It ends with this process, even if this process is killed. One thread per child waits in poll(2) and collects its
 /// output and its exit status. So no child stays a zombie, and no signal is sent to an id that the system may have reused.
 package final class ChildProcess: Sendable {
     /// Where the child's standard output and standard error go. Its standard input is empty.
@@ -44,9 +44,10 @@ package final class ChildProcess: Sendable {
         var status: ExitStatus?
         var waiters: [UInt64: CheckedContinuation<ExitStatus?, Never>] = [:]
         var waiterCount: UInt64 = 0
+        /// Both streams, in order of arrival.
         var output: [UInt8] = []
-        /// Which parts of `output` came from standard output. The others came from standard error.
-        var stretches: [(isOutput: Bool, range: Range<Int>)] = []
+        var standardOutput: [UInt8] = []
+        var standardError: [UInt8] = []
         var isTruncated = false
     }
 
@@ -68,7 +69,6 @@ package final class ChildProcess: Sendable {
     ///   - environment: the whole environment; nil for that of this process.
     ///   - directory: its working directory; nil for that of this process.
     ///   - output: where standard output and standard error go.
-    ///   - diesWithParent: whether it is killed when this process ends for any reason.
     ///   - ownSession: whether it gets its own session, so that Ctrl-C in the terminal does not reach it.
     ///   - user: the user to run it as, which is possible only for root; nil for the current user.
     /// - Throws: ``StackError``.
@@ -78,7 +78,6 @@ package final class ChildProcess: Sendable {
         environment: [String: String]? = nil,
         directory: String? = nil,
         output: Output = .inherit,
-        diesWithParent: Bool = true,
         ownSession: Bool = false,
         user: String? = nil
     ) throws -> ChildProcess {
@@ -96,7 +95,7 @@ package final class ChildProcess: Sendable {
                 environment: environment ?? ProcessInfo.processInfo.environment,
                 directory: directory,
                 ownSession: ownSession,
-                parentDeathSignal: diesWithParent ? SIGKILL : 0,
+                parentDeathSignal: SIGKILL,
                 account: account
             ),
             output: output
@@ -198,10 +197,10 @@ package final class ChildProcess: Sendable {
     package var capturedOutput: String { state.withLock { String(decoding: $0.output, as: UTF8.self) } }
 
     /// The part of ``capturedOutput`` from standard output.
-    package var standardOutput: String { part(isOutput: true) }
+    package var standardOutput: String { state.withLock { String(decoding: $0.standardOutput, as: UTF8.self) } }
 
     /// The part of ``capturedOutput`` from standard error.
-    package var standardError: String { part(isOutput: false) }
+    package var standardError: String { state.withLock { String(decoding: $0.standardError, as: UTF8.self) } }
 
     /// Whether some output was dropped; see ``captureBytesMax``.
     package var isOutputTruncated: Bool { state.withLock { $0.isTruncated } }
@@ -214,14 +213,6 @@ package final class ChildProcess: Sendable {
             return ended ? false : nil
         }
         return found ?? false
-    }
-
-    private func part(isOutput: Bool) -> String {
-        state.withLock { state in
-            var bytes: [UInt8] = []
-            for stretch in state.stretches where stretch.isOutput == isOutput { bytes += state.output[stretch.range] }
-            return String(decoding: bytes, as: UTF8.self)
-        }
     }
 
     private func nextStatus(within limit: Duration?) async -> ExitStatus? {
@@ -302,16 +293,10 @@ extension ChildProcess {
                 return errno == EAGAIN
             }
             state.withLock { state in
-                let start = state.output.count
-                let kept = min(count, Self.captureBytesMax - start)
-                state.isTruncated = state.isTruncated || kept < count
-                guard kept > 0 else { return }
-                state.output += buffer[..<kept]
-                if let last = state.stretches.last, last.isOutput == isOutput {
-                    state.stretches[state.stretches.count - 1].range = last.range.lowerBound..<start + kept
-                } else {
-                    state.stretches.append((isOutput, start..<start + kept))
-                }
+                let kept = buffer.prefix(min(count, Self.captureBytesMax - state.output.count))
+                state.isTruncated = state.isTruncated || kept.count < count
+                state.output += kept
+                if isOutput { state.standardOutput += kept } else { state.standardError += kept }
             }
         }
     }

@@ -2,31 +2,29 @@ import FoundationEssentials
 import Glibc
 import Spawning
 
-/// A program to run until it ends.
+/// A server, or a program to run until it ends.
 struct Command: Sendable {
     var executable: String
     var arguments: [String]
-    var environment: [String: String]
-    var directory: String = "/"
+    var environment = plainEnvironment
+    var directory: String
     var account: Account?
-    var deadline: Duration = .seconds(300)
+
+    /// - Parameter parentDeathSignal: what the kernel sends it when this process ends; 0 for nothing.
+    func start(output: ChildProcess.Output, parentDeathSignal: Int32) throws -> ChildProcess {
+        // It has its own session, because Ctrl-C must reach only this process, which then stops the servers in order.
+        let description = ChildDescription(
+            executable: executable, arguments: arguments, environment: environment, directory: directory,
+            ownSession: true, parentDeathSignal: parentDeathSignal, account: account)
+        return try ChildProcess.start(description, output: output)
+    }
 
     /// Runs the program and returns its standard output.
     ///
     /// - Throws: ``StackError`` with its standard error if it failed.
     func run() async throws -> String {
-        let child = try ChildProcess.start(
-            ChildDescription(
-                executable: executable,
-                arguments: arguments,
-                environment: environment,
-                directory: directory,
-                ownSession: true,
-                parentDeathSignal: SIGKILL,
-                account: account
-            ),
-            output: .capture
-        )
+        let deadline = Duration.seconds(300)
+        let child = try start(output: .capture, parentDeathSignal: SIGKILL)
         let name = executable.split(separator: "/").last.map(String.init) ?? executable
         guard let status = await child.exitStatus(within: deadline) else {
             try child.signal(SIGKILL)

@@ -11,6 +11,7 @@ struct DatabaseRecord: PrivateServerRecord {
     let settings: [String: String]
     let detached: Bool
     let prefix: String
+    let logDirectory: String?
 
     init(_ options: PrivateDatabase.Options, port: UInt16, password: String) {
         self.port = port
@@ -18,14 +19,11 @@ struct DatabaseRecord: PrivateServerRecord {
         settings = options.settings
         detached = options.detached
         prefix = options.prefix
+        logDirectory = options.logDirectory
     }
 
     init(_ options: PrivateDatabase.Options, keeping record: DatabaseRecord) {
         self.init(options, port: record.port, password: record.password)
-    }
-
-    func options(directory: String) -> PrivateDatabase.Options {
-        PrivateDatabase.Options(directory: directory, settings: settings, detached: detached, prefix: prefix)
     }
 }
 
@@ -43,13 +41,6 @@ struct DatabaseLayout: Sendable {
     let account: Account?
     let record: DatabaseRecord
 
-    init(_ directory: StateDirectory, _ package: DatabasePackage, _ account: Account?, _ record: DatabaseRecord) {
-        self.directory = directory
-        self.package = package
-        self.account = account
-        self.record = record
-    }
-
     var log: String { directory.file("output.log") }
 
     private var data: String { directory.file("data") }
@@ -57,16 +48,14 @@ struct DatabaseLayout: Sendable {
     private var configuration: String { directory.file("postgresql.conf") }
 
     /// Creates the data directory, with the recorded password for the user `gaia`. Removes an incomplete one first.
-    ///
-    /// - Parameter logDirectory: see ``PrivateDatabase/Options/logDirectory``.
-    func makeCluster(logDirectory: String?) async throws {
+    func makeCluster() async throws {
         let passwordFile = directory.file("password")
         try StateDirectory(data).remove()
         try makeDirectory(data, mode: 0o700, owner: account)
         try writeFile(passwordFile, record.password, mode: 0o600, owner: account)
         defer { unlink(passwordFile) }
         var log: [String] = []
-        if let logDirectory {
+        if let logDirectory = record.logDirectory {
             log = ["--waldir", try makeEmptyLog(in: logDirectory), "--wal-segsize", "1"]
         }
         _ = try await command(
@@ -96,11 +85,11 @@ struct DatabaseLayout: Sendable {
 
     /// Takes the data of another server. The old data move to its directory, because deleting them takes time. Both servers
     /// must be stopped.
-    func takeData(of other: DatabaseLayout, logDirectory: String?) async throws {
+    func takeData(of other: DatabaseLayout) async throws {
         for (from, to) in [(data, other.directory.file("replaced")), (other.data, data)] where rename(from, to) != 0 {
             throw systemError("Cannot rename \(from) to \(to)")
         }
-        guard let logDirectory else { return }
+        guard let logDirectory = record.logDirectory else { return }
         let (inside, outside) = ("\(data)/pg_wal", try makeEmptyLog(in: logDirectory))
         _ = try await command("/bin/cp", ["--recursive", "\(inside)/.", outside]).run()
         try StateDirectory(inside).remove()
@@ -114,7 +103,7 @@ struct DatabaseLayout: Sendable {
     }
 
     /// Writes the whole configuration. The file from initdb is not used.
-    func write(_ options: PrivateDatabase.Options) throws {
+    func write() throws {
         try makeDirectory(socket, mode: 0o755, owner: account)
         // The path of a socket can have at most 107 bytes. If it is longer, the server has only TCP.
         let fits = "\(socket)/.s.PGSQL.\(record.port)".utf8.count <= 107
@@ -139,7 +128,7 @@ struct DatabaseLayout: Sendable {
             "log_line_prefix": "'%m [%p] %q%a '",
             "log_lock_waits": "on",
         ]
-        lines.merge(options.settings) { $1 }
+        lines.merge(record.settings) { $1 }
         let text = lines.sorted { $0.key < $1.key }.map { "\($0.key) = \($0.value)\n" }.joined()
         try writeFile(configuration, text, mode: 0o644)
     }
@@ -176,13 +165,7 @@ struct DatabaseLayout: Sendable {
     }
 
     private func command(_ executable: String, _ arguments: [String]) -> Command {
-        Command(
-            executable: executable,
-            arguments: arguments,
-            environment: Command.plainEnvironment,
-            // The server changes to this directory anyway, and leftover processes are found by it.
-            directory: data,
-            account: account
-        )
+        // The server changes to this directory anyway, and leftover processes are found by it.
+        Command(executable: executable, arguments: arguments, directory: data, account: account)
     }
 }

@@ -3,7 +3,7 @@ import Glibc
 import Spawning
 
 /// A file's text. Also for /proc, whose files have no size.
-func readText(_ path: String) throws -> String {
+package func readText(_ path: String) throws -> String {
     let descriptor = open(path, O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else { throw systemError("Cannot read \(path)") }
     defer { close(descriptor) }

@@ -7,7 +7,7 @@ struct BrokerPackage: Sendable {
     let erl: String
     let epmd: String
 
-    static func locate(prefix: String) throws -> BrokerPackage {
+    static func locate(prefix: String = "/usr") throws -> BrokerPackage {
         // Debian's scripts are links into the versioned home directory, which has all other files.
         let script = "\(prefix)/lib/rabbitmq/bin/rabbitmq-server"
         let erl = "\(prefix)/bin/erl"

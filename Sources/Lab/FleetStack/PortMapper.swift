@@ -19,20 +19,11 @@ struct PortMapper: Sendable {
     /// Starts it unless it runs. It is ready when this returns.
     func start() async throws {
         guard !isAlive else { return }
-        let child = try processes.start(
-            Self.name,
-            ChildDescription(
-                executable: package.epmd,
-                // Without -daemon it stays in the foreground.
-                arguments: ["-address", "127.0.0.1", "-port", "\(port)"],
-                environment: Command.plainEnvironment,
-                directory: processes.directory.path,
-                ownSession: true,
-                parentDeathSignal: detached ? 0 : SIGKILL,
-                account: account
-            ),
-            log: log
-        )
+        // Without -daemon it stays in the foreground.
+        let command = Command(
+            executable: package.epmd, arguments: ["-address", "127.0.0.1", "-port", "\(port)"],
+            directory: processes.directory.path, account: account)
+        let child = try processes.start(Self.name, command, parentDeathSignal: detached ? 0 : SIGKILL, log: log)
         let serves: Bool? = try await polling(within: .seconds(20)) {
             guard child.isRunning else { return false }
             return try await offPool { Probe.accepts(port, limit: .seconds(1)) } ? true : nil

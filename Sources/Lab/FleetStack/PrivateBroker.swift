@@ -10,7 +10,7 @@ import Spawning
 /// A node boots in about 3 s on two idle cores, compared with 9 s as the package starts it. The reasons: it loads only the
 /// plugins that it needs, and its threads spin for a moment before they sleep. Measure it with `time ./gaia stack up`.
 package final class PrivateBroker: Sendable, PrivateServer {
-    package struct Options: Sendable, PrivateServerOptions {
+    package struct Options: Sendable {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
         package var directory: String
         /// Whether to run the management and Prometheus plugins. Without them, ``PrivateBroker/createVirtualHost(_:)`` is much
@@ -20,14 +20,8 @@ package final class PrivateBroker: Sendable, PrivateServer {
         package var tls: Bool
         /// Settings for rabbitmq.conf. They override the defaults.
         package var settings: [String: String]
-        /// More plugins to enable.
-        package var plugins: [String]
         /// Whether the node keeps running when this process ends.
         package var detached: Bool
-        /// Where packages are installed.
-        package var prefix: String
-        /// How long the start may take. The default is much longer than usual, for machines under load.
-        package var startLimit: Duration
         /// The cluster that the node belongs to; nil for a single node.
         var membership: ClusterMembership?
 
@@ -36,25 +30,18 @@ package final class PrivateBroker: Sendable, PrivateServer {
             management: Bool = true,
             tls: Bool = false,
             settings: [String: String] = [:],
-            plugins: [String] = [],
-            detached: Bool = false,
-            prefix: String = "/usr",
-            startLimit: Duration = .seconds(600)
+            detached: Bool = false
         ) {
             self.directory = directory
             self.management = management
             self.tls = tls
             self.settings = settings
-            self.plugins = plugins
             self.detached = detached
-            self.prefix = prefix
-            self.startLimit = startLimit
         }
     }
 
     let layout: BrokerLayout
     let processes: ServerProcesses
-    let options: Options
     /// nil for a node of a cluster, because all nodes share one.
     private let mapper: PortMapper?
 
@@ -64,13 +51,12 @@ package final class PrivateBroker: Sendable, PrivateServer {
 
     static func account() throws -> Account? { try Account.forServer("rabbitmq", package: "rabbitmq-server") }
 
-    init(_ directory: StateDirectory, _ record: BrokerRecord, _ options: Options) throws {
-        let package = try BrokerPackage.locate(prefix: options.prefix)
+    init(_ directory: StateDirectory, _ record: BrokerRecord) throws {
+        let package = try BrokerPackage.locate()
         let account = try PrivateBroker.account()
         let processes = try ServerProcesses(directory)
-        layout = BrokerLayout(directory, package, account, record)
+        layout = BrokerLayout(directory: directory, package: package, account: account, record: record)
         self.processes = processes
-        self.options = options
         mapper =
             record.membership == nil
             ? PortMapper(
@@ -78,7 +64,7 @@ package final class PrivateBroker: Sendable, PrivateServer {
                 package: package,
                 account: account,
                 processes: processes,
-                detached: options.detached
+                detached: record.detached
             ) : nil
     }
 
@@ -97,14 +83,9 @@ package final class PrivateBroker: Sendable, PrivateServer {
     ///
     /// - Throws: ``StackError``. If the node did not start, the message has the end of its log.
     package static func start(_ options: Options) async throws -> PrivateBroker {
-        _ = try BrokerPackage.locate(prefix: options.prefix)
-        return try await startOrAttach(options)
+        _ = try BrokerPackage.locate()
+        return try await startOrAttach(in: options.directory, options)
     }
-
-    /// Attaches to a running node.
-    ///
-    /// - Throws: ``StackError`` of kind `notRunning` if none runs there.
-    package static func attach(directory path: String) throws -> PrivateBroker { try loadRunning(directory: path) }
 
     // MARK: Addresses
 
@@ -133,8 +114,7 @@ package final class PrivateBroker: Sendable, PrivateServer {
 
     /// The URL that Prometheus scrapes. Add `/detailed` or `/per-object` for metrics of each queue. nil without management.
     package var metricsURL: String? {
-        guard layout.record.management, let port = layout.record.metricsPort else { return nil }
-        return "http://127.0.0.1:\(port)/metrics"
+        layout.record.management ? "http://127.0.0.1:\(layout.record.metricsPort)/metrics" : nil
     }
 
     /// A client for the management API.
@@ -289,7 +269,7 @@ extension PrivateBroker {
         return try await startOnFreePorts(1 + BrokerRecord.portCount, in: directory) { ports in
             let own = Array(ports.dropFirst())
             return try PrivateBroker(
-                directory, BrokerRecord(options, ports: own, mapperPort: ports[0], secrets: secrets), options)
+                directory, BrokerRecord(options, ports: own, mapperPort: ports[0], secrets: secrets))
         }
     }
 
@@ -307,13 +287,15 @@ extension PrivateBroker {
         let record = layout.record
         try writeFile(layout.directory.file(BrokerRecord.fileName), try encoded(record), mode: 0o600)
         if record.tls {
-            try await layout.authority.make(serverAccount: layout.account, prefix: options.prefix)
+            try await layout.authority.make(serverAccount: layout.account)
         }
-        try layout.write(options)
+        try layout.write()
         do {
             try await mapper?.start()
-            try await awaitReady(
-                try startMainProcess(layout.nodeCommand, parentDeathSignal: SIGKILL, log: layout.outputLog))
+            let child = try processes.start(
+                Self.mainProcess, layout.nodeCommand, parentDeathSignal: record.detached ? 0 : SIGKILL,
+                log: layout.outputLog)
+            try await awaitReady(child)
             layout.forgetLogins()
         } catch {
             try await processes.end(BrokerLayout.node, by: [])
@@ -327,7 +309,7 @@ extension PrivateBroker {
         let record = layout.record
         guard try await offPool({ Probe.servesAMQP(record.amqpPort, limit: .seconds(2)) }) else { return false }
         guard let management else { return true }
-        if let port = record.metricsPort, Ports.isFree(port) { return false }
+        if Ports.isFree(record.metricsPort) { return false }
         // An error means that the plugin is not ready yet.
         return (try? await management.send("GET", "/api/whoami")) != nil
     }

@@ -23,25 +23,12 @@ package final class PrivateCluster: Sendable {
         package var settings: [String: String]
         /// Whether the nodes keep running when this process ends.
         package var detached: Bool
-        /// Where packages are installed.
-        package var prefix: String
-        /// How long the start may take.
-        package var startLimit: Duration
 
-        package init(
-            directory: String,
-            nodes: Int = 3,
-            settings: [String: String] = [:],
-            detached: Bool = false,
-            prefix: String = "/usr",
-            startLimit: Duration = .seconds(600)
-        ) {
+        package init(directory: String, nodes: Int = 3, settings: [String: String] = [:], detached: Bool = false) {
             self.directory = directory
             self.nodes = nodes
             self.settings = settings
             self.detached = detached
-            self.prefix = prefix
-            self.startLimit = startLimit
         }
     }
 
@@ -52,9 +39,10 @@ package final class PrivateCluster: Sendable {
     package let nodes: [PrivateBroker]
     private let files: ClusterDirectory
 
-    private init(_ files: ClusterDirectory, nodes: [PrivateBroker]) {
+    /// The cluster of a directory that has one, running or not.
+    init(_ files: ClusterDirectory) throws {
         self.files = files
-        self.nodes = nodes
+        nodes = try files.record.directories.map { try PrivateBroker.load(directory: files.directory.file($0)) }
     }
 
     /// Starts a cluster, or the nodes of an existing cluster that do not run. When this returns, all nodes are ready and
@@ -68,10 +56,10 @@ package final class PrivateCluster: Sendable {
                 "A cluster has \(nodeCounts.lowerBound) to \(nodeCounts.upperBound) nodes, not \(options.nodes)."
             )
         }
-        _ = try BrokerPackage.locate(prefix: options.prefix)
+        _ = try BrokerPackage.locate()
         let directory = try StateDirectory(options.directory)
-        try directory.claim(for: try Account.forServer("rabbitmq", package: "rabbitmq-server"))
-        return try await directory.withLock(within: options.startLimit) {
+        try directory.claim(for: try PrivateBroker.account())
+        return try await directory.withLock(within: startLimit) {
             guard directory.exists(ClusterRecord.fileName) else { return try await startAnew(directory, options) }
             let files = try ClusterDirectory(directory)
             guard files.record.names.count == options.nodes else {
@@ -83,34 +71,6 @@ package final class PrivateCluster: Sendable {
             }
             return try await start(files, options)
         }
-    }
-
-    /// Attaches to a cluster whose nodes all run.
-    ///
-    /// - Throws: ``StackError`` of kind `notRunning` if one does not run.
-    package static func attach(directory path: String) throws -> PrivateCluster {
-        let cluster = try load(directory: path)
-        if let missing = cluster.nodes.first(where: { !$0.isRunning }) {
-            throw StackError(
-                .notRunning,
-                "The node \(missing.nodeName) in \(path) is not running. Start it with `\(CommandName.lab) stack up`."
-            )
-        }
-        return cluster
-    }
-
-    /// The cluster of a directory, running or not.
-    static func load(directory path: String) throws -> PrivateCluster {
-        let directory = try StateDirectory(path)
-        guard directory.exists(ClusterRecord.fileName) else {
-            throw StackError(
-                .notRunning, "There is no cluster in \(path). Start one with `\(CommandName.lab) stack up --nodes 3`.")
-        }
-        let files = try ClusterDirectory(directory)
-        return PrivateCluster(
-            files,
-            nodes: try files.record.directories.map { try PrivateBroker.load(directory: directory.file($0)) }
-        )
     }
 
     // MARK: Addresses
@@ -151,35 +111,23 @@ package final class PrivateCluster: Sendable {
     }
 
     /// Starts the nodes that do not run.
-    package func startAgain(within limit: Duration = .seconds(600)) async throws {
-        try await files.directory.withLock(within: limit) {
-            _ = try await Self.boot(files) { index in
-                try await self.nodes[index].startAgain()
-                return self.nodes[index]
-            }
+    package func startAgain() async throws {
+        try await files.directory.withLock(within: startLimit) {
+            _ = try await Self.boot(files) { try await self.nodes[$0].startAgain() }
         }
     }
 
     private func end() async throws {
-        // If one node does not stop, stop the others anyway.
-        let failures = await withTaskGroup(of: (any Error)?.self) { group -> [any Error] in
-            for node in nodes {
-                group.addTask {
-                    do {
-                        try await node.stop()
-                        return nil
-                    } catch {
-                        return error
-                    }
-                }
+        try await withCleanup {
+            // If one node does not stop, this waits for the others anyway.
+            try await withThrowingTaskGroup(of: Void.self) { group in
+                for node in nodes { group.addTask { try await node.stop() } }
+                try await group.waitForAll()
             }
-            var failures: [any Error] = []
-            for await failure in group { if let failure { failures.append(failure) } }
-            return failures
+        } cleanup: {
+            try await files.mapper.end()
+            try await files.processes.endStragglers()
         }
-        try await files.mapper.end()
-        try await files.processes.endStragglers()
-        if let first = failures.first { throw first }
         try await files.processes.awaitFree([files.record.mapperPort])
         try files.processes.forgetAll()
     }
@@ -224,31 +172,30 @@ extension PrivateCluster {
     }
 
     private static func start(_ files: ClusterDirectory, _ options: Options) async throws -> PrivateCluster {
-        let nodes = try await boot(files) { index in
-            try await PrivateBroker.start(files.record.member(index, in: files.directory, options))
+        try await boot(files) {
+            _ = try await PrivateBroker.start(files.record.member($0, in: files.directory, options))
         }
-        return PrivateCluster(files, nodes: nodes)
     }
 
     /// Starts all nodes that do not run, at the same time. If no node ran before and one fails to start, stops the others.
     private static func boot(
         _ files: ClusterDirectory,
-        _ start: @escaping @Sendable (_ index: Int) async throws -> PrivateBroker
-    ) async throws -> [PrivateBroker] {
-        let isFirst = try !load(directory: files.directory.path).nodes.contains(where: \.isRunning)
+        _ start: @escaping @Sendable (_ index: Int) async throws -> Void
+    ) async throws -> PrivateCluster {
+        let isFirst = try !PrivateCluster(files).nodes.contains(where: \.isRunning)
         do {
             if !files.mapper.isAlive, isFirst { try await files.processes.endStragglers() }
             try await files.mapper.start()
-            let started = try await withThrowingTaskGroup(of: (Int, PrivateBroker).self) { group in
-                for index in files.record.names.indices { group.addTask { (index, try await start(index)) } }
-                return try await group.reduce(into: [:]) { $0[$1.0] = $1.1 }
+            try await withThrowingTaskGroup(of: Void.self) { group in
+                for index in files.record.names.indices { group.addTask { try await start(index) } }
+                for try await _ in group {}
             }
-            let nodes = started.sorted { $0.key < $1.key }.map(\.value)
             // All nodes are ready, but they may not be connected to each other yet.
-            try await awaitOnline(nodes)
-            return nodes
+            let cluster = try PrivateCluster(files)
+            try await awaitOnline(cluster.nodes)
+            return cluster
         } catch {
-            if isFirst { try await load(directory: files.directory.path).end() }
+            if isFirst { try await PrivateCluster(files).end() }
             throw error
         }
     }
@@ -360,14 +307,12 @@ struct ClusterRecord: Sendable, Codable {
     let mapperPort: UInt16
     let secrets: BrokerSecrets
     let detached: Bool
-    let prefix: String
 
     init(_ options: PrivateCluster.Options, mapperPort: UInt16, secrets: BrokerSecrets) {
         names = (1...options.nodes).map { "gaia-\($0)@localhost" }
         directories = (1...options.nodes).map { "node-\($0)" }
         self.secrets = secrets
         detached = options.detached
-        prefix = options.prefix
         self.mapperPort = mapperPort
     }
 
@@ -378,9 +323,7 @@ struct ClusterRecord: Sendable, Codable {
             directory: directory.file(directories[index]),
             management: false,
             settings: options.settings,
-            detached: options.detached,
-            prefix: options.prefix,
-            startLimit: options.startLimit
+            detached: options.detached
         )
         member.membership = ClusterMembership(name: names[index], nodes: names, secrets: secrets)
         return member
@@ -388,7 +331,7 @@ struct ClusterRecord: Sendable, Codable {
 }
 
 /// A cluster's directory, and the files and processes in it that do not belong to a single node.
-private struct ClusterDirectory: Sendable {
+struct ClusterDirectory: Sendable {
     let directory: StateDirectory
     let record: ClusterRecord
     let processes: ServerProcesses
@@ -400,8 +343,8 @@ private struct ClusterDirectory: Sendable {
         processes = try ServerProcesses(directory)
         mapper = PortMapper(
             port: record.mapperPort,
-            package: try BrokerPackage.locate(prefix: record.prefix),
-            account: try Account.forServer("rabbitmq", package: "rabbitmq-server"),
+            package: try BrokerPackage.locate(),
+            account: try PrivateBroker.account(),
             processes: processes,
             detached: record.detached
         )

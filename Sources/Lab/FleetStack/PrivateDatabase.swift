@@ -6,7 +6,7 @@ import Spawning
 ///
 /// It is as durable as a server in production: fsync is on, and a commit waits for it.
 package final class PrivateDatabase: Sendable, PrivateServer {
-    package struct Options: Sendable, PrivateServerOptions {
+    package struct Options: Sendable {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
         package var directory: String
         /// Settings for postgresql.conf. They override the defaults. Put text values in single quotes.
@@ -15,8 +15,6 @@ package final class PrivateDatabase: Sendable, PrivateServer {
         package var detached: Bool
         /// Where packages are installed.
         package var prefix: String
-        /// How long the start may take, including recovery after a kill.
-        package var startLimit: Duration
         /// A separate directory for the write-ahead log, in small segments. If nil, the log is with the data. Used only when
         /// the data directory is created.
         package var logDirectory: String?
@@ -26,7 +24,6 @@ package final class PrivateDatabase: Sendable, PrivateServer {
             settings: [String: String] = [:],
             detached: Bool = false,
             prefix: String = "/usr",
-            startLimit: Duration = .seconds(600),
             logDirectory: String? = nil
         ) {
             self.logDirectory = logDirectory
@@ -34,13 +31,11 @@ package final class PrivateDatabase: Sendable, PrivateServer {
             self.settings = settings
             self.detached = detached
             self.prefix = prefix
-            self.startLimit = startLimit
         }
     }
 
     let layout: DatabaseLayout
     let processes: ServerProcesses
-    let options: Options
 
     typealias Record = DatabaseRecord
     static let noun = "database"
@@ -48,11 +43,10 @@ package final class PrivateDatabase: Sendable, PrivateServer {
 
     static func account() throws -> Account? { try Account.forServer("postgres", package: "postgresql") }
 
-    init(_ directory: StateDirectory, _ record: DatabaseRecord, _ options: Options) throws {
-        let package = try DatabasePackage.locate(prefix: options.prefix)
-        layout = DatabaseLayout(directory, package, try PrivateDatabase.account(), record)
+    init(_ directory: StateDirectory, _ record: DatabaseRecord) throws {
+        let package = try DatabasePackage.locate(prefix: record.prefix)
+        layout = DatabaseLayout(directory: directory, package: package, account: try Self.account(), record: record)
         processes = try ServerProcesses(directory)
-        self.options = options
     }
 
     /// Starts a server, or attaches to the one that already runs in this directory. It is ready when this returns.
@@ -60,13 +54,8 @@ package final class PrivateDatabase: Sendable, PrivateServer {
     /// - Throws: ``StackError``. If the server did not start, the message has the end of its log.
     package static func start(_ options: Options) async throws -> PrivateDatabase {
         _ = try DatabasePackage.locate(prefix: options.prefix)
-        return try await startOrAttach(options)
+        return try await startOrAttach(in: options.directory, options)
     }
-
-    /// Attaches to a running server.
-    ///
-    /// - Throws: ``StackError`` of kind `notRunning` if none runs there.
-    package static func attach(directory path: String) throws -> PrivateDatabase { try loadRunning(directory: path) }
 
     // MARK: Addresses
 
@@ -212,8 +201,8 @@ extension PrivateDatabase {
         let password = randomPassword()
         return try await startOnFreePorts(1, in: directory) { ports in
             let record = DatabaseRecord(options, port: ports[0], password: password)
-            let database = try PrivateDatabase(directory, record, options)
-            try await database.layout.makeCluster(logDirectory: options.logDirectory)
+            let database = try PrivateDatabase(directory, record)
+            try await database.layout.makeCluster()
             return database
         }
     }
@@ -229,13 +218,15 @@ extension PrivateDatabase {
                 "Port \(record.port) of the database in \(layout.directory.path) is in use by another process."
             )
         }
-        try layout.write(options)
+        try layout.write()
         // The check above has shown that no server runs here. The lock files of a killed server can still say that one does:
         // its process id exists until its parent has collected it, and in a container that may never happen.
         layout.removeStaleLock()
         do {
             // SIGQUIT makes the postmaster end its children at once. SIGKILL would leave them running for a while.
-            let child = try startMainProcess(layout.serverCommand, parentDeathSignal: SIGQUIT, log: layout.log)
+            let child = try processes.start(
+                Self.mainProcess, layout.serverCommand, parentDeathSignal: record.detached ? 0 : SIGQUIT,
+                log: layout.log)
             try await awaitReady(child)
             try await makeDatabase()
         } catch {

@@ -16,21 +16,11 @@ package enum PrivatePooler {
             throw StackError(.startFailed, "The database URL needs a host and a port.")
         }
         // PgBouncer refuses to run as root.
-        let user = try Account.forServer("postgres", package: "pgbouncer") == nil ? nil : "postgres"
-        let directory = "/tmp/gaia-pgbouncer-\(UUID().uuidString)"
-        var attributes: [FileAttributeKey: Any] = [.posixPermissions: 0o700]
-        if let user { attributes[.ownerAccountName] = user }
-        try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: false)
-        try FileManager.default.setAttributes(attributes, ofItemAtPath: directory)
-        defer { try? FileManager.default.removeItem(atPath: directory) }
-        @Sendable func write(_ text: String, to name: String) throws -> String {
-            let path = "\(directory)/\(name)"
-            try text.write(toFile: path, atomically: false, encoding: .utf8)
-            try FileManager.default.setAttributes([.posixPermissions: 0o644], ofItemAtPath: path)
-            return path
-        }
-        let users = try write("\"\(server.user ?? "")\" \"\(server.password ?? "")\"\n", to: "users")
-        let (process, port) = try await listening(["pgbouncer"]) { @Sendable port in
+        let pgbouncer = TemporaryServer(
+            executable: "/usr/sbin/pgbouncer", package: "pgbouncer", sign: "listening on",
+            account: try Account.forServer("postgres", package: "pgbouncer"))
+        return try await pgbouncer.run { directory, port in
+            let (users, file) = ("\(directory)/users", "\(directory)/pgbouncer.ini")
             let settings = """
                 [databases]
                 * = host=\(host) port=\(serverPort)
@@ -42,18 +32,11 @@ package enum PrivatePooler {
                 pool_mode = \(mode.rawValue)
 
                 """
-            let file = try write(settings, to: "pgbouncer.ini")
-            return Candidate(
-                executable: "/usr/sbin/pgbouncer", arguments: [file], sign: "listening on",
-                user: user)
+            try writeFile(users, "\"\(server.user ?? "")\" \"\(server.password ?? "")\"\n", mode: 0o644)
+            try writeFile(file, settings, mode: 0o644)
+            return [file]
+        } during: { _, port in
+            try await body(url.replacing("\(host):\(serverPort)/", with: "127.0.0.1:\(port)/"))
         }
-        let result: Result<Value, any Error>
-        do {
-            result = .success(try await body(url.replacing("\(host):\(serverPort)/", with: "127.0.0.1:\(port)/")))
-        } catch {
-            result = .failure(error)
-        }
-        _ = try await process.stop()
-        return try result.get()
     }
 }

@@ -1,24 +1,18 @@
 import Glibc
 import Spawning
 
-/// The options that all private servers have.
-protocol PrivateServerOptions: Sendable {
-    var directory: String { get }
-    var detached: Bool { get }
-    var startLimit: Duration { get }
-}
+/// How long the start of a server may take, including recovery after a kill. It is much longer than usual, for machines under
+/// load.
+let startLimit = Duration.seconds(600)
 
 /// What a server's directory stores between starts: ports, secrets and options.
 protocol PrivateServerRecord: Sendable, Codable {
-    associatedtype Options: PrivateServerOptions
+    associatedtype Options
 
     static var fileName: String { get }
 
     /// Other options, with the ports and secrets of an earlier start.
     init(_ options: Options, keeping record: Self)
-
-    /// The options of the last start.
-    func options(directory: String) -> Options
 }
 
 /// A server that runs from an installed package and has all its files in one directory.
@@ -35,10 +29,9 @@ protocol PrivateServer: Sendable {
     /// The user that it runs as; nil for the user of this process.
     static func account() throws -> Account?
 
-    init(_ directory: StateDirectory, _ record: Record, _ options: Record.Options) throws
+    init(_ directory: StateDirectory, _ record: Record) throws
 
     var processes: ServerProcesses { get }
-    var options: Record.Options { get }
     var isRunning: Bool { get }
     /// All ports that it listens on.
     var ports: [UInt16] { get }
@@ -57,10 +50,10 @@ protocol PrivateServer: Sendable {
 
 extension PrivateServer {
     /// Starts the server, or attaches to the one that already runs in this directory. It is ready when this returns.
-    static func startOrAttach(_ options: Record.Options) async throws -> Self {
-        let directory = try StateDirectory(options.directory)
+    static func startOrAttach(in path: String, _ options: Record.Options) async throws -> Self {
+        let directory = try StateDirectory(path)
         try directory.claim(for: try account())
-        return try await directory.withLock(within: options.startLimit) {
+        return try await directory.withLock(within: startLimit) {
             guard directory.exists(Record.fileName) else { return try await startFirst(directory, options) }
             if try ServerProcesses(directory).isAlive(mainProcess) {
                 let server = try load(directory: directory.path)
@@ -72,7 +65,7 @@ extension PrivateServer {
                 }
             }
             let former = try decoded(Record.self, from: directory.file(Record.fileName))
-            let server = try Self(directory, Record(options, keeping: former), options)
+            let server = try Self(directory, Record(options, keeping: former))
             try await server.boot()
             return server
         }
@@ -109,53 +102,22 @@ extension PrivateServer {
             throw StackError(
                 .notRunning, "There is no \(noun) in \(path). Start one with `\(CommandName.lab) stack up`.")
         }
-        let record = try decoded(Record.self, from: directory.file(Record.fileName))
-        return try Self(directory, record, record.options(directory: directory.path))
-    }
-
-    /// The server of a directory; an error when it does not run.
-    static func loadRunning(directory path: String) throws -> Self {
-        let server = try load(directory: path)
-        guard server.isRunning else {
-            throw StackError(
-                .notRunning, "The \(noun) in \(path) is not running. Start it with `\(CommandName.lab) stack up`.")
-        }
-        return server
+        return try Self(directory, try decoded(Record.self, from: directory.file(Record.fileName)))
     }
 
     /// Starts the server again unless it runs.
     func startIfStopped() async throws {
-        try await processes.directory.withLock(within: options.startLimit) {
+        try await processes.directory.withLock(within: startLimit) {
             guard !isRunning else { return }
             try await boot()
         }
-    }
-
-    /// Starts the main process.
-    ///
-    /// - Parameter parentDeathSignal: what the kernel sends it when this process ends, unless the server is detached.
-    func startMainProcess(_ command: Command, parentDeathSignal: Int32, log: String) throws -> ChildProcess {
-        try processes.start(
-            Self.mainProcess,
-            ChildDescription(
-                executable: command.executable,
-                arguments: command.arguments,
-                environment: command.environment,
-                directory: command.directory,
-                // Ctrl-C must reach only this process, which then stops the server in order.
-                ownSession: true,
-                parentDeathSignal: options.detached ? 0 : parentDeathSignal,
-                account: command.account
-            ),
-            log: log
-        )
     }
 
     /// Waits until the server answers clients.
     ///
     /// - Parameter child: its main process, if this process started it.
     func awaitReady(_ child: ChildProcess?) async throws {
-        let ready: Bool? = try await polling(within: options.startLimit) {
+        let ready: Bool? = try await polling(within: startLimit) {
             guard child?.isRunning ?? isRunning else { return false }
             return try await isServing() ? true : nil
         }
@@ -165,7 +127,7 @@ extension PrivateServer {
         case false?:
             throw StackError(.startFailed, "The \(Self.noun) ended before it was ready. \(logTails)")
         case nil:
-            throw StackError(.deadline, "The \(Self.noun) was not ready within \(options.startLimit). \(logTails)")
+            throw StackError(.deadline, "The \(Self.noun) was not ready within \(startLimit). \(logTails)")
         }
     }
 }

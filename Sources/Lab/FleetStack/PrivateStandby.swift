@@ -24,16 +24,15 @@ package struct PrivateStandby: Sendable {
 
     /// Copies the primary's data and starts a server with them.
     fileprivate init(of primary: PrivateDatabase, in directory: StateDirectory) async throws {
-        var settings = primary.options.settings
+        var settings = primary.layout.record.settings
         settings["cluster_name"] = "'\(Self.name)'"
         let options = PrivateDatabase.Options(
-            directory: directory.path, settings: settings, prefix: primary.options.prefix,
-            startLimit: primary.options.startLimit)
+            directory: directory.path, settings: settings, prefix: primary.layout.record.prefix)
         try directory.claim(for: primary.layout.account)
         self.primary = primary
         server = try await PrivateDatabase.startOnFreePorts(1, in: directory) { ports in
             let record = DatabaseRecord(options, port: ports[0], password: primary.password)
-            let server = try PrivateDatabase(directory, record, options)
+            let server = try PrivateDatabase(directory, record)
             try await server.layout.makeStandby(of: primary.layout)
             return server
         }
@@ -64,7 +63,7 @@ package struct PrivateStandby: Sendable {
             throw StackError(.deadline, "The standby was not promoted within 50 s. \(server.logTails)")
         }
         try await server.stop()
-        try await primary.layout.takeData(of: server.layout, logDirectory: primary.options.logDirectory)
+        try await primary.layout.takeData(of: server.layout)
         try await primary.startAgain()
     }
 
@@ -78,12 +77,11 @@ package struct PrivateStandby: Sendable {
     }
 
     private func wait(on database: PrivateDatabase, until condition: String) async throws {
-        let limit = server.options.startLimit
-        let isMet: Bool? = try await polling(within: limit, every: .milliseconds(50)) {
+        let isMet: Bool? = try await polling(within: startLimit, every: .milliseconds(50)) {
             try await database.psql("select \(condition)") == "t\n" ? true : nil
         }
         guard isMet != nil else {
-            throw StackError(.deadline, "`\(condition)` was not true within \(limit). \(server.logTails)")
+            throw StackError(.deadline, "`\(condition)` was not true within \(startLimit). \(server.logTails)")
         }
     }
 }
@@ -98,20 +96,17 @@ extension PrivateDatabase {
         // Not a subdirectory, because stopping a server ends all server processes under its directory.
         let directory = try StateDirectory("\(layout.directory.path)-standby")
         let standby = try await PrivateStandby(of: self, in: directory)
-        let result: Result<Value, any Error>
-        do {
+        return try await withCleanup {
             try await standby.connect(replication)
-            result = .success(try await body(standby))
-        } catch {
-            result = .failure(error)
+            return try await body(standby)
+        } cleanup: {
+            // A separate task, so that a cancelled caller cleans up too.
+            try await Task {
+                try await standby.server.stopImmediately()
+                try directory.remove()
+                if replication == .synchronous, isRunning { try await set("synchronous_standby_names", to: "") }
+            }.value
         }
-        // A separate task, so that a cancelled caller cleans up too.
-        try await Task {
-            try await standby.server.stopImmediately()
-            try directory.remove()
-            if replication == .synchronous, isRunning { try await set("synchronous_standby_names", to: "") }
-        }.value
-        return try result.get()
     }
 
     fileprivate func set(_ setting: String, to value: String) async throws {

@@ -37,10 +37,7 @@ struct ProcessIdentity: Sendable, Hashable, Codable {
             guard let descriptor, isAlive else { return false }
             if gaia_pidfd_send_signal(descriptor, number) == 0 { return true }
             guard errno == ESRCH else {
-                throw StackError(
-                    .system(errno: errno),
-                    "Cannot send signal \(number) to \(name) (process \(processID)): \(errorText(errno))."
-                )
+                throw systemError("Cannot send signal \(number) to \(name) (process \(processID))")
             }
             return false
         }
@@ -63,9 +60,7 @@ struct ProcessIdentity: Sendable, Hashable, Codable {
                 let count = poll(&entry, 1, (deadline - .now).pollMilliseconds)
                 if count > 0 { return true }
                 if count == 0 { return false }
-                guard errno == EINTR else {
-                    throw StackError(.system(errno: errno), "Cannot wait for \(name): \(errorText(errno)).")
-                }
+                guard errno == EINTR else { throw systemError("Cannot wait for \(name)") }
             }
         }
     }
@@ -76,7 +71,7 @@ struct ProcessIdentity: Sendable, Hashable, Codable {
         let descriptor = gaia_pidfd_open(processID)
         guard descriptor >= 0 else {
             if errno == ESRCH { return try body(nil) }
-            throw StackError(.system(errno: errno), "Cannot open process \(processID): \(errorText(errno)).")
+            throw systemError("Cannot open process \(processID)")
         }
         defer { close(descriptor) }
         // If only the first thread has ended, the process looks like a zombie, but other threads can still hold its sockets. The

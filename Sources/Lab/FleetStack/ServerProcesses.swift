@@ -1,6 +1,5 @@
 import FoundationEssentials
 import Glibc
-import Spawning
 import Synchronization
 
 /// The processes of one server, and the file in its directory that records them.
@@ -30,12 +29,8 @@ final class ServerProcesses: Sendable {
     func isAlive(_ name: String) -> Bool { self[name]?.isAlive ?? false }
 
     /// Starts and records a process. Its output is appended to `log`.
-    func start(
-        _ name: String,
-        _ description: ChildDescription,
-        log: String
-    ) throws -> ChildProcess {
-        let child = try ChildProcess.start(description, output: .file(log))
+    func start(_ name: String, _ command: Command, parentDeathSignal: Int32, log: String) throws -> ChildProcess {
+        let child = try command.start(output: .file(log), parentDeathSignal: parentDeathSignal)
         do {
             // This always finds the process, even if it has ended: a child keeps its id until its exit status is collected.
             guard let identity = ProcessIdentity(name: name, processID: child.processID) else {
@@ -75,11 +70,11 @@ final class ServerProcesses: Sendable {
         throw StackError(.deadline, "\(name) (process \(identity.processID)) did not end after SIGKILL.")
     }
 
-    /// Waits until the server's remaining processes have ended. They usually end soon after their parent. After the grace period
+    /// Waits until the server's remaining processes have ended. They usually end soon after their parent. After 5 s
     /// they are killed.
-    func endStragglers(grace: Duration = .seconds(5)) async throws {
+    func endStragglers() async throws {
         let path = directory.path
-        for limit in [grace, .seconds(10)] {
+        for limit in [Duration.seconds(5), .seconds(10)] {
             let gone: Bool? = try await polling(within: limit) { serverProcesses(under: path).isEmpty ? true : nil }
             if gone != nil { return }
             for identity in serverProcesses(under: path) { try identity.signal(SIGKILL) }
@@ -124,11 +119,7 @@ final class ServerProcesses: Sendable {
 func encoded(_ value: some Encodable) throws -> String {
     let encoder = JSONEncoder()
     encoder.outputFormatting = [.prettyPrinted, .sortedKeys]
-    do {
-        return String(decoding: try encoder.encode(value), as: UTF8.self) + "\n"
-    } catch {
-        throw StackError(.startFailed, "Cannot encode \(type(of: value)): \(error)")
-    }
+    return String(decoding: try encoder.encode(value), as: UTF8.self) + "\n"
 }
 
 /// Reads a file that ``encoded(_:)`` wrote.

@@ -9,45 +9,33 @@ package final class Stack: Sendable {
         /// Whether the servers keep running when this process ends, until ``Stack/down(directory:remove:)``.
         package var detached: Bool
         /// The number of broker nodes; nil for the existing ones, or one. Several nodes are a cluster, without the management
-        /// plugin and TLS.
+        /// plugin.
         package var nodes: Int?
         /// Whether a single node runs the management and Prometheus plugins.
         package var management: Bool
-        /// Whether a single node listens with TLS too.
-        package var tls: Bool
         /// Settings for rabbitmq.conf.
         package var brokerSettings: [String: String]
         /// Settings for postgresql.conf.
         package var databaseSettings: [String: String]
         /// See ``PrivateDatabase/Options/logDirectory``.
         package var databaseLogDirectory: String?
-        /// Where packages are installed.
-        package var prefix: String
-        /// Where PostgreSQL is installed, if not with the others.
+        /// Where PostgreSQL is installed, if not in /usr.
         package var databasePrefix: String?
-        /// How long the start of each server may take.
-        package var startLimit: Duration
 
         package init(
-            directory: String = Stack.defaultDirectory(),
+            directory: String,
             detached: Bool = false,
             nodes: Int? = nil,
             management: Bool = true,
-            tls: Bool = false,
             brokerSettings: [String: String] = [:],
-            databaseSettings: [String: String] = [:],
-            prefix: String = "/usr",
-            startLimit: Duration = .seconds(600)
+            databaseSettings: [String: String] = [:]
         ) {
             self.directory = directory
             self.detached = detached
             self.nodes = nodes
             self.management = management
-            self.tls = tls
             self.brokerSettings = brokerSettings
             self.databaseSettings = databaseSettings
-            self.prefix = prefix
-            self.startLimit = startLimit
         }
     }
 
@@ -98,19 +86,19 @@ package final class Stack: Sendable {
 
     package let directory: String
     package let database: PrivateDatabase
-    private let nodes: StackBroker
+    private let anyBroker: any StackBroker
 
-    private init(directory: String, nodes: StackBroker, database: PrivateDatabase) {
+    private init(directory: String, broker: any StackBroker, database: PrivateDatabase) {
         self.directory = directory
-        self.nodes = nodes
+        anyBroker = broker
         self.database = database
     }
 
     /// The broker, or the first node of a cluster.
-    package var broker: PrivateBroker { nodes.first }
+    package var broker: PrivateBroker { anyBroker.nodes[0] }
 
     /// The broker if it is a cluster.
-    package var cluster: PrivateCluster? { if case .cluster(let cluster) = nodes { cluster } else { nil } }
+    package var cluster: PrivateCluster? { anyBroker as? PrivateCluster }
 
     /// The default directory. The servers' users must be able to reach it, so for root it is not in the home directory.
     package static func defaultDirectory() -> String {
@@ -124,15 +112,16 @@ package final class Stack: Sendable {
     /// Starts the broker and the database at the same time, unless they run. Both are ready when this returns.
     ///
     /// - Throws: ``StackError``. If one server cannot start, the other is stopped if this call started it.
-    package static func up(_ options: Options = Options()) async throws -> Stack {
+    package static func up(_ options: Options) async throws -> Stack {
         // Check both packages first, so that a missing one is reported at once.
-        _ = try BrokerPackage.locate(prefix: options.prefix)
-        _ = try DatabasePackage.locate(prefix: options.databasePrefix ?? options.prefix)
+        _ = try BrokerPackage.locate()
+        let databasePrefix = options.databasePrefix ?? "/usr"
+        _ = try DatabasePackage.locate(prefix: databasePrefix)
         let directory = try StateDirectory(options.directory)
         try directory.claim()
         let before = try status(directory: directory.path)
-        async let startingBroker = Result<StackBroker, any Error>.of {
-            try await StackBroker.start(in: directory.file("broker"), options)
+        async let startingBroker = Result<any StackBroker, any Error>.of {
+            try await startBroker(in: directory.file("broker"), options)
         }
         async let startingDatabase = Result<PrivateDatabase, any Error>.of {
             try await PrivateDatabase.start(
@@ -140,15 +129,14 @@ package final class Stack: Sendable {
                     directory: directory.file("database"),
                     settings: options.databaseSettings,
                     detached: options.detached,
-                    prefix: options.databasePrefix ?? options.prefix,
-                    startLimit: options.startLimit,
+                    prefix: databasePrefix,
                     logDirectory: options.databaseLogDirectory
                 )
             )
         }
         switch await (startingBroker, startingDatabase) {
         case (.success(let broker), .success(let database)):
-            return Stack(directory: directory.path, nodes: broker, database: database)
+            return Stack(directory: directory.path, broker: broker, database: database)
         case (.failure(let error), .success(let database)):
             if before.databaseProcessID == nil { try await database.stop() }
             throw error
@@ -172,23 +160,14 @@ package final class Stack: Sendable {
     /// Starts a stack with default options in this directory.
     package static func up(directory: String) async throws -> Stack { try await up(Options(directory: directory)) }
 
-    /// Attaches to a stack whose servers run.
-    package static func attach(directory: String) throws -> Stack {
-        let root = try StateDirectory(directory)
-        return Stack(
-            directory: root.path,
-            nodes: try StackBroker.attach(in: root.file("broker")),
-            database: try PrivateDatabase.attach(directory: root.file("database"))
-        )
-    }
-
     /// Which servers run in a directory.
     package static func status(directory: String) throws -> Status {
         let root = try StateDirectory(directory)
         let database = try ServerProcesses(try StateDirectory(root.file("database")))[DatabaseLayout.server]
+        let nodes = try loadBroker(in: root.file("broker"))?.nodes ?? []
         return Status(
             directory: root.path,
-            nodes: try StackBroker.status(in: root.file("broker")),
+            nodes: nodes.map { Status.Node(name: $0.nodeName, processID: $0.isRunning ? $0.processID : nil) },
             databaseProcessID: database.flatMap { $0.isAlive ? $0.processID : nil }
         )
     }
@@ -198,7 +177,7 @@ package final class Stack: Sendable {
     package static func down(directory: String, remove: Bool = false) async throws {
         let root = try StateDirectory(directory)
         guard access(root.path, F_OK) == 0 else { return }
-        let broker = try StackBroker.load(in: root.file("broker"))
+        let broker = try loadBroker(in: root.file("broker"))
         let hasDatabase = try StateDirectory(root.file("database")).exists(DatabaseRecord.fileName)
         guard broker != nil || hasDatabase || !remove else {
             // Never remove a directory that has no stack.
@@ -227,7 +206,7 @@ package final class Stack: Sendable {
     package var addresses: Addresses {
         Addresses(
             directory: directory,
-            amqpURL: nodes.amqpURL,
+            amqpURL: anyBroker.amqpURL,
             nodeAMQPURLs: cluster?.nodes.map(\.amqpURL),
             managementURL: broker.managementURL,
             brokerMetricsURL: broker.metricsURL,
@@ -237,7 +216,7 @@ package final class Stack: Sendable {
 
     /// The environment variables with which the commands of `gaia` find this stack.
     package var environment: [String: String] {
-        var variables = ["GAIA_AMQP_URL": nodes.amqpURL, "GAIA_DATABASE_URL": database.url]
+        var variables = ["GAIA_AMQP_URL": anyBroker.amqpURL, "GAIA_DATABASE_URL": database.url]
         variables["GAIA_MANAGEMENT_URL"] = broker.managementURL
         return variables
     }

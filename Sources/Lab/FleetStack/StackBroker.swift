@@ -1,19 +1,29 @@
 /// The broker of a stack: one node, or a cluster.
-enum StackBroker: Sendable {
-    case node(PrivateBroker)
-    case cluster(PrivateCluster)
+protocol StackBroker: Sendable {
+    var nodes: [PrivateBroker] { get }
+    /// The URL with all nodes.
+    var amqpURL: String { get }
+    func stop() async throws
+}
 
+extension PrivateCluster: StackBroker {}
+
+extension PrivateBroker: StackBroker {
+    var nodes: [PrivateBroker] { [self] }
+}
+
+extension Stack {
     /// The broker of a directory, running or not; nil if it has none.
-    static func load(in path: String) throws -> StackBroker? {
+    static func loadBroker(in path: String) throws -> (any StackBroker)? {
         let directory = try StateDirectory(path)
-        if directory.exists(ClusterRecord.fileName) { return .cluster(try PrivateCluster.load(directory: path)) }
-        if directory.exists(BrokerRecord.fileName) { return .node(try PrivateBroker.load(directory: path)) }
+        if directory.exists(ClusterRecord.fileName) { return try PrivateCluster(ClusterDirectory(directory)) }
+        if directory.exists(BrokerRecord.fileName) { return try PrivateBroker.load(directory: path) }
         return nil
     }
 
     /// Starts the existing broker, or a new one with the requested number of nodes.
-    static func start(in path: String, _ options: Stack.Options) async throws -> StackBroker {
-        let present = try load(in: path)?.all.count
+    static func startBroker(in path: String, _ options: Options) async throws -> any StackBroker {
+        let present = try loadBroker(in: path)?.nodes.count
         let count = options.nodes ?? present ?? 1
         guard present ?? count == count else {
             throw StackError(
@@ -23,68 +33,13 @@ enum StackBroker: Sendable {
             )
         }
         if count != 1 {
-            return .cluster(
-                try await PrivateCluster.start(
-                    PrivateCluster.Options(
-                        directory: path,
-                        nodes: count,
-                        settings: options.brokerSettings,
-                        detached: options.detached,
-                        prefix: options.prefix,
-                        startLimit: options.startLimit
-                    )
-                )
-            )
+            return try await PrivateCluster.start(
+                PrivateCluster.Options(
+                    directory: path, nodes: count, settings: options.brokerSettings, detached: options.detached))
         }
-        return .node(
-            try await PrivateBroker.start(
-                PrivateBroker.Options(
-                    directory: path,
-                    management: options.management,
-                    tls: options.tls,
-                    settings: options.brokerSettings,
-                    detached: options.detached,
-                    prefix: options.prefix,
-                    startLimit: options.startLimit
-                )
-            )
-        )
-    }
-
-    /// Attaches to the running broker.
-    static func attach(in path: String) throws -> StackBroker {
-        if case .cluster? = try load(in: path) { return .cluster(try PrivateCluster.attach(directory: path)) }
-        return .node(try PrivateBroker.attach(directory: path))
-    }
-
-    static func status(in path: String) throws -> [Stack.Status.Node] {
-        let nodes = try load(in: path)?.all ?? []
-        return nodes.map { node in
-            Stack.Status.Node(name: node.nodeName, processID: node.isRunning ? node.processID : nil)
-        }
-    }
-
-    var all: [PrivateBroker] {
-        switch self {
-        case .node(let node): [node]
-        case .cluster(let cluster): cluster.nodes
-        }
-    }
-
-    var first: PrivateBroker { all[0] }
-
-    /// The URL with all nodes.
-    var amqpURL: String {
-        switch self {
-        case .node(let node): node.amqpURL
-        case .cluster(let cluster): cluster.amqpURL
-        }
-    }
-
-    func stop() async throws {
-        switch self {
-        case .node(let node): try await node.stop()
-        case .cluster(let cluster): try await cluster.stop()
-        }
+        return try await PrivateBroker.start(
+            PrivateBroker.Options(
+                directory: path, management: options.management, settings: options.brokerSettings,
+                detached: options.detached))
     }
 }

@@ -219,12 +219,7 @@ struct ChaosCommand: AsyncParsableCommand {
                     try WorkerConfiguration(loaded, name: name),
                     definitions: probes ? [subsystem.probe] : subsystem.definitions(isOldRelease: oldRelease),
                     logger: loaded.logger)
-                let result: Result<Void, any Error>
-                do { result = .success(try await serve([worker], logger: loaded.logger)) } catch {
-                    result = .failure(error)
-                }
-                await subsystem.close()
-                try result.get()
+                try await withCleanup({ try await serve([worker], logger: loaded.logger) }, cleanup: subsystem.close)
             }
         }
     }

@@ -52,13 +52,10 @@ struct DemoCommand: AsyncParsableCommand {
             let isCorrect = try await endingOnSignal {
                 let stack = try await Stack.up(directory: directory)
                 stages.end("RabbitMQ and PostgreSQL started")
-                do {
-                    let isCorrect = try await run(stack, stages)
+                return try await withCleanup {
+                    try await run(stack, stages)
+                } cleanup: {
                     try await stack.down(remove: true)
-                    return isCorrect
-                } catch {
-                    try await stack.down(remove: true)
-                    throw error
                 }
             }
             if !isCorrect { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
@@ -79,24 +76,18 @@ struct DemoCommand: AsyncParsableCommand {
         return try await withThrowingTaskGroup(of: Void.self) { group in
             let (ports, portsIn) = AsyncStream.makeStream(of: Int.self)
             group.addTask { try await target.run { portsIn.yield($0) } }
-            var port: Int?
-            for await bound in ports {
-                port = bound
-                break
+            guard let port = await ports.first(where: { _ in true }) else {
+                throw ProcessFailure(.internalError, "the demo's HTTP server did not start")
             }
-            guard let port else { throw ProcessFailure(.internalError, "the demo's HTTP server did not start") }
             let run = DemoRun(
-                loaded, stack: stack, fleet: fleet, target: target, port: port, jobs: jobs,
+                configuration: loaded, stack: stack, fleet: fleet, target: target, port: port, jobs: jobs,
                 timeout: timeout, keep: keep)
-            let result: Result<Bool, any Error>
-            do {
-                result = .success(try await run.perform(stages))
-            } catch {
-                result = .failure(error)
+            defer { group.cancelAll() }
+            return try await withCleanup {
+                try await run.perform(stages)
+            } cleanup: {
+                try await fleet.stop()
             }
-            try await fleet.stop()
-            group.cancelAll()
-            return try result.get()
         }
     }
 }

@@ -1,6 +1,5 @@
 import AMQPClient
 import APISubsystem
-import CurlClient
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
@@ -25,20 +24,6 @@ struct DemoRun: Sendable {
     let timeout: Duration
     let keep: Bool
     private let results = ArrivedResults()
-
-    init(
-        _ configuration: FleetConfiguration, stack: Stack, fleet: Fleet, target: DemoTarget, port: Int, jobs: Int,
-        timeout: Duration, keep: Bool
-    ) {
-        self.configuration = configuration
-        self.stack = stack
-        self.fleet = fleet
-        self.target = target
-        self.port = port
-        self.jobs = jobs
-        self.timeout = timeout
-        self.keep = keep
-    }
 
     func perform(_ stages: StageTimes) async throws -> Bool {
         let amqp = try configuration.amqp("gaia demo")
@@ -152,14 +137,14 @@ struct DemoRun: Sendable {
     private func verify(_ store: FleetStore, _ subsystem: String) async throws -> Bool {
         let expected = Set((0..<jobs).map { key($0) })
         let ledger = try await store.counts(subsystem: subsystem)
-        let effects = try await targetCounts()
-        let keys = effects.keys ?? [:]
+        let effects = target.counts
+        let keys = target.appliedKeys
         let total = ledger.values.reduce(0) { $0 + $1.jobs }
         let succeeded = ledger[.succeeded]?.jobs ?? 0
         let checks: [(String, Int, Int)] = [
             ("effects counted by the HTTP server", effects.effects, jobs),
-            ("effects of unknown jobs", Set(keys.keys).subtracting(expected).count, 0),
-            ("jobs without an effect", expected.subtracting(keys.keys).count, 0),
+            ("effects of unknown jobs", keys.subtracting(expected).count, 0),
+            ("jobs without an effect", expected.subtracting(keys).count, 0),
             ("jobs in the ledger", total, jobs),
             ("jobs that succeeded", succeeded, jobs),
             ("jobs with a result", results.distinct, jobs),
@@ -238,20 +223,6 @@ struct DemoRun: Sendable {
             try await Task.sleep(for: .milliseconds(50))
         }
         throw ProcessFailure(.workFailed, "\(job.type) did not end within \(timeout); see the logs in \(fleet.logs)")
-    }
-
-    private func targetCounts() async throws -> DemoCounts {
-        let curl = CurlMulti(maxConnections: 1, maxConnectionsPerHost: 1, maxInFlight: 1)
-        let response: Result<CurlResponse, CurlError>
-        do throws(CurlError) {
-            response = .success(
-                try await curl.perform(
-                    CurlRequest(url: "http://127.0.0.1:\(port)/counts?keys=1", maxResponseBytes: 256 << 20)))
-        } catch {
-            response = .failure(error)
-        }
-        await curl.close()
-        return try JSONDecoder().decode(DemoCounts.self, from: Data(try response.get().body))
     }
 
     /// A job that took more than one attempt, in the format of `gaia job show`.

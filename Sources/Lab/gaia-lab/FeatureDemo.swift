@@ -6,6 +6,7 @@ import FleetHTTP
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetStack
 import FleetStore
 import FleetWeb
 import Foundation

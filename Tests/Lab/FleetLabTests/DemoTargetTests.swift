@@ -15,14 +15,10 @@ struct DemoTargetTests {
             #expect(try await post("a").text == "repeated\n")
             #expect(try await post("a").text == "repeated\n")
             #expect(try await post("b").text == "applied\n")
-            let counts = try await post.counts(keys: true)
-            #expect(
-                counts
-                    == DemoCounts(
-                        requests: 4, effects: 2, raw: 4, repeats: 2, failures500: 0, throttled429: 0,
-                        keys: ["a": 3, "b": 1]))
-            #expect(try await post.counts(keys: false).keys == nil)
-            #expect(target.counts.raw == 4)
+            let counts = target.counts
+            #expect(counts.requests == 4 && counts.effects == 2 && counts.raw == 4 && counts.repeats == 2)
+            #expect(counts.failures500 == 0 && counts.throttled429 == 0)
+            #expect(target.appliedKeys == ["a", "b"])
         }
     }
 
@@ -106,12 +102,11 @@ struct DemoTargetTests {
         }
     }
 
-    @Test("A body that is too large gets 413, an unknown path 404, and /health 200")
+    @Test("A body that is too large gets 413, and an unknown path 404")
     func routes() async throws {
         try await withTarget(.perfect) { _, post async throws in
             #expect(try await post("a", body: [UInt8](repeating: 1, count: DemoTarget.maxBodyBytes + 1)).status == 413)
             #expect(try await post.client.perform(CurlRequest(url: post.url("/nowhere"))).status == 404)
-            #expect(try await post.client.perform(CurlRequest(url: post.url("/health"))).status == 200)
         }
     }
 
@@ -171,11 +166,6 @@ struct DemoTargetTests {
                 CurlRequest(
                     method: "POST", url: url("/effect"), headers: headers, body: body, timeout: testTimeout,
                     connectTimeout: testTimeout))
-        }
-
-        func counts(keys: Bool) async throws -> DemoCounts {
-            let response = try await client.perform(CurlRequest(url: url(keys ? "/counts?keys=1" : "/counts")))
-            return try JSONDecoder().decode(DemoCounts.self, from: Data(response.body))
         }
     }
 

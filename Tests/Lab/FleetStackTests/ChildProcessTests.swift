@@ -206,27 +206,4 @@ struct ChildProcessTests {
             try await expectEventually("process \(process) ends") { state(of: process).map { $0 == "Z" } ?? true }
         }
     }
-
-    @Test("A child can outlive its parent")
-    func outliving() async throws {
-        try await withStackDirectory { directory in
-            try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
-            await #expect(processExitsWith: .signal(SIGKILL)) { [directory = directory as String] in
-                let child = try ChildProcess.start(
-                    executable: "sleep",
-                    arguments: ["1000"],
-                    directory: directory,
-                    output: .null,
-                    diesWithParent: false,
-                    ownSession: true
-                )
-                try "\(child.processID)".write(toFile: "\(directory)/pid", atomically: true, encoding: .utf8)
-                kill(getpid(), SIGKILL)
-            }
-            let text = try String(contentsOfFile: "\(directory)/pid", encoding: .utf8)
-            let process = try #require(Int32(text))
-            #expect(state(of: process).map { $0 != "Z" } == true)
-            #expect(kill(process, SIGKILL) == 0)
-        }
-    }
 }

@@ -62,7 +62,6 @@ extension ServerTests {
                 let rest = try Stack.status(directory: directory)
                 #expect(rest.nodes.map { $0.processID != nil } == [true, false, true])
                 #expect(!rest.isRunning)
-                #expect(throws: StackError.self) { try Stack.attach(directory: directory) }
                 let error = await #expect(throws: StackError.self) {
                     try await Stack.up(Stack.Options(directory: directory, nodes: 1))
                 }
@@ -70,7 +69,7 @@ extension ServerTests {
                 // The failed call did not stop servers that it had not started.
                 #expect(try Stack.status(directory: directory) == rest)
                 _ = try await Stack.up(Stack.Options(directory: directory, nodes: 3))
-                #expect(try Stack.attach(directory: directory).cluster?.isRunning == true)
+                #expect(try Stack.status(directory: directory).isRunning)
 
                 try await Stack.down(directory: directory, remove: true)
                 #expect(!FileManager.default.fileExists(atPath: directory))

@@ -1,8 +1,9 @@
-import FleetStack
 import Foundation
 import Glibc
 import TestSupport
 import Testing
+
+@testable import FleetStack
 
 /// All tests that start servers. They run one after another, since together they would overload the machine and time out.
 @Suite("Servers", .long, .serialized)
@@ -18,8 +19,8 @@ extension ServerTests {
                     _ = try await Stack.up(Stack.Options(directory: directory, detached: true))
                     kill(getpid(), SIGKILL)
                 }
-                let stack = try Stack.attach(directory: directory)
                 #expect(try Stack.status(directory: directory).isRunning)
+                let stack = try await Stack.up(directory: directory)
                 #expect(try await stack.database.psql("select 1") == "1\n")
                 _ = try await stack.broker.createVirtualHost("v")
                 #expect(Set(stack.environment.keys) == ["GAIA_AMQP_URL", "GAIA_DATABASE_URL", "GAIA_MANAGEMENT_URL"])
@@ -87,7 +88,6 @@ extension ServerTests {
                 let path = "\(directory)/database/processes.json"
                 try record.write(toFile: path, atomically: true, encoding: .utf8)
 
-                #expect(throws: StackError.self) { try PrivateDatabase.attach(directory: "\(directory)/database") }
                 #expect(try Stack.status(directory: directory).databaseProcessID == nil)
                 try await Stack.down(directory: directory)
                 #expect(foreign.isRunning)
@@ -113,9 +113,7 @@ struct StackErrorTests {
     @Test("If a package is missing, the error names it")
     func missingPackages() async throws {
         try await withStackDirectory { directory in
-            let broker = await #expect(throws: StackError.self) {
-                try await PrivateBroker.start(PrivateBroker.Options(directory: directory, prefix: "/nowhere"))
-            }
+            let broker = #expect(throws: StackError.self) { try BrokerPackage.locate(prefix: "/nowhere") }
             #expect(broker?.kind == .missingPackage(apt: "rabbitmq-server"))
             #expect(broker?.description.contains("apt-get install rabbitmq-server") == true)
             let database = await #expect(throws: StackError.self) {
@@ -161,11 +159,5 @@ struct StackErrorTests {
             await #expect(throws: StackError.self) { try await Stack.down(directory: directory, remove: true) }
             #expect(FileManager.default.fileExists(atPath: directory))
         }
-    }
-
-    @Test("Attaching fails if no server runs")
-    func nothingThere() throws {
-        let error = #expect(throws: StackError.self) { try Stack.attach(directory: "/var/tmp/gaia-never-was") }
-        #expect(error?.kind == .notRunning)
     }
 }

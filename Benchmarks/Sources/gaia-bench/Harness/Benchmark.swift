@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetStack
 import Foundation
 
 /// A subcommand that measures something.

@@ -3,6 +3,7 @@ import FleetBroker
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetStack
 
 /// A type of job, and the JSON payload of its n-th job.
 struct JobKind: Sendable {

@@ -3,6 +3,7 @@ import BrowserPool
 import CurlClient
 import DevTools
 import FleetLab
+import FleetStack
 import FleetWeb
 
 /// Sends requests to `gaia web` with an admin token.

@@ -2,6 +2,7 @@ import BrowserPool
 import DevTools
 import FleetHost
 import FleetLab
+import FleetStack
 import Foundation
 
 /// Measures the browser pool: how fast tabs open and are leased, the memory of idle tabs, and what is left after many leases. The
