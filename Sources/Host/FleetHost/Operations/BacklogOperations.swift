@@ -14,7 +14,7 @@ package struct SetMode: FleetOperation {
 
     package static let endpoint = Endpoint(
         .put, "/v1/subsystems/{subsystem}/mode", needs: .grant(.operate), .control,
-        "Set the mode of a subsystem. `fifo` is refused while pull workers, a schedule or a weight need `fair`.",
+        "Set the mode of a subsystem. `fifo` is refused while a worker, a schedule or a weight needs `fair`.",
         members: ["mode": .choice(["fair", "fifo"])], errors: [404, 409])
     let subsystem, mode: String
 

@@ -5,7 +5,7 @@ extension APITag {
     package static let people = APITag("people", "Erase a person; see docs/how-to/erasing.md.")
     package static let jobs = APITag("jobs", "Enqueue, find, explain, wait for, cancel and replay jobs.")
     package static let bulk = APITag(
-        "bulk", "Replay, cancel or drop all jobs that match a filter; see docs/how-to/dashboard.md.")
+        "bulk", "Replay, cancel or drop all jobs that match a filter.")
     package static let runs = APITag("runs", "The jobs of one pipeline; see docs/how-to/runs.md.")
     package static let control = APITag("control", "The status of the fleet, pauses and limits.")
     package static let schedules = APITag("schedules", "Jobs that run at fixed times (cron).")
