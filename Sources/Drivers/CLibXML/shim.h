@@ -1,3 +1,7 @@
+#include <libxml/xmlversion.h>
+/* Otherwise the next header includes the system's ICU, whose types clash with those of Foundation's own ICU. It only hides the last
+   two members of xmlCharEncodingHandler. */
+#undef LIBXML_ICU_ENABLED
 #include <libxml/parser.h>
 #include <libxml/pattern.h>
 

@@ -215,6 +215,8 @@ struct XMLReaderTests {
         for text in [
             "<a\(many(100_000) { " a\($0)=''" })/>",
             "<!DOCTYPE a [<!ATTLIST a\(many(3_000) { " a\($0) CDATA ''" })>]><a>\(many(10_000) { _ in "<a/>" })</a>",
+            "<!DOCTYPE a [<!ATTLIST a b (t\(many(100_000) { "|t\($0)" })) #IMPLIED>]><a/>",
+            "<?xml version='1.0'?>\n<!-- -->\n<!DOCTYPE a [<!ELEMENT a (#PCDATA\(many(100_000) { _ in "|b" }))*>]><a/>",
             "<a\(many(1_001) { " xmlns:p\($0)='u'" })/>",
         ] {
             #expect(try flaw { _ = try Self.texts("/b", in: text) } == .refused, "\(text.prefix(40))")

@@ -159,7 +159,9 @@ private final class Engine {
 
     private func checkLimits() throws(DocumentError) {
         let (state, names) = (parser.pointee.instate, parser.pointee.dict)
-        if state == XML_PARSER_DTD, unparsed.count > Self.doctypeBytesMax {
+        // The parser enters the state for the document type only at the first `>`, and can leave it in the same call.
+        let isInDoctype = state == XML_PARSER_DTD || state == XML_PARSER_MISC && unparsed.starts(with: "<!DOCTYPE".utf8)
+        if isInDoctype, unparsed.count > Self.doctypeBytesMax {
             throw DocumentError(
                 .refused, "the document type declaration is longer than \(Self.doctypeBytesMax) bytes; remove it")
         }
