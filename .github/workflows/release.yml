@@ -20,7 +20,7 @@ jobs:
       matrix:
         arch: [amd64, arm64]
     runs-on: ${{ matrix.arch == 'arm64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
-    timeout-minutes: 180
+    timeout-minutes: 360
     container:
       image: swift:6.3.1-bookworm
       # The tests create namespaces and mounts, and need a process 1 that reaps orphans.
@@ -35,7 +35,7 @@ jobs:
       - name: Check that the tag names the version
         if: github.ref_type == 'tag'
         run: test "$GITHUB_REF_NAME" = "v$(.build/release/gaia --version)"
-      - run: ./gaia test
+      - run: ./gaia test --long
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ matrix.arch }}
