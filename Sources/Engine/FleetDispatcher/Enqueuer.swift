@@ -173,7 +173,18 @@ package final class Enqueuer: Sendable {
         for case .failure(let error) in jobs { refuse(dependencies.refuseDependents(of: error), as: .invalid, &lines) }
         if relay != nil {
             refuseDependents(of: Array(lines.indices), &dependencies, &lines)
-            let others = (later + schedules).filter { lines[$0.line].isSafe }
+            // The relay publishes a job directly if only refused jobs wait for it, so its key must be checked here too.
+            let safe = (later + schedules).filter { lines[$0.line].isSafe }
+            let remaining = RequestDependencies(safe.map(\.document))
+            var others: [Entry] = []
+            for (index, entry) in safe.enumerated() {
+                if entry.document.isDirect, !remaining.isUpstream(index) {
+                    now.append(entry)
+                } else {
+                    others.append(entry)
+                }
+            }
+            now.sort { $0.line < $1.line }
             let open = (await look(now, newTo: newTo, until: end, &lines) + others).sorted { $0.line < $1.line }
             let results = try await relay?(open.map(\.document)) ?? []
             // A repeat that was published again stays a duplicate.

@@ -77,6 +77,9 @@ struct RefusedUpstreamTests {
             // Jobs that nothing waits for get the same answers by every way.
             let alone = [("charge", "b"), ("same", "a"), ("alone", "a"), ("alone", "b")].map { workJSON($0, $1) }
             #expect(try await send(alone, by: entrance, web) == ["conflict", "accepted", "accepted", "conflict"])
+            // So do jobs that only a refused job waits for.
+            let unfit = #"{"type": "test.typed.v1", "key": "unfit", "payload": {"text": 5}, "after": ["test/charge"]}"#
+            #expect(try await send([workJSON("charge", "b"), unfit], by: entrance, web) == ["conflict", "invalid"])
             let upstream: [(key: String, jobs: [String], statuses: [String])] = [
                 ("charge", [workJSON("charge", "b")], ["conflict"]),
                 ("late", [Self.job("late", after: "same")], ["conflict"]),
