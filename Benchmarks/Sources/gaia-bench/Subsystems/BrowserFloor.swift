@@ -43,7 +43,7 @@ enum BrowserFloor {
         let user = account.map { "\($0.userID):\($0.groupID)" } ?? ""
         let sandbox = settings.sandbox == .off ? ["--no-sandbox"] : []
         // The same size as the pool's, because a larger screenshot takes longer.
-        let window = ["--window-size=\(settings.windowWidth),\(settings.windowHeight)"]
+        let window = ["--window-size=1280,720"]
         let counts = [tabs, visits.count, visits.screenshots, visits.slots].map(String.init)
         let directory = "\(settings.profileParent)/floor"
         let runner = ProcessRunner()
