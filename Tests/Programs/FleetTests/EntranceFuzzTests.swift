@@ -236,7 +236,7 @@ struct EntranceFuzzTests {
     private static let functions: [(name: String, parameters: [String])] = [
         (
             "enqueue",
-            ["type", "jsonb", "key", "interval", "text", "text", "text", "integer", "interval", "backoff", "boolean"]
+            ["type", "jsonb", "key", "interval", "text", "text", "text", "integer", "interval", "backoff", "integer"]
         ),
         ("enqueue", ["type", "jsonb", "key"]), ("enqueue", ["type", "jsonb", "key", "interval"]),
         ("cancel", ["subsystem", "key", "text"]), ("replay", ["subsystem", "key", "text"]),
@@ -262,7 +262,6 @@ struct EntranceFuzzTests {
                 random.pick(["0", "0", "1 ms", "-1 s", "1 hour", "1 month", "178000000 years", "0.0000001 s"])
             case "integer", "bigint": random.pick(["0", "1", "-1", "1000", "2147483647"])
             case "float8": random.pick(["0", "1", "-1", "1e-320", "1e308", "NaN", "Infinity"])
-            case "boolean": random.pick(["true", "false"])
             case "backoff": random.pick(["fixed 1ms", "exponential 1ms 1s", "schedule 999999999d", "fixed", ""])
             case "decision": random.pick(["succeeded", "discarded", "retry", ""])
             default: random.chance(oneIn: 2) ? random.pick(documents) : random.pick(storable)
