@@ -162,10 +162,29 @@ struct XMLReaderTests {
         #expect(try flaw { _ = try Self.texts("/a", in: text) } != nil)
     }
 
-    @Test("Bytes that do not match the encoding are refused")
-    func invalidUTF8() throws {
-        let document = Array("<a>".utf8) + [0xC3, 0x28] + Array("</a>".utf8)
-        #expect(try flaw { _ = try Self.read("/a", in: document) } == .malformed)
+    @Test(
+        "Bytes that do not match the encoding are refused, also at the end",
+        arguments: [
+            ("UTF-8", "<a>", [0xC3, 0x28], "</a>"), ("US-ASCII", "<a>", [0xE9], "</a>"),
+            ("US-ASCII", "<a/>", [0x98], "<junk>"), ("Shift_JIS", "<a/>", [0x81], ""),
+        ] as [(String, String, [UInt8], String)])
+    func invalidBytes(_ encoding: String, _ before: String, _ bytes: [UInt8], _ after: String) throws {
+        let document = Array("<?xml version='1.0' encoding='\(encoding)'?>\(before)".utf8) + bytes + Array(after.utf8)
+        #expect(try flaw { _ = try Self.read("/a", in: document, readsToEnd: true) } == .malformed)
+    }
+
+    @Test(
+        "UTF-16 and UTF-32 are recognized, and keep their line endings wherever the pieces end",
+        arguments: [
+            String.Encoding.utf8, .utf16LittleEndian, .utf16BigEndian, .utf32LittleEndian, .utf32BigEndian,
+        ], ["", "\u{FEFF}"])
+    func unicode(_ encoding: String.Encoding, _ mark: String) throws {
+        let text = "\(mark)<a>\(String(repeating: "😀\r\nab\r", count: 1_000))</a>"
+        let document = Array(try #require(text.data(using: encoding)))
+        for pieces in [1, 1_001, 64 << 10] {
+            let found = try Self.read("/a", in: document, pieces: pieces).findings.map(\.text)
+            #expect(found == [String(repeating: "😀\nab\n", count: 1_000)], "\(pieces)")
+        }
     }
 
     @Test(
@@ -205,6 +224,7 @@ struct XMLReaderTests {
         #expect(try Self.read("/b", in: names, parserBytesMax: 64 << 20).matches == 0)
         let tag = Array("<a b='\(String(repeating: "x", count: 4 << 20))'/>".utf8)
         #expect(try flaw { _ = try Self.read("/b", in: tag, parserBytesMax: 2 << 20) } == .refused)
+        #expect(try Self.read("/a", in: tag, limit: 0, readsToEnd: true).matches == 1)
         let doctype = "<!DOCTYPE a [" + (0..<20_000).map { "<!ELEMENT e\($0) ANY>" }.joined() + "]><a/>"
         #expect(try flaw { _ = try Self.read("/b", in: Array(doctype.utf8)) } == .refused)
     }

@@ -2,7 +2,7 @@ internal import CLibXML
 
 /// Finds what an XPath matches in an XML document.
 ///
-/// libxml2 parses the document in pieces, in any encoding that the system knows. ``XMLSelection`` does the matching, because
+/// libxml2 parses the document in pieces, after ``XMLInput`` has converted them. ``XMLSelection`` does the matching, because
 /// libxml2's XPath needs the whole document in memory, and its streaming patterns have no predicates.
 ///
 /// A document type declaration is skipped, because real documents have them. If it declares an entity, the document is refused.
@@ -74,18 +74,16 @@ private final class Engine {
     /// About how much memory libxml2 needs to remember a name, besides its letters.
     private static let nameBytes = 48
 
-    private static let setUp: Void = {
-        xmlInitParser()
-        // Feeds that declare Shift_JIS use Microsoft's superset, as browsers assume. In the strict one, `~` is an overline.
-        xmlAddEncodingAlias("CP932", "Shift_JIS")
-    }()
+    private static let setUp: Void = xmlInitParser()
 
     var selection: XMLSelection
     private(set) var isSatisfied = false
     private(set) var bytes: Int64 = 0
     private var failure: DocumentError?
     private var defaults = 0
-    private var isAfterCarriageReturn = false
+    /// How much of an unfinished start tag was searched for attributes, the quotation mark that is open there, and how many it has.
+    private var openTag: (searched: Int, mark: UInt8?, attributes: Int) = (0, nil, 0)
+    private let input = XMLInput()
     private let bounds: XMLReader.Bounds
     private let parser: xmlParserCtxtPtr
 
@@ -99,7 +97,8 @@ private final class Engine {
         self.bounds = bounds
         selection = XMLSelection(path, bounds)
         // Without NOENT, `&amp;` stays escaped in attributes. No handler looks up entities, so only the predefined ones exist.
-        xmlCtxtUseOptions(parser, Int32(XML_PARSE_NOENT.rawValue | XML_PARSE_NONET.rawValue))
+        xmlCtxtUseOptions(
+            parser, Int32(XML_PARSE_NOENT.rawValue | XML_PARSE_NONET.rawValue | XML_PARSE_IGNORE_ENC.rawValue))
         // Unretained: `deinit` frees the parser, and it only calls back during `parse`.
         parser.pointee.userData = Unmanaged.passUnretained(self).toOpaque()
     }
@@ -115,20 +114,22 @@ private final class Engine {
     func parse(_ piece: UnsafeRawBufferPointer, isLast: Bool) throws(DocumentError) {
         bytes += Int64(piece.count)
         clibxml_silence()
-        var rest = piece[...]
+        let (text, error) = input.decode(piece, isLast: isLast)
+        var rest = text[...]
         while !rest.isEmpty, !isDone {
             // libxml2 searches all unparsed bytes again in each call. So slices are small, unless it waits for the end of a long tag.
             let slice = rest.prefix(min(max(unparsed.count, 4 << 10), 64 << 10))
             rest = rest.dropFirst(slice.count)
-            push(UnsafeRawBufferPointer(rebasing: slice))
-            // One call converts only a part of the input, and passes on only 300 bytes of an unfinished CDATA section.
-            var before: (Int, Int)
-            repeat {
-                before = (unparsed.count, unconverted)
-                if unconverted > 0 || parser.pointee.instate == XML_PARSER_CDATA_SECTION { push(nil) }
-            } while !isDone && before != (unparsed.count, unconverted)
+            slice.withUnsafeBytes { push($0) }
+            // One call passes on only 300 bytes of an unfinished CDATA section.
+            var before = 0
+            while !isDone, parser.pointee.instate == XML_PARSER_CDATA_SECTION, unparsed.count != before {
+                before = unparsed.count
+                push(nil)
+            }
             if !isDone { try checkLimits() }
         }
+        if !isDone, let error { throw error }
         if isLast { push(nil, isLast: true) }
         if let failure { throw failure }
     }
@@ -143,17 +144,14 @@ private final class Engine {
         return UnsafeBufferPointer(start: start, count: end - start)
     }
 
-    /// The number of bytes that are not yet converted to UTF-8.
-    private var unconverted: Int { xmlBufUse(parser.pointee.input?.pointee.buf?.pointee.raw) }
-
     private func push(_ slice: UnsafeRawBufferPointer?, isLast: Bool = false) {
         // Old versions overlook a comment in the document type if `<!--` spans two slices, unless they search from the start.
         if LIBXML_VERSION < 21100, parser.pointee.instate == XML_PARSER_DTD { parser.pointee.checkIndex = 0 }
         let start = slice?.baseAddress?.assumingMemoryBound(to: CChar.self)
         let code = xmlParseChunk(parser, start, Int32(slice?.count ?? 0), isLast ? 1 : 0)
-        // All other errors have reached their handler.
-        if code != 0, !isDone {
-            failure = DocumentError(.malformed, "the document is not valid XML: it has bytes that its encoding lacks")
+        // Other errors have reached their handler. If the first characters are zeros, libxml2 starts to convert the text again.
+        if code != 0 || parser.pointee.input?.pointee.buf?.pointee.encoder != nil, !isDone {
+            failure = DocumentError(.malformed, "the document is not valid XML: it does not match its encoding")
         }
     }
 
@@ -166,19 +164,22 @@ private final class Engine {
                 .refused, "the document type declaration is longer than \(Self.doctypeBytesMax) bytes; remove it")
         }
         let nameBytes = xmlDictGetUsage(names) + Int(xmlDictSize(names)) * Self.nameBytes
-        if nameBytes + unparsed.count + unconverted > bounds.parserBytesMax {
+        if nameBytes + unparsed.count > bounds.parserBytesMax {
             throw DocumentError(
                 .refused,
                 "the parser needs more than \(bounds.parserBytesMax) bytes for the document's names or for one tag; split the "
                     + "document, or shorten the tag")
         }
         guard state == XML_PARSER_START_TAG else { return }
-        var (tag, attributes) = (unparsed[...], 0)
-        while let quote = tag.firstIndex(where: { $0 == UInt8(ascii: "'") || $0 == UInt8(ascii: "\"") }) {
-            attributes += 1
-            tag = tag[(quote + 1)...].drop { [mark = tag[quote]] in $0 != mark }.dropFirst()
+        for byte in unparsed.dropFirst(openTag.searched) where byte == UInt8(ascii: "'") || byte == UInt8(ascii: "\"") {
+            if openTag.mark == nil {
+                (openTag.mark, openTag.attributes) = (byte, openTag.attributes + 1)
+            } else if openTag.mark == byte {
+                openTag.mark = nil
+            }
         }
-        try Self.check(attributes, atMost: Self.attributesMax, "attributes in a tag")
+        openTag.searched = unparsed.count
+        try Self.check(openTag.attributes, atMost: Self.attributesMax, "attributes in a tag")
     }
 
     private static func check(_ count: Int, atMost limit: Int, _ what: String) throws(DocumentError) {
@@ -208,11 +209,7 @@ private final class Engine {
             }
         }
         handlers.ignorableWhitespace = handlers.characters
-        handlers.cdataBlock = { user, bytes, count in
-            Engine.tell(user) { (engine) throws(DocumentError) in
-                try engine.cdata(UnsafeBufferPointer(start: bytes, count: Int(count)))
-            }
-        }
+        handlers.cdataBlock = handlers.characters
         handlers.comment = { user, _ in Engine.tell(user) { $0.selection.endText() } }
         handlers.processingInstruction = { user, _, _ in Engine.tell(user) { $0.selection.endText() } }
         handlers.entityDecl = { user, _, _, _, _, _ in Engine.tell(user) { $0.refuseEntity() } }
@@ -249,22 +246,10 @@ private final class Engine {
     }
 
     private func start(_ tag: XMLTag) throws(DocumentError) {
+        openTag = (0, nil, 0)
         try Self.check(tag.attributes.count, atMost: Self.attributesMax, "attributes in a tag")
         try Self.check(Int(parser.pointee.nsNr) / 2, atMost: Self.namespacesMax, "namespaces at once")
         try selection.start(tag)
-    }
-
-    /// XML turns each line ending into a line feed. When libxml2 reads in pieces, it omits that in CDATA sections.
-    private func cdata(_ bytes: UnsafeBufferPointer<UInt8>) throws(DocumentError) {
-        guard selection.wantsText else { return isAfterCarriageReturn = false }
-        var text: [UInt8] = []
-        for byte in bytes {
-            if byte != 0x0A || !isAfterCarriageReturn { text.append(byte == 0x0D ? 0x0A : byte) }
-            isAfterCarriageReturn = byte == 0x0D
-        }
-        // The bytes are in the parser's input, and `]]>` follows the last ones of a section.
-        if unparsed.dropFirst(bytes.count).starts(with: "]]>".utf8) { isAfterCarriageReturn = false }
-        try selection.text(text)
     }
 
     private func refuseEntity() {

@@ -57,9 +57,6 @@ struct XMLSelection {
     var isSatisfied: Bool { isFull && !bounds.readsToEnd && open.isEmpty }
     var findings: [XMLFinding] { results.compactMap { $0 } }
 
-    /// Whether text at this position is selected.
-    var wantsText: Bool { !open.isEmpty || frames[frames.count - 1].textName != nil }
-
     mutating func start(_ tag: XMLTag) throws(DocumentError) {
         guard frames.count <= bounds.depthMax else {
             throw DocumentError(.tooDeep, "the document is nested more than \(bounds.depthMax) levels deep")
