@@ -34,7 +34,7 @@ package final class EgressProxy: Sendable {
     ///   - user: the id of the user that browsers run as. Only its connections are accepted.
     ///   - connectionsMax: the limit for all listeners together.
     ///   - nameThreads: how many names are resolved at once.
-    package convenience init(user: UInt32, connectionsMax: Int = 8_192, nameThreads: Int = 8) {
+    package convenience init(user: UInt32, connectionsMax: Int = 8_192, nameThreads: Int = 16) {
         self.init(
             user: user, connectionsMax: connectionsMax,
             names: NameResolver(threads: nameThreads, waitingMax: Self.waitingNamesMax))

@@ -3,10 +3,12 @@ import Dispatch
 import Synchronization
 import SystemThreads
 
-/// Resolves names with `IPAddress.lookUp`. That call blocks, so it runs on a few threads.
+/// Resolves names with `IPAddress.lookUp`. That call blocks, so it runs on a few threads. The lookups of one job can use only
+/// some of them, because a page can name many hosts whose name server never answers.
 final class NameResolver: Sendable {
     private struct Request: Sendable {
         let host: String
+        let job: ObjectIdentifier
         let deadline: ContinuousClock.Instant
         let answer: @Sendable ([IPAddress]) -> Void
     }
@@ -14,18 +16,30 @@ final class NameResolver: Sendable {
     private final class Shared: Sendable {
         struct State {
             var requests: [Request] = []
+            /// The job of each lookup that runs.
+            var running: [ObjectIdentifier] = []
             var isClosed = false
+
+            /// Takes the first request whose job may have another thread.
+            mutating func next() -> Request? {
+                let index = requests.firstIndex { request in running.count { $0 == request.job } < threadsPerJob }
+                guard let index else { return nil }
+                running.append(requests[index].job)
+                return requests.remove(at: index)
+            }
         }
         let state = Mutex(State())
         /// Signalled once for each request, and once for each thread when it must end.
         let signal = DispatchSemaphore(value: 0)
     }
 
+    static let threadsPerJob = 4
+
     private let shared = Shared()
     private let threads: Int
     private let waitingMax: Int
 
-    /// - Parameter lookUp: returns the addresses of a name, in the order in which to try them. It can block.
+    /// - Parameter lookUp: returns the addresses of a name, most preferred first. It can block.
     init(
         threads: Int, waitingMax: Int, lookUp: @escaping @Sendable (String) -> [IPAddress] = NameResolver.addresses
     ) {
@@ -38,14 +52,17 @@ final class NameResolver: Sendable {
 
     /// Calls `answer` on one of the threads; without addresses if there are none. Returns false if too many requests wait.
     ///
-    /// - Parameter deadline: if no thread is free until then, the request is dropped without an answer.
+    /// - Parameters:
+    ///   - job: identifies the job that asks.
+    ///   - deadline: if no thread is free until then, the request is dropped without an answer.
     func resolve(
-        _ host: String, until deadline: ContinuousClock.Instant, _ answer: @escaping @Sendable ([IPAddress]) -> Void
+        _ host: String, for job: ObjectIdentifier, until deadline: ContinuousClock.Instant,
+        _ answer: @escaping @Sendable ([IPAddress]) -> Void
     ) -> Bool {
         let isTaken = shared.state.withLock { state in
             if state.requests.count >= waitingMax { state.requests.removeAll { $0.deadline <= .now } }
             guard !state.isClosed, state.requests.count < waitingMax else { return false }
-            state.requests.append(Request(host: host, deadline: deadline, answer: answer))
+            state.requests.append(Request(host: host, job: job, deadline: deadline, answer: answer))
             return true
         }
         if isTaken { shared.signal.signal() }
@@ -65,13 +82,17 @@ final class NameResolver: Sendable {
     }
 
     private static func serve(_ shared: Shared, _ lookUp: (String) -> [IPAddress]) {
-        while true {
+        while !shared.state.withLock({ $0.isClosed }) {
             shared.signal.wait()
-            let (request, isClosed) = shared.state.withLock { state in
-                (state.requests.isEmpty ? nil : state.requests.removeFirst(), state.isClosed)
+            // A request that had to wait for its job has used up its signal, so the thread goes on until it finds none.
+            while let request = shared.state.withLock({ $0.next() }) {
+                if request.deadline > .now { request.answer(lookUp(request.host)) }
+                shared.state.withLock { state in
+                    if let index = state.running.firstIndex(of: request.job) {
+                        state.running.remove(at: index)
+                    }
+                }
             }
-            if isClosed { return }
-            if let request, request.deadline > .now { request.answer(lookUp(request.host)) }
         }
     }
 

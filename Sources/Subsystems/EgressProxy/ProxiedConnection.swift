@@ -168,7 +168,7 @@ final class ProxiedConnection: @unchecked Sendable {
         then: @escaping @Sendable ([IPAddress]) -> Void
     ) {
         stage = .resolving
-        let isAsked = names.resolve(name, until: deadline) { addresses in
+        let isAsked = names.resolve(name, for: ObjectIdentifier(listener), until: deadline) { addresses in
             self.loop.eventLoop.execute { if case .resolving = self.stage { then(addresses) } }
         }
         // Not `.limit`, which blames the page: the requests of all pages share the resolver.

@@ -318,7 +318,7 @@ struct ListenerTests {
         }
         defer { names.close() }
         func ask(_ host: String, until end: ContinuousClock.Instant) -> Bool {
-            names.resolve(host, until: end) { _ in }
+            names.resolve(host, for: ObjectIdentifier(asked), until: end) { _ in }
         }
         let later = ContinuousClock.now + .seconds(3_600)
         #expect(ask("slow", until: later))
@@ -328,6 +328,25 @@ struct ListenerTests {
         mayAnswer.signal()
         try await eventually("the next lookup") { asked.hosts.withLock { $0.count } > 1 }
         #expect(asked.hosts.withLock { $0 } == ["slow", "wanted"])
+    }
+
+    @Test("A job whose lookups hang leaves threads for other jobs, and its other lookups are made later")
+    func hangingLookups() async throws {
+        let (hostile, other, mayAnswer) = (NameLog(), NameLog(), DispatchSemaphore(value: 0))
+        let names = NameResolver(threads: NameResolver.threadsPerJob + 1, waitingMax: 100) { host in
+            if host == "hanging" { mayAnswer.wait() }
+            return []
+        }
+        defer { names.close() }
+        for (host, job) in Array(repeating: ("hanging", hostile), count: 20) + [("healthy", other)] {
+            let isAsked = names.resolve(host, for: ObjectIdentifier(job), until: .now + noTimeLimit) { _ in
+                job.hosts.withLock { $0.append(host) }
+            }
+            #expect(isAsked)
+        }
+        try await eventually("the other job's answer") { other.hosts.withLock { $0.count } == 1 }
+        for _ in 0..<20 { mayAnswer.signal() }
+        try await eventually("all answers") { hostile.hosts.withLock { $0.count } == 20 }
     }
 
     private final class NameLog: Sendable { let hosts = Mutex<[String]>([]) }
