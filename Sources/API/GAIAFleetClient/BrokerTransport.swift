@@ -162,7 +162,7 @@ package final class BrokerTransport: JobTransport {
         try await awaitQueue(within: limit)
         // Only the dispatcher can refuse a job together with its upstream job.
         let dependencies = RequestDependencies(documents)
-        let isDirect = documents.indices.map { documents[$0].isDirect && !dependencies.isUpstream($0) }
+        let isDirect = documents.indices.map { documents[$0].isDirect && !dependencies.needsLedger($0) }
         var now = await producer.enqueue(zip(documents, isDirect).filter(\.1).map(\.0.job))[...]
         var later = try await request(zip(documents, isDirect).filter { !$1 }.map(\.0), within: limit)[...]
         return zip(documents, isDirect).map {
@@ -271,7 +271,7 @@ extension EnqueueResult {
             }
             let jobs = part.map { line in
                 let document = documents[line]
-                guard document.isDirect, dependencies.isUpstream(line) else { return document }
+                guard document.isDirect, dependencies.needsLedger(line) else { return document }
                 // With a delay, the job goes to the ledger, which reports a conflict.
                 return JobDocument(job: document.job, payload: document.payload, delay: .milliseconds(1))
             }

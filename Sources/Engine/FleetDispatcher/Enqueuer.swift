@@ -162,7 +162,7 @@ package final class Enqueuer: Sendable {
                         "a request can have at most \(Self.schedulesMax) schedules; send the others separately"
                 } else if document.cron != nil {
                     schedules.append(entry)
-                } else if document.isDirect, !dependencies.isUpstream(index) {
+                } else if document.isDirect, !dependencies.needsLedger(index) {
                     now.append(entry)
                 } else {
                     later.append(entry)
@@ -178,7 +178,7 @@ package final class Enqueuer: Sendable {
             let remaining = RequestDependencies(safe.map(\.document))
             var others: [Entry] = []
             for (index, entry) in safe.enumerated() {
-                if entry.document.isDirect, !remaining.isUpstream(index) {
+                if entry.document.isDirect, !remaining.needsLedger(index) {
                     now.append(entry)
                 } else {
                     others.append(entry)

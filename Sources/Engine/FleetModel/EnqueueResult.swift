@@ -39,9 +39,10 @@ package struct EnqueueResult: Sendable, Equatable {
         self.init(job, Status(rawValue: answer["status"]?.string ?? "") ?? .unknown, answer["message"]?.string)
     }
 
-    /// The answer for a job that could not be read.
+    /// The answer for a job that could not be read. It has the job's key if that is valid.
     package init(_ error: InvalidJobDocument) {
-        self.init(key: "", type: "", status: .invalid, message: error.description)
+        let key = error.key.flatMap { Job.flaw(inKey: $0) == nil ? $0 : nil }
+        self.init(key: key ?? "", type: "", status: .invalid, message: error.description)
     }
 
     /// Why the job was refused, for programs. Nil if it was not.

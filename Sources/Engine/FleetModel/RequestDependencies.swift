@@ -14,10 +14,13 @@ package struct RequestDependencies {
     /// The lines that wait for each job, by its key and then its subsystem.
     private var waiting: [ExactText: [String: [Int]]] = [:]
     private var refused: Set<Int> = []
+    /// The jobs that cannot be published directly.
+    private let stored: Set<JobIdentity>
 
     /// - Parameter documents: nil for a job that is invalid.
     package init(_ documents: [JobDocument?]) {
         jobs = documents.map { $0?.cron == nil ? $0?.job.identity : nil }
+        stored = Set(zip(documents, jobs).compactMap { $0?.isDirect == false ? $1 : nil })
         for (line, document) in documents.enumerated() {
             for upstream in document?.after ?? [] {
                 guard let job = JobIdentity(upstream.job) else { continue }
@@ -26,8 +29,11 @@ package struct RequestDependencies {
         }
     }
 
-    /// Whether a job of the request, which is not refused, waits for the job in this line.
-    package func isUpstream(_ line: Int) -> Bool { dependents(of: line).contains { !refused.contains($0) } }
+    /// Whether the job in this line must go to the ledger because of another job of the request: one that waits for it and is not
+    /// refused, or one with the same key that goes there. The ledger then keeps the first of the two.
+    package func needsLedger(_ line: Int) -> Bool {
+        dependents(of: line).contains { !refused.contains($0) } || jobs[line].map(stored.contains) == true
+    }
 
     private func dependents(of line: Int) -> [Int] {
         jobs[line].flatMap { waiting[ExactText($0.key)]?[$0.subsystem] } ?? []

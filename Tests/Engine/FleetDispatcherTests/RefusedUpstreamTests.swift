@@ -57,6 +57,19 @@ struct RefusedUpstreamTests {
         }
     }
 
+    @Test("If a delayed and an immediate job of one request have the same key, the first is kept")
+    func sameKey() async throws {
+        try await HTTPFleet.use(definitions: [Work.definition(Recorder())]) { web in
+            let delay = #", "delay_ms": 3600000"#
+            for entrance in Entrance.allCases {
+                let (one, two) = ("\(entrance)-1", "\(entrance)-2")
+                let jobs = [workJSON(one, "a", delay), workJSON(one, "b"), workJSON(two), workJSON(two, "b", delay)]
+                let statuses = try await send(jobs, by: entrance, web)
+                #expect(statuses == ["accepted", "conflict", "accepted", "conflict"], "\(entrance)")
+            }
+        }
+    }
+
     /// Unlike ``Work``, it has a schema, so its payloads are checked before they are enqueued.
     private struct Typed: JobParameters {
         static let type: JobType = "test.typed.v1"
