@@ -1,4 +1,3 @@
-import FleetBroker
 import FleetStatus
 
 /// The findings for a deployment: the faults that ``Rules`` finds, and those of the configuration, which only the doctor reads.
@@ -20,7 +19,6 @@ final class Checks {
         encryption()
         clocks()
         rules()
-        idleLeader()
         if let state = deployment.database { database(state) }
     }
 
@@ -48,16 +46,5 @@ final class Checks {
                 add(fault, alarm.place, alarm.text, remedy: alarm.remedy, advice: alarm.advice)
             }
         }
-    }
-
-    /// An alarm appears only when requests wait. The doctor reports this before the first one does.
-    private func idleLeader() {
-        guard let leader = deployment.database?.fleet?.overview.leader?.name,
-            deployment.broker?.queues[FleetBroker.enqueueQueue]?.consumers == 0
-        else { return }
-        add(
-            .consumerMissing, "queue \(FleetBroker.enqueueQueue)",
-            "The queue has no consumer, although \(leader) is the leader.",
-            remedy: "check the log of \(leader), then restart it")
     }
 }

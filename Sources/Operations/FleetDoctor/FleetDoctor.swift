@@ -55,7 +55,7 @@ package struct FleetDoctor: Sendable {
         do {
             broker = try await SessionProbe(configuration.amqp).read(for: needs.topology)
         } catch {
-            unreachable.append("the broker: \(error); check amqp.url (GAIA_AMQP_URL)")
+            unreachable.append("the broker: \(error) (the setting is amqp.url, or GAIA_AMQP_URL)")
         }
         if let address = configuration.management {
             do {

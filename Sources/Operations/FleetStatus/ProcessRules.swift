@@ -144,10 +144,15 @@ extension Rules {
             }
             if consumers > 0 || subsystem.map(pauses.isPaused(subsystem:)) ?? false { continue }
             if queue.name == FleetBroker.enqueueQueue {
-                if ready > 0 {
+                if let leader = ledger?.overview.leader?.name {
+                    add(
+                        .bad, "\(queue.name) has no consumer, although \(leader) is the leader.",
+                        "check the log of \(leader), then restart it", link: .checks, fault: .consumerMissing,
+                        place: place)
+                } else if ready > 0 {
                     add(
                         .bad,
-                        "\(queue.name) has \(Format.count(ready)) requests, but no dispatcher consumes from it.",
+                        "\(queue.name) has \(ready == 1 ? "1 request" : "\(Format.count(ready)) requests"), but no dispatcher consumes from it.",
                         "start one", command: "gaia dispatcher", link: .checks)
                 }
             } else if queue.name == FleetBroker.orderedQueue {
@@ -192,7 +197,7 @@ extension Rules {
             let what = missing.count == 1 ? "Missing queue" : "Missing queues"
             add(
                 .bad, "\(what): \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
-                link: .checks)
+                link: .checks, fault: .queueMissing)
         }
     }
 }

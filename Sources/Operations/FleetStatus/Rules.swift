@@ -141,8 +141,8 @@ package final class Rules {
         let (lost, dead) = (ready(FleetBroker.unroutableQueue), ready(FleetBroker.deadQueue))
         if lost > 0 {
             add(
-                .warning, "gaia.unroutable has \(Format.count(lost)) jobs of subsystems without a queue.",
-                "a dispatcher handles them if its user can read the queue", command: "see gaia dead list",
+                .warning, "gaia.unroutable has \(Format.jobs(lost)) of subsystems without a queue.",
+                "start a dispatcher whose user can read this queue", command: "see gaia dead list",
                 link: .messages, fault: lost > thresholds.deadLettersMax ? .unroutableMany : nil,
                 place: "queue \(FleetBroker.unroutableQueue)", size: lost)
         }

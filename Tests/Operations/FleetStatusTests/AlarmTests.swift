@@ -123,7 +123,9 @@ struct AlarmTests {
         expect(with(missing), .bad, "Missing queue: gaia.jobs.api.", "gaia topology apply")
         #expect(with(BrokerSnapshot.Queue(name: "gaia.jobs.browser", ready: nil, consumers: nil)) == [])
         let asked = BrokerSnapshot.Queue(name: "gaia.enqueue", ready: 3, consumers: 0)
-        expect(with(asked), .bad, "gaia.enqueue has 3 requests, but no dispatcher consumes from it.", "gaia dispatcher")
+        expect(with(asked), .bad, "gaia.enqueue has no consumer, although dispatcher-1 is the leader.", "restart it")
+        let leaderless = with(asked) { $0.overview.leader = nil }
+        expect(leaderless, .bad, "gaia.enqueue has 3 requests, but no dispatcher consumes from it.", "gaia dispatcher")
         let lost = BrokerSnapshot.Queue(name: "gaia.unroutable", ready: 2, consumers: 0)
         expect(with(lost), .warning, "gaia.unroutable has 2 jobs of subsystems without a queue.", "gaia dead list")
     }

@@ -50,7 +50,7 @@ extension DashboardPages {
 
     /// The first finding of each kind, unless alarms report it too: they are more recent.
     static func findings(_ state: FleetWatch.State) -> [Finding] {
-        var seen: Set<Fault> = []
+        var seen = Set(state.frame.alarms.compactMap(\.fault))
         return state.doctor.content?.findings.filter { !$0.fault.hasAlarm && seen.insert($0.fault).inserted } ?? []
     }
 
