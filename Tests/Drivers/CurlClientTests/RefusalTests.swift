@@ -1,6 +1,7 @@
 import AddressPolicy
 import CurlClient
 import Glibc
+import Synchronization
 import Testing
 
 extension ServerTests {
@@ -96,6 +97,23 @@ extension ServerTests {
                     // The mapped form needs IPv6, which a test machine may not have.
                     guard !host.hasPrefix("[") else { return }
                     #expect(try await client.perform(CurlRequest(url: server.url("/echo", host: host))).status == 200)
+                }
+            }
+        }
+
+        @Test("A name that was allowed once is checked again for the next connection, so DNS rebinding has no effect")
+        func rebinding() async throws {
+            try await TestServer.with { server async throws in
+                // A test cannot change the system's answer for a name, so the verdict on its address changes.
+                let isAllowed = Atomic(true)
+                let configuration = CurlConfiguration(resolveGuard: { _ in isAllowed.load(ordering: .acquiring) })
+                try await withClient(configuration) { client async throws in
+                    // The server closes this connection, so the next request needs a new one.
+                    let request = CurlRequest(url: server.url("/drop", host: "localhost"))
+                    #expect(try await failure(client, request).mayHaveBeenSent)
+                    isAllowed.store(false, ordering: .releasing)
+                    #expect(try await failure(client, request).kind == .addressRefused)
+                    #expect(try await server.stats().accepted == 1)
                 }
             }
         }

@@ -392,7 +392,7 @@ struct DependencyTests {
         }
     }
 
-    @Test("A job can repeat its fan-out after a failover has lost it, if the next job has come back from its message")
+    @Test("A job can repeat its fan-out after a failover has lost it, if the next job was restored from its message")
     func lostFanOut() async throws {
         try await Ledger.with { ledger in
             let worker = try await ledger.worker()
@@ -447,7 +447,9 @@ struct DependencyTests {
 
     // MARK: Cost
 
-    @Test("A release reads a fixed number of rows for each upstream job, and plain jobs write nothing for the leader")
+    @Test(
+        "A release reads a fixed number of rows for each upstream job, and plain jobs write nothing for the leader",
+        .long)
     func cost() async throws {
         let count = 3_000
         try await Ledger.with { shared in

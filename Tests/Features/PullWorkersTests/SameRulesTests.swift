@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStore
 import FleetTestKit
+import TestSupport
 import Testing
 
 @Suite("The same rules for all kinds of worker", .timeLimit(.minutes(30)))
@@ -9,7 +10,9 @@ struct SameRulesTests {
     func histories(kind: WorkerKind, isRepeatable: Bool) async throws {
         try await PullLedger.with { pull in
             var player = try await HistoryPlayer(kind, isRepeatable: isRepeatable, pull)
-            for (number, history) in JobHistory.all(isRepeatable: isRepeatable).enumerated() {
+            // The short run plays every seventh history.
+            for (number, history) in JobHistory.all(isRepeatable: isRepeatable).enumerated()
+            where isLongRun || number.isMultiple(of: 7) {
                 let end = try await player.play(history.events, key: "k\(number)")
                 // A job that is left over would spoil all later histories.
                 try #require(end == history.finished().summary, "after \(history.events)")

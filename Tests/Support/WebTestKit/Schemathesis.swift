@@ -17,17 +17,11 @@ package enum Schemathesis {
             "no Python with schemathesis. Run ./gaia test, or set GAIA_TEST_PYTHON")
     }
 
-    /// - Parameters:
-    ///   - operations: how many operations have one of the tags.
-    ///   - isQuick: whether to send only one valid request for each operation.
-    package static func check(tags: [String], operations: Int, isQuick: Bool = false) async throws {
+    /// - Parameter operations: how many operations have one of the tags.
+    package static func check(tags: [String], operations: Int) async throws {
         let isPull = tags[0] == "workers"
         let isStateless = isPull || ["control", "runs", "bulk"].contains(tags[0])
         let phases = isStateless ? "coverage,fuzzing" : "examples,coverage,fuzzing,stateful"
-        let effort =
-            isQuick
-            ? ["--phases", "fuzzing", "--mode", "positive", "--max-examples", "1"]
-            : ["--phases", phases, "--max-examples", "20"]
         let python = try await Self.python()
         let directory = temporaryDirectory("schemathesis")
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
@@ -37,7 +31,7 @@ package enum Schemathesis {
             let fleet = pull.web
             let client = isPull ? pull : PullFleet(web: fleet, secret: HTTPFleet.token)
             let worker = try await client.register("generated", #", "slots": 100, "subsystems": ["demo", "session"]"#)
-            if !isQuick { _ = try await fleet.programs.serve("worker", "worker") }
+            _ = try await fleet.programs.serve("worker", "worker")
             let run = try await Program.run(
                 python,
                 [
@@ -49,10 +43,10 @@ package enum Schemathesis {
                     "Authorization: Bearer \(client.secret)",
                     "--include-tag-regex", "^(\(tags.joined(separator: "|")))$",
                     "--checks", "all", "--seed", "1", "--generation-database", "none",
-                    "--request-timeout", "240", "--no-color",
+                    "--phases", phases, "--max-examples", "20", "--request-timeout", "240", "--no-color",
                     // This check is about the speed of the machine.
                     "--suppress-health-check", "too_slow",
-                ] + effort,
+                ],
                 // All its files go there.
                 environment: [
                     "HOME": directory, "HYPOTHESIS_STORAGE_DIRECTORY": directory,

@@ -9,14 +9,6 @@ import WebTestKit
 /// The OpenAPI document against the service itself.
 @Suite("HTTP API: OpenAPI document", .timeLimit(.minutes(30)))
 struct HTTPAPIContractTests {
-    @Test("A request generated for each operation gets a documented response")
-    func oneRequestEach() async throws {
-        let tags = [
-            "jobs", "schedules", "registry", "service", "workers", "handlers", "control", "runs", "bulk", "memories",
-        ]
-        try await Schemathesis.check(tags: tags, operations: 75, isQuick: true)
-    }
-
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses", .long,
         arguments: [
