@@ -8,7 +8,7 @@ package struct LookupError: Error, CustomStringConvertible {
 extension IPAddress {
     /// Resolves a name as the machine's other programs do (`getaddrinfo`: hosts file, name servers). It blocks.
     ///
-    /// - Returns: the addresses in the order in which to try them; none if the name does not exist or has no address.
+    /// - Returns: the addresses, most preferred first; none if the name does not exist or has no address.
     @Sendable package static func lookUp(_ host: String) throws(LookupError) -> [IPAddress] {
         var hints = addrinfo()
         hints.ai_socktype = Int32(SOCK_STREAM.rawValue)

@@ -190,7 +190,7 @@ public struct FleetConfiguration: SettingGroup {
                 + "that can get it (docs/how-to/secrets.md)."),
         .text(
             "admin.listen", \.adminListen, example: "9464",
-            "The address to listen on. A port alone accepts connections from this machine only. HOST:PORT requires a token."
+            "The address for metrics, health checks and profiles. A port alone accepts connections from this machine only. HOST:PORT requires a token."
         ),
         .text(
             "admin.token", \.adminToken, example: "a-long-random-text",
@@ -198,7 +198,7 @@ public struct FleetConfiguration: SettingGroup {
         ),
         .text(
             "admin.token_file", \.adminTokenFile, example: "/run/secrets/gaia-admin-token",
-            "A file that contains the token."),
+            "A file that contains the bearer token for the admin address."),
         .text(
             "admin.previous_token", \.adminPreviousToken, example: "the-token-that-was-used-until-now",
             "A second token that is valid too, while you change the first."),

@@ -59,7 +59,7 @@ package struct DispatcherSettings: SettingGroup {
             "How long a worker may be without its advisory lock before its jobs go to others."),
         .number(
             "retention.succeeded_hours", \.retention.succeededHours, 1...Retention.hoursMax,
-            "Succeeded or cancelled jobs."),
+            "How long succeeded or cancelled jobs are kept."),
         .number("retention.discarded_hours", \.retention.discardedHours, 1...Retention.hoursMax, "Discarded jobs."),
         .number(
             "retention.details_hours", \.retention.detailsHours, 1...Retention.hoursMax,

@@ -96,7 +96,8 @@ package struct WorkerSettings: SettingGroup {
     package static let settings: [Setting<WorkerSettings>] = [
         .numberPerSubsystem(
             "worker.slots.default", \.slotsDefault, exceptions: \.slots, 1...10_000,
-            "How many jobs of a subsystem run at once in a worker. For one subsystem use its name, as in 'api: 500'."),
+            "How many jobs of a subsystem run at once in a worker, unless the subsystem has its own limit. For one subsystem use its name, as in 'api: 500'."
+        ),
         .flag(
             "worker.lend_slots", \.lendsSlots,
             "Whether a subsystem whose jobs wait can use slots that other subsystems of the worker do not need."),

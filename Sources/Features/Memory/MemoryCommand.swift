@@ -78,7 +78,7 @@ struct MemoryCommand: AsyncParsableCommand {
     }
 
     struct Add: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Store a memory.")
+        static let configuration = CommandConfiguration(commandName: "add", abstract: "Store a memory.")
 
         @OptionGroup var user: User
         @Argument(help: "One fact or event.")
@@ -117,7 +117,8 @@ struct MemoryCommand: AsyncParsableCommand {
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List a user's memories, the last stored first.")
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List a user's memories, the last stored first.")
 
         @OptionGroup var user: User
         @OptionGroup var filter: Filter
@@ -134,7 +135,8 @@ struct MemoryCommand: AsyncParsableCommand {
     }
 
     struct Search: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Find a user's memories, the best first.")
+        static let configuration = CommandConfiguration(
+            commandName: "search", abstract: "Find a user's memories, the best first.")
 
         @OptionGroup var user: User
         @Argument(help: "A question, or some words.")
@@ -157,7 +159,8 @@ struct MemoryCommand: AsyncParsableCommand {
     }
 
     struct Context: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Print a user's best memories as text for a prompt.")
+        static let configuration = CommandConfiguration(
+            commandName: "context", abstract: "Print a user's best memories as text for a prompt.")
 
         @OptionGroup var user: User
         @Option(name: .long, help: "The topic; without it, the newest memories.")
@@ -186,7 +189,7 @@ struct MemoryCommand: AsyncParsableCommand {
 
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Delete one memory of a user.",
+            commandName: "remove", abstract: "Delete one memory of a user.",
             discussion: "This cannot be undone. To delete everything about a person: gaia forget.")
 
         @OptionGroup var user: User
@@ -205,6 +208,7 @@ struct MemoryCommand: AsyncParsableCommand {
 
     struct Model: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "model",
             abstract: "See and remove embedding models.", subcommands: [ListModels.self, RemoveModel.self])
     }
 

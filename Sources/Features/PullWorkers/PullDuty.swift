@@ -7,7 +7,6 @@ import Logging
 
 /// Ends the claims of pull workers that report no progress, counts the workers, and deletes old receipts.
 actor PullDuty {
-
     private let store: FleetStore
     private let publisher: AMQPPublisher
     private let record: LeadershipRecord

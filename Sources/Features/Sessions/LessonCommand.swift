@@ -54,7 +54,7 @@ struct LessonCommand: AsyncParsableCommand {
     }
 
     struct Open: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Open a closed lesson again.")
+        static let configuration = CommandConfiguration(commandName: "open", abstract: "Open a closed lesson again.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The lesson's name.")
@@ -72,7 +72,8 @@ struct LessonCommand: AsyncParsableCommand {
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the lessons and count their tasks.")
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List the lessons and count their tasks.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(name: .long, help: "Print JSON.")
@@ -89,6 +90,7 @@ struct LessonCommand: AsyncParsableCommand {
 
     struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "show",
             abstract: "Show a lesson's progress and its first \(pageSize) unfinished tasks.",
             discussion:
                 "A task is stuck if it cannot go on without a person, for example because no session can take it.")
@@ -119,7 +121,7 @@ struct LessonCommand: AsyncParsableCommand {
 
     struct Close: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Close a lesson.",
+            commandName: "close", abstract: "Close a lesson.",
             discussion:
                 "New tasks for it fail with the code lesson.closed. Tasks that wait or run go on, unless you pass --cancel."
         )

@@ -16,7 +16,8 @@ struct SessionCommand: AsyncParsableCommand {
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the live sessions and what they do.")
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List the live sessions and what they do.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(name: .long, help: "Print JSON.")
@@ -41,7 +42,7 @@ struct SessionCommand: AsyncParsableCommand {
     }
 
     struct Show: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Show a session with its tasks.")
+        static let configuration = CommandConfiguration(commandName: "show", abstract: "Show a session with its tasks.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The session's name.")
@@ -60,7 +61,7 @@ struct SessionCommand: AsyncParsableCommand {
 
     struct Drain: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Let a session finish its tasks, and give it no new ones.")
+            commandName: "drain", abstract: "Let a session finish its tasks, and give it no new ones.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The session's name.")
@@ -77,7 +78,8 @@ struct SessionCommand: AsyncParsableCommand {
     }
 
     struct Answer: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Answer a session that waits for a person.")
+        static let configuration = CommandConfiguration(
+            commandName: "answer", abstract: "Answer a session that waits for a person.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The session's name.")

@@ -12,12 +12,13 @@ struct UsabilityCommand: AsyncParsableCommand {
 
     struct Class: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "class",
             abstract: "Set and list classes.", subcommands: [SetClass.self, ListClasses.self])
     }
 
     struct Consent: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Record the consent of learners.", subcommands: [AddConsent.self])
+            commandName: "consent", abstract: "Record the consent of learners.", subcommands: [AddConsent.self])
     }
 
     struct SetClass: AsyncParsableCommand {

@@ -120,7 +120,7 @@ struct ChaosCommand: AsyncParsableCommand {
     /// `./gaia chaos run`
     struct Run: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Run jobs while faults are injected, and check the guarantees.",
+            commandName: "run", abstract: "Run jobs while faults are injected, and check the guarantees.",
             discussion: """
                 Starts private servers, workers, dispatchers, gaia web and sessions. Enqueues jobs of several kinds, and \
                 injects faults by a schedule that depends on the seed. An HTTP server records the jobs' effects, and \
@@ -164,7 +164,7 @@ struct ChaosCommand: AsyncParsableCommand {
     /// `./gaia chaos plan`
     struct Plan: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Print the schedule of faults for a seed.")
+            commandName: "plan", abstract: "Print the schedule of faults for a seed.")
 
         @OptionGroup var faults: FaultOptions
 
@@ -175,7 +175,7 @@ struct ChaosCommand: AsyncParsableCommand {
 
     /// `./gaia chaos session`: a pull worker for the jobs and tasks of a run.
     struct Session: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(shouldDisplay: false)
+        static let configuration = CommandConfiguration(commandName: "session", shouldDisplay: false)
 
         @Argument var urls: [String]
         @Option(name: .long) var name: String

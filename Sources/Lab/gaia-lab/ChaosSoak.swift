@@ -12,7 +12,7 @@ extension ChaosCommand {
     /// `./gaia chaos soak`
     struct Soak: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Run the fleet without faults for a long time, and check for leaks.",
+            commandName: "soak", abstract: "Run the fleet without faults for a long time, and check for leaks.",
             discussion: """
                 Runs the same fleet and jobs as 'chaos run', but without faults and without jobs that kill their workers. \
                 Samples the memory, descriptors, threads and sockets of each process every second. Exits with status 1 if one of \

@@ -30,7 +30,7 @@ struct StackCommand: AsyncParsableCommand {
 
     struct Up: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Start both servers and leave them running.",
+            commandName: "up", abstract: "Start both servers and leave them running.",
             discussion: """
                 Prints the environment variables that the other commands need to find the servers. Servers that already run are \
                 not restarted. In a cluster, nodes that do not run are started.
@@ -69,7 +69,7 @@ struct StackCommand: AsyncParsableCommand {
     }
 
     struct Down: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Stop both servers.")
+        static let configuration = CommandConfiguration(commandName: "down", abstract: "Stop both servers.")
 
         @OptionGroup var stack: StackOptions
         @Flag(name: .long, help: "Also delete their data.")
@@ -82,6 +82,7 @@ struct StackCommand: AsyncParsableCommand {
 
     struct Status: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "status",
             abstract: "Show whether the servers run.", discussion: "Exits with status 69 if one does not run.")
 
         @OptionGroup var stack: StackOptions

@@ -12,6 +12,7 @@ struct BacklogCommand: AsyncParsableCommand {
 
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "list",
             abstract: "List the backlogs, the subjects with the most jobs, and the blocked groups.",
             discussion: "Counts stop at 10,000. In a larger backlog, the counts of subjects are lower bounds.")
 
@@ -40,7 +41,7 @@ struct BacklogCommand: AsyncParsableCommand {
 
     struct Set: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Set the weight of a subject.",
+            commandName: "set", abstract: "Set the weight of a subject.",
             discussion: """
                 While both have jobs, a subject with the weight 2 gets twice the slot time of one with the weight 1. Exit \
                 status 65 if a weight has no effect in the subsystem.
@@ -71,7 +72,7 @@ struct BacklogCommand: AsyncParsableCommand {
 
     struct Skip: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Let a group go on without the discarded job that blocks it.",
+            commandName: "skip", abstract: "Let a group go on without the discarded job that blocks it.",
             discussion: """
                 The job stays among the discarded jobs. If you replay it later, it joins the end of its group. Exit status 65 if \
                 it blocks no group.

@@ -57,7 +57,7 @@ struct BulkCommand: AsyncParsableCommand {
     /// `gaia bulk add`
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Count the jobs for a new action.",
+            commandName: "add", abstract: "Count the jobs for a new action.",
             discussion:
                 "replay and drop take discarded jobs, and cancel takes unfinished ones. Other matches are left alone.")
 
@@ -87,7 +87,8 @@ struct BulkCommand: AsyncParsableCommand {
 
     /// `gaia bulk start`
     struct Start: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Start an action within an hour of its count.")
+        static let configuration = CommandConfiguration(
+            commandName: "start", abstract: "Start an action within an hour of its count.")
 
         @OptionGroup var target: Target
         @Option(name: .long, help: "Act on at most this many jobs.")
@@ -106,7 +107,7 @@ struct BulkCommand: AsyncParsableCommand {
     /// `gaia bulk list`
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the actions that run or have failed, and the latest others.")
+            commandName: "list", abstract: "List the actions that run or have failed, and the latest others.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(name: .long, help: "Print JSON.")
@@ -125,7 +126,8 @@ struct BulkCommand: AsyncParsableCommand {
 
     /// `gaia bulk show`
     struct Show: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Show the count and the progress of an action.")
+        static let configuration = CommandConfiguration(
+            commandName: "show", abstract: "Show the count and the progress of an action.")
         @OptionGroup var target: Target
 
         func run() async throws { try await target.perform(ShowBulkAction(target.id)) }
@@ -134,6 +136,7 @@ struct BulkCommand: AsyncParsableCommand {
     /// `gaia bulk continue`
     struct Continue: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "continue",
             abstract: "Go on with a replay that has stopped at a failure, also past further failures.")
         @OptionGroup var target: Target
 
@@ -143,7 +146,7 @@ struct BulkCommand: AsyncParsableCommand {
     /// `gaia bulk stop`
     struct Stop: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Stop an action for good. Jobs that it has replayed still run.")
+            commandName: "stop", abstract: "Stop an action for good. Jobs that it has replayed still run.")
         @OptionGroup var target: Target
 
         func run() async throws { try await target.perform(StopBulkAction(target.id)) }

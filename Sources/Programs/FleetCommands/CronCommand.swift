@@ -17,7 +17,7 @@ struct CronCommand: AsyncParsableCommand {
     /// `gaia cron set`
     struct Set: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Add or change a schedule.",
+            commandName: "set", abstract: "Add or change a schedule.",
             discussion: """
                 --every takes the five fields of cron, MINUTE HOUR DAY MONTH WEEKDAY, as in '30 7 * * mon-fri', or one of \
                 @hourly, @daily, @weekly, @monthly, @yearly. The times are local times in --zone. If daylight saving time \
@@ -83,7 +83,7 @@ struct CronCommand: AsyncParsableCommand {
 
     /// `gaia cron list`
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the schedules.")
+        static let configuration = CommandConfiguration(commandName: "list", abstract: "List the schedules.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(name: .long, help: "Print JSON.")
@@ -120,7 +120,7 @@ struct CronCommand: AsyncParsableCommand {
     /// `gaia cron show`
     struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Show a schedule, its latest runs and its skipped ticks.")
+            commandName: "show", abstract: "Show a schedule, its latest runs and its skipped ticks.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The schedule's name.")
@@ -160,7 +160,7 @@ struct CronCommand: AsyncParsableCommand {
     /// `gaia cron run`
     struct Run: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Create a job of a schedule now.",
+            commandName: "run", abstract: "Create a job of a schedule now.",
             discussion: """
                 This also works for a paused schedule, and does not move its next tick. The job's key is cron/NAME/run-ID. \
                 Exit status 65 if the schedule allows no overlap and an earlier job has not ended.
@@ -186,6 +186,7 @@ struct CronCommand: AsyncParsableCommand {
     /// `gaia cron pause`
     struct Pause: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "pause",
             abstract: "Pause a schedule; when you resume it, --catch-up decides about its missed ticks.")
         @OptionGroup var settings: SettingsOptions
         @Argument var name: String
@@ -196,7 +197,7 @@ struct CronCommand: AsyncParsableCommand {
 
     /// `gaia cron resume`
     struct Resume: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Resume a paused schedule.")
+        static let configuration = CommandConfiguration(commandName: "resume", abstract: "Resume a paused schedule.")
         @OptionGroup var settings: SettingsOptions
         @Argument var name: String
         func run() async throws {
@@ -207,7 +208,7 @@ struct CronCommand: AsyncParsableCommand {
     /// `gaia cron remove`
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Remove a schedule; jobs that it already created stay.")
+            commandName: "remove", abstract: "Remove a schedule; jobs that it already created stay.")
         @OptionGroup var settings: SettingsOptions
         @Argument var name: String
         func run() async throws {

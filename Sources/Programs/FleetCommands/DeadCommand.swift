@@ -19,6 +19,7 @@ struct DeadCommand: AsyncParsableCommand {
     /// `gaia dead list`
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "list",
             abstract: "List discarded jobs and dead-lettered messages by cause, the largest first.",
             discussion: """
                 A cause is a type, an error code and a host. If its jobs have different messages, its three largest subgroups \
@@ -80,7 +81,7 @@ struct DeadCommand: AsyncParsableCommand {
     /// `gaia dead show`
     struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Show the jobs or messages of a group, or one of them.",
+            commandName: "show", abstract: "Show the jobs or messages of a group, or one of them.",
             discussion:
                 "'gaia job show KEY' shows all errors of a job. Exit status 66 if there is no such group or key.")
 
@@ -112,7 +113,7 @@ struct DeadCommand: AsyncParsableCommand {
     /// `gaia dead replay`
     struct Replay: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Run discarded jobs again, or publish dead-lettered messages again.",
+            commandName: "replay", abstract: "Run discarded jobs again, or publish dead-lettered messages again.",
             discussion: """
                 A group of jobs runs as a bulk action, in waves of 1, 5, 25 … jobs. Each wave starts when the last one has \
                 succeeded. A job keeps its key, its errors and its steps, and starts again at attempt 1. \
@@ -165,7 +166,7 @@ struct DeadCommand: AsyncParsableCommand {
     /// `gaia dead drop`
     struct Drop: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Remove a group or a key from the list.",
+            commandName: "drop", abstract: "Remove a group or a key from the list.",
             discussion: """
                 Messages are deleted. Jobs stay in the ledger as discarded. Jobs that wait for them to succeed are cancelled. \
                 Exit status 66 if there is no such group or key.

@@ -16,7 +16,7 @@ struct DeviceCommand: AsyncParsableCommand {
 
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Print a code that signs in one browser.",
+            commandName: "add", abstract: "Print a code that signs in one browser.",
             discussion:
                 "With pages.url, it also prints a link and its QR code. The browser stays signed in for 90 days."
         )
@@ -51,7 +51,7 @@ struct DeviceCommand: AsyncParsableCommand {
 
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the signed-in browsers and unused codes of a token.")
+            commandName: "list", abstract: "List the signed-in browsers and unused codes of a token.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The token's name.") var name: String
@@ -76,7 +76,8 @@ struct DeviceCommand: AsyncParsableCommand {
     }
 
     struct Remove: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Sign a browser out, or withdraw an unused code.")
+        static let configuration = CommandConfiguration(
+            commandName: "remove", abstract: "Sign a browser out, or withdraw an unused code.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The token's name.") var name: String

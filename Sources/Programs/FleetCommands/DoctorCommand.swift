@@ -159,7 +159,7 @@ struct DoctorReportView: Encodable {
 
     private var summary: PrintableText {
         guard !findings.isEmpty else {
-            return unreachable.isEmpty ? "no problems found" : "no problems found in what could be checked"
+            return unreachable.isEmpty ? "no problems found" : "the check is incomplete: a server does not answer"
         }
         let errors = findings.count { $0.level == Fault.Level.error.rawValue }
         let warnings = findings.count - errors

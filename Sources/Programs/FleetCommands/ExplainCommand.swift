@@ -8,7 +8,7 @@ extension JobCommand {
     /// `gaia job explain`
     struct Explain: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Explain what a job is waiting for, and what happened to it so far.",
+            commandName: "explain", abstract: "Explain what a job is waiting for, and what happened to it so far.",
             discussion: """
                 A job that no worker has claimed yet exists only in its queue, and a queue cannot be searched by key. Name the \
                 subsystem (SUBSYSTEM/KEY or --subsystem) to see the state of its queue. Exit status 66 if the job was not found \

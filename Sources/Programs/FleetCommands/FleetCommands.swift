@@ -4,6 +4,8 @@ import FleetHost
 /// # FleetCommands
 ///
 /// The commands of `gaia` that belong to no feature, one file each.
+///
+/// Each command has a `commandName`. Otherwise the parser derives it by reflection, which for all commands adds 25 ms to every start.
 package enum FleetCommands {
     /// In the order of `gaia help`.
     package static func groups(adding features: [any Feature]) -> [CommandGroup] {

@@ -18,7 +18,7 @@ struct JobCommand: AsyncParsableCommand {
     /// `gaia job list`
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the jobs in the ledger, the newest first.",
+            commandName: "list", abstract: "List the jobs in the ledger, the newest first.",
             discussion: """
                 It does not find jobs that are still only in a queue. It searches until it has enough jobs, so a search by type or \
                 state alone can read the whole ledger. --from shortens that.
@@ -71,7 +71,7 @@ struct JobCommand: AsyncParsableCommand {
     /// `gaia job show`
     struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Show everything that the ledger has about a job.",
+            commandName: "show", abstract: "Show everything that the ledger has about a job.",
             discussion: "Exit status 66 if no job has this key.")
 
         @OptionGroup var settings: SettingsOptions
@@ -128,7 +128,7 @@ extension JobCommand {
     /// `gaia job tree`
     struct Tree: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Draw the jobs that a job waits for, and those that wait for it.",
+            commandName: "tree", abstract: "Draw the jobs that a job waits for, and those that wait for it.",
             discussion: """
                 Many jobs with the same type and state share a line. Exit status 66 if no job has this key and none waits for it.
                 """)
@@ -159,7 +159,7 @@ extension JobCommand {
     /// `gaia job cancel`
     struct Cancel: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Cancel a job.",
+            commandName: "cancel", abstract: "Cancel a job.",
             discussion: """
                 A waiting job never runs. For a running job, the task of its handler is cancelled; most handlers stop within \
                 a second. If you name the subsystem, you can also cancel a job that no worker has claimed yet: it ends when it is \

@@ -28,7 +28,7 @@ extension JobCommand {
     /// `gaia job steps`
     struct Steps: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List all steps of a job, with their times and results.",
+            commandName: "steps", abstract: "List all steps of a job, with their times and results.",
             discussion: "--json and --step print whole results. Exit status 66 if there is no such job or step.")
 
         @OptionGroup var settings: SettingsOptions
@@ -62,7 +62,7 @@ extension JobCommand {
     /// `gaia job replay`
     struct Replay: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Run a discarded job again. It keeps its recorded steps.",
+            commandName: "replay", abstract: "Run a discarded job again. It keeps its recorded steps.",
             discussion: """
                 With --from, that step and all later ones run again. Without it, all steps run again if the payload has changed. \
                 The command does not wait for the job; 'gaia dead replay' does, and also replays groups. \
@@ -116,6 +116,7 @@ extension JobCommand {
     /// `gaia job resolve`
     struct Resolve: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "resolve",
             abstract: "Resolve an indeterminate job or step: it was interrupted, and it is not safe to retry.",
             discussion: """
                 First find out whether it took effect. Then choose:

@@ -50,7 +50,7 @@ struct LimitCommand: AsyncParsableCommand {
 
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List limits, with their current use and closed names.",
+            commandName: "list", abstract: "List limits, with their current use and closed names.",
             discussion: """
                 Limits come first, then the names in use that match a pattern. CONCURRENCY is how many jobs or calls can run at once. \
                 HELD is how many run now, SHORT how many more permits the workers need, WAITING how many jobs wait in the \
@@ -101,7 +101,7 @@ struct LimitCommand: AsyncParsableCommand {
 
     struct Set: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Add or change a limit.",
+            commandName: "set", abstract: "Add or change a limit.",
             discussion: """
                 Options that you leave out keep their values. The unit depends on the name: jobs for subsystem.…, type.… and \
                 subject.…, calls for api.…, bytes for network.bytes. For all names: gaia limit --help
@@ -151,6 +151,7 @@ struct LimitCommand: AsyncParsableCommand {
 
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "remove",
             abstract: "Remove a limit.", discussion: "Exit status 66 if there is no such limit.")
 
         @OptionGroup var settings: SettingsOptions
@@ -167,7 +168,7 @@ struct LimitCommand: AsyncParsableCommand {
 
     struct Close: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Stop all use of a name for a while, such as calls to a host.",
+            commandName: "close", abstract: "Stop all use of a name for a while, such as calls to a host.",
             discussion: """
                 Jobs do the same when a host answers with Retry-After. Running calls finish. Jobs that need the name \
                 wait until it opens again, and do not lose an attempt. A name that is already closed for longer stays \
@@ -193,6 +194,7 @@ struct LimitCommand: AsyncParsableCommand {
 
     struct Open: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "open",
             abstract: "Open a closed name again.", discussion: "Exit status 66 if it is not closed.")
 
         @OptionGroup var settings: SettingsOptions

@@ -11,7 +11,7 @@ struct LockCommand: AsyncParsableCommand {
 
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the held locks and the number of waiters for each.",
+            commandName: "list", abstract: "List the held locks and the number of waiters for each.",
             discussion: """
                 UNTIL is when the holder's lease ends unless it is renewed. For a job, that is the lease of its worker. 'gone' \
                 means that the holder has died; the next request gets the lock.
@@ -47,7 +47,7 @@ struct LockCommand: AsyncParsableCommand {
 
     struct Release: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Take a lock away from its holder.",
+            commandName: "release", abstract: "Take a lock away from its holder.",
             discussion: """
                 The next waiter gets the lock at once. The old holder is not notified. Its token becomes invalid, so its guarded \
                 writes fail, but anything that it does without checking the token continues. The command waits for a guarded \

@@ -7,7 +7,7 @@ extension JobCommand {
     /// `gaia job logs`
     struct Logs: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Print what the attempts of a job have logged.",
+            commandName: "logs", abstract: "Print what the attempts of a job have logged.",
             discussion:
                 "A long log has only its start and its end. Exit status 66 if no job has this key; --follow waits for one."
         )

@@ -11,7 +11,7 @@ extension JobCommand {
     /// `gaia job republish`
     struct Republish: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Find the jobs whose message is lost, and publish them again.",
+            commandName: "republish", abstract: "Find the jobs whose message is lost, and publish them again.",
             discussion: """
                 The leading dispatcher does the same all the time. This compares the ledger with the queues now, and prints what it \
                 finds. A queue with a backlog is checked only when its workers have reached the end of that backlog. With a key, it \

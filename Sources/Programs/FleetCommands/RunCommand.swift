@@ -14,7 +14,7 @@ struct RunCommand: AsyncParsableCommand {
     /// `gaia run list`
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the runs, the newest first.",
+            commandName: "list", abstract: "List the runs, the newest first.",
             discussion: "It does not count jobs that are still only in a queue.")
 
         @OptionGroup var settings: SettingsOptions
@@ -50,7 +50,7 @@ struct RunCommand: AsyncParsableCommand {
     /// `gaia run show`
     struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Show the progress of a run, its failures and the tree of its jobs.",
+            commandName: "show", abstract: "Show the progress of a run, its failures and the tree of its jobs.",
             discussion: """
                 Many jobs with the same type and state share a line. To see each one: gaia job list --run NAME. Exit status 66 if \
                 the ledger has no such run.
@@ -97,7 +97,7 @@ struct RunCommand: AsyncParsableCommand {
     /// `gaia run cancel`
     struct Cancel: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Cancel the jobs of a run.",
+            commandName: "cancel", abstract: "Cancel the jobs of a run.",
             discussion: """
                 It also reaches jobs that are still in a queue or are added later, so the ledger need not know the run yet. \
                 Clean-up jobs still run, after the others have stopped. 'gaia run retry' ends the cancellation.
@@ -124,6 +124,7 @@ struct RunCommand: AsyncParsableCommand {
     /// `gaia run retry`
     struct Retry: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "retry",
             abstract: "Run the failed and the cancelled jobs of a run again, under their keys.",
             discussion: """
                 Exit status 66 if the ledger has no such run; 65 if there is nothing to retry, or a job is still stopping or \

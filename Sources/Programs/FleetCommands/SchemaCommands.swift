@@ -66,7 +66,7 @@ struct TopologyCommand: AsyncParsableCommand {
 
     struct Apply: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Declare all exchanges, queues and bindings.",
+            commandName: "apply", abstract: "Declare all exchanges, queues and bindings.",
             discussion: """
                 You can run it at any time. Workers and dispatchers do the same when they start, if their user has the \
                 permission. The subsystems of your own services are included once their workers have started. To enqueue jobs \
@@ -94,6 +94,7 @@ struct TopologyCommand: AsyncParsableCommand {
 
     struct Definitions: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "definitions",
             abstract: "Print the virtual host, its limits and its topology for 'rabbitmqctl import_definitions'.",
             discussion: "You can import it again at any time.")
 
@@ -117,6 +118,7 @@ struct TopologyCommand: AsyncParsableCommand {
 
     struct Users: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "users",
             abstract: "Print users and their permissions for 'rabbitmqctl import_definitions'.",
             discussion: """
                 The users have no passwords. Set one with 'rabbitmqctl change_password' before they can log in. Importing them \

@@ -7,7 +7,7 @@ extension JobCommand {
     /// `gaia job signal`
     struct Signal: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Send a signal to a job.",
+            commandName: "signal", abstract: "Send a signal to a job.",
             discussion: """
                 The signal is kept until the job waits for it. If you name the subsystem, the job need not exist yet. \
                 Exit status 66 if no job has this key, 65 if the job has ended or --key belongs to another signal.

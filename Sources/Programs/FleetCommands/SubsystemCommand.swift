@@ -95,6 +95,7 @@ struct SubsystemCommand: AsyncParsableCommand {
 
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "add",
             abstract:
                 "Add a subsystem and declare its queues, so that its jobs are accepted before a worker has started.",
             discussion: """
@@ -130,6 +131,7 @@ struct SubsystemCommand: AsyncParsableCommand {
 
     struct Set: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "set",
             abstract: "Change the mode of a subsystem, who serves it, or the defaults for its jobs.",
             discussion: """
                 A switch loses no job. Before you switch to --pull, stop the Swift workers of the subsystem. After a switch \
@@ -163,7 +165,7 @@ struct SubsystemCommand: AsyncParsableCommand {
 
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the subsystems, their modes, and who serves them.")
+            commandName: "list", abstract: "List the subsystems, their modes, and who serves them.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(name: .long, help: "Print JSON.")
@@ -215,6 +217,7 @@ struct SubsystemCommand: AsyncParsableCommand {
 
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "remove",
             abstract: "Remove a subsystem that is no longer used, with its types and queues.",
             discussion: """
                 Its queues must be empty. If a worker that serves it starts later, it creates them again. Exit status 66 if \

@@ -21,7 +21,7 @@ struct TokenCommand: AsyncParsableCommand {
 
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Create a token and print its secret.",
+            commandName: "add", abstract: "Create a token and print its secret.",
             discussion: "Only a hash is stored, so the secret cannot be shown again.")
 
         @OptionGroup var settings: SettingsOptions
@@ -95,7 +95,8 @@ struct TokenCommand: AsyncParsableCommand {
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the tokens, without their secrets.")
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List the tokens, without their secrets.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(help: "Print JSON.") var json = false
@@ -131,7 +132,7 @@ struct TokenCommand: AsyncParsableCommand {
 
     struct Rotate: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Give a token a new secret, and print it.",
+            commandName: "rotate", abstract: "Give a token a new secret, and print it.",
             discussion: "The token keeps its grants and all that it owns. If the old secret was stolen, use --keep 0s.")
 
         @OptionGroup var settings: SettingsOptions
@@ -154,7 +155,7 @@ struct TokenCommand: AsyncParsableCommand {
 
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Remove a token.",
+            commandName: "remove", abstract: "Remove a token.",
             discussion:
                 "Its requests, sockets and sign-ins end within seconds. A new token with its name inherits nothing.")
 
@@ -173,7 +174,7 @@ struct TokenCommand: AsyncParsableCommand {
 
     struct Sign: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Print a JWT for a user, as your application would sign it.",
+            commandName: "sign", abstract: "Print a JWT for a user, as your application would sign it.",
             discussion: "It needs jwt.secret. The JWT is not stored; to end it early, use 'gaia token revoke'.")
 
         @OptionGroup var settings: SettingsOptions
@@ -199,7 +200,7 @@ struct TokenCommand: AsyncParsableCommand {
 
     struct Revoke: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Refuse all JWTs that a user has got until now.",
+            commandName: "revoke", abstract: "Refuse all JWTs that a user has got until now.",
             discussion: "The user's requests and sockets end within seconds. JWTs with a later claim iat are valid.")
 
         @OptionGroup var settings: SettingsOptions

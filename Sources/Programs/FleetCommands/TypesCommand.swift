@@ -15,7 +15,7 @@ struct TypesCommand: AsyncParsableCommand {
 
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the job types, or print the JSON Schema of one.",
+            commandName: "list", abstract: "List the job types, or print the JSON Schema of one.",
             discussion: "With a database, the list includes the types that workers of other services have registered.")
 
         @OptionGroup var settings: SettingsOptions
@@ -60,6 +60,7 @@ struct TypesCommand: AsyncParsableCommand {
 
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "remove",
             abstract: "Remove a type that is no longer used, so that its jobs are refused.",
             discussion:
                 "A worker that has its handler adds it again when it starts. Exit status 66 if there is no such type.")
@@ -83,6 +84,7 @@ struct TypesCommand: AsyncParsableCommand {
 
     struct Check: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "check",
             abstract: "Compare the schemas of two releases, and say how to deploy each change.",
             discussion: """
                 The files have the format of 'gaia types --json'. Each change is one of: breaks, consumers first, workers \

@@ -59,12 +59,12 @@ struct OpenAPI {
 
     var text: String {
         let info = Self.texts([
-            "title": "GAIA Fleet", "version": "1.0.0",
+            "title": "GAIA Fleet", "version": FleetModel.version,
             "summary": "Enqueue jobs, show them, wait for them, cancel them, and run them.",
             "description":
                 "A job is identified by its subsystem (the first part of its type) and its idempotency key. You can safely send a request again: a job with the same key does not run twice. Errors are `application/problem+json`; `detail` says what to do.",
         ])
-        let license = Self.texts(["name": "See the file LICENSE of the project", "identifier": "LicenseRef-GAIA-Fleet"])
+        let license = Self.texts(["name": "Apache License 2.0", "identifier": "Apache-2.0"])
         let token = Self.texts([
             "type": "http", "scheme": "bearer",
             "description":

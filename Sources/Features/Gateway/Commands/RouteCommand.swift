@@ -31,7 +31,7 @@ struct RouteCommand: AsyncParsableCommand {
 
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Add a route, or replace the one with this prefix and host.")
+            commandName: "add", abstract: "Add a route, or replace the one with this prefix and host.")
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var match: Match
@@ -121,7 +121,7 @@ struct RouteCommand: AsyncParsableCommand {
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the routes.")
+        static let configuration = CommandConfiguration(commandName: "list", abstract: "List the routes.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(help: "Print JSON.")
@@ -152,7 +152,7 @@ struct RouteCommand: AsyncParsableCommand {
     }
 
     struct Remove: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Remove a route.")
+        static let configuration = CommandConfiguration(commandName: "remove", abstract: "Remove a route.")
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var match: Match

@@ -12,7 +12,7 @@ struct ServiceCommand: AsyncParsableCommand {
 
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the instances of all services, with their health.")
+            commandName: "list", abstract: "List the instances of all services, with their health.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(help: "Print JSON.")
@@ -51,7 +51,7 @@ struct ServiceCommand: AsyncParsableCommand {
 
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Remove one instance of a service, or all.",
+            commandName: "remove", abstract: "Remove one instance of a service, or all.",
             discussion: "An instance that still sends heartbeats comes back. To prevent that, remove its token.")
 
         @OptionGroup var settings: SettingsOptions

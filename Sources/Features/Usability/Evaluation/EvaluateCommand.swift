@@ -7,6 +7,7 @@ import Foundation
 extension UsabilityCommand {
     struct Evaluate: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "evaluate",
             abstract: "Replay a log through the detector, and compare it with simple rules.",
             discussion: "It needs no servers. docs/usability-evaluation.md describes the layouts and the metrics.")
 
@@ -118,6 +119,7 @@ extension UsabilityCommand {
 
     struct Simulate: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
+            commandName: "simulate",
             abstract: "Write the labelled events of simulated classes, for 'gaia usability evaluate'.",
             discussion: "Each class has one lesson of 45 minutes. The same options give the same file.")
 

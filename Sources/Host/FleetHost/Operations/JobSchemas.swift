@@ -209,7 +209,7 @@ extension APISchema {
     static let step = APISchema.object(
         "A step of a job. Without the grant `read:TYPE`, a private type has no output.",
         required: [
-            "number": .integer("The order in which the steps were first written.", in: 1...Int.max), "name": .string(),
+            "number": .integer("Steps are numbered when they are first written.", in: 1...Int.max), "name": .string(),
             "kind": .choice(["step", "sleep", "signal", "call"]),
             "state": .choice(
                 ["started", "waiting", "succeeded", "failed", "timed-out", "erased", "too-large", "removed"],

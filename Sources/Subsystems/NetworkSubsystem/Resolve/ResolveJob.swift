@@ -31,7 +31,7 @@ package struct ResolveParameters: JobParameters {
 /// The output of `network.resolve.v1`.
 package struct ResolveOutput: Codable, Sendable {
     package let name: String
-    /// In the order in which to try them. Empty if the name does not exist or has no address.
+    /// The most preferred comes first. Empty if the name does not exist or has no address.
     package let addresses: [String]
     /// Whether the answer came from the cache.
     package let cached: Bool
