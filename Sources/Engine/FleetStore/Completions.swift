@@ -133,6 +133,12 @@ extension FleetStore {
         try await disown(claims(of: identities, by: owner))
     }
 
+    /// Has the leader publish the results of those of these jobs that are finished.
+    package func publishResults(of identities: [JobIdentity]) async throws {
+        try await pool.execute(
+            SQL.publishResults, [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))])
+    }
+
     /// The claims that an epoch has on these jobs.
     package func claims(of identities: [JobIdentity], by owner: WorkerEpoch) async throws -> [ClaimID] {
         let named: [PostgresValue] = [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))]

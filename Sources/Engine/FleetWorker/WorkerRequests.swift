@@ -91,6 +91,7 @@ extension Worker {
             return .epochBegan(owner, asked: asked)
         case .disown(let identities, let owner):
             try await store.disown(identities, by: owner)
+            try await store.publishResults(of: identities)
             return .disowned
         case .release(let owner):
             try await store.release(owner)

@@ -22,6 +22,18 @@ struct ClaimTests {
         }
     }
 
+    @Test("The result of a finished job does not depend on a message that a worker has returned")
+    func returnedResult() async throws {
+        try await Ledger.with { ledger in
+            let owner = try await ledger.worker()
+            _ = try await ledger.complete("ended", ledger.own("ended", by: owner), .discard(failure))
+            try await ledger.own("running", by: owner)
+            try await ledger.store.publishResults(of: ["ended", "running", "unknown"].map { Ledger.identity($0) })
+            #expect(try await ledger.scheduledJob("ended")?.reason == "answer")
+            #expect(try await ledger.scheduledJob("running") == nil)
+        }
+    }
+
     @Test("A claim that has waited for a lock does not take a job from a worker that has just started")
     func youngOwner() async throws {
         try await Ledger.with { ledger in

@@ -194,6 +194,24 @@ struct WorkerCoreTests {
         #expect(runs.count == 1)
     }
 
+    @Test("A worker remembers a job that its claim has ended, if it returns the message without publishing the result")
+    func returnedResult() throws {
+        var worker = Worker()
+        let message = try arrival("1")
+        let result = JobResult(
+            identity: message.identity, type: message.job.type.name, state: .indeterminate, attempt: 1, finishedAt: "",
+            output: nil, error: nil)
+        guard case .claim(let batch, let owner)? = worker.at(1, .arrived([message])).requests.first else {
+            Issue.record("no claim")
+            return
+        }
+        let waiters = worker.at(1, .answered(.claims(batch, [.ended(result)], owner, isRepeat: false))).requests
+        _ = worker.at(2, .unanswered(try #require(waiters.first), .noAnswer))
+        #expect(worker.at(8.6, .tick).requeued.count == 1)
+        let back = worker.at(9, .answered(.renewed(true, owner, asked: worker.began + .seconds(5))))
+        #expect(back.requests.contains { if case .disown([message.identity], _) = $0 { true } else { false } })
+    }
+
     @Test("A locked row blocks only its own job")
     func locked() throws {
         var worker = Worker()

@@ -240,6 +240,16 @@ from unnest($3::text[], $4::text[]) as n (subsystem, key)
 cross join lateral (select * from gaia.job where subsystem = n.subsystem and key = n.key offset 0) j
 where j.state = 'running' and j.worker = $1 and j.epoch = $2;
 
+-- name: publishResults
+-- A worker that was cut off returned these messages, and its claims may have ended their jobs. The next worker would publish the
+-- results, but the broker can lose the messages first.
+-- $1 subsystems, $2 keys
+select gaia.publish_now(n.subsystem, n.key)::text
+from (select * from unnest($1::text[], $2::text[]) as n (subsystem, key) order by subsystem, key) n
+cross join lateral (
+    select from gaia.job j where j.subsystem = n.subsystem and j.key = n.key and j.finished_at is not null for no key update
+) finished;
+
 -- name: disown
 -- A worker that was cut off returned these messages and does not know whether it had claimed their jobs. Frees the jobs that it
 -- owns, and makes repeats that wait for them due.

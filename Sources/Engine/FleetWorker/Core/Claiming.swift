@@ -30,7 +30,7 @@ package struct Claiming: Sendable {
     var suspects = Batcher<CrashSuspect>(batchMax: 1)
     /// Whether a suspect runs now.
     var isAlone = false
-    /// Jobs whose messages were returned to the broker, but whose claims may have been committed.
+    /// Jobs whose messages were returned to the broker, but whose claims may have been committed, or have ended them.
     var unconfirmed = Batcher<JobIdentity>()
     /// When a claim first and last found a row locked, since the last successful claim.
     var locked: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)?
@@ -254,15 +254,16 @@ extension WorkerCore {
     }
 
     /// Returns all messages that wait for the ledger to the broker. Claims without an answer may have been committed;
-    /// ``Request/disown(_:_:)`` releases those jobs later.
+    /// ``Request/disown(_:_:)`` releases those jobs later, or publishes their results.
     mutating func returnUnclaimed() {
         let unconfirmed = claiming.claims.removeAll()
         let all = unconfirmed + claiming.repeats.removeAll() + claiming.holds.removeAll()
         for arrival in all { intake.release(arrival.identity.subsystem) }
-        requeue(all + claiming.stores.removeAll() + claiming.finished.removeAll().map(\.arrival))
+        let finished = claiming.finished.removeAll().map(\.arrival)
+        requeue(all + claiming.stores.removeAll() + finished)
         requeue(refusals.removeAll().map(\.tag))
-        // Without a lease, or when the lease is released, other workers can claim these jobs anyway.
-        if lease.owner != nil, !isDraining { claiming.unconfirmed.add(contentsOf: unconfirmed.map(\.identity)) }
+        // When the lease is released, other workers can claim these jobs anyway.
+        if !isDraining { claiming.unconfirmed.add(contentsOf: (unconfirmed + finished).map(\.identity)) }
     }
 
     // MARK: Health

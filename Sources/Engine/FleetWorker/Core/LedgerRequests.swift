@@ -34,7 +34,7 @@ extension WorkerCore {
         case complete([SettledRun])
         case renew(WorkerEpoch, asked: Instant)
         case beginEpoch(after: WorkerEpoch, asked: Instant)
-        /// Release jobs whose claim may have been committed although no answer came.
+        /// Release jobs whose claim may have been committed although no answer came, and publish the results of finished ones.
         case disown([JobIdentity], WorkerEpoch)
         case release(WorkerEpoch)
     }
