@@ -33,7 +33,8 @@ management:
 worker:
   # The subsystems whose jobs the worker runs. The default is all.
   # subsystems: [api, file]
-  # How many jobs of a subsystem run at once in a worker. For one subsystem use its name, as in 'api: 500'.
+  # How many jobs of a subsystem run at once in a worker, unless the subsystem has its own limit. For one subsystem use its name,
+  # as in 'api: 500'.
   slots:
     default: 200
   # How long running jobs may take after SIGTERM before they are returned, without using an attempt.
@@ -78,9 +79,10 @@ http:
 
 # HTTP endpoints for the health and metrics of a worker or dispatcher (docs/how-to/monitoring.md).
 admin:
-  # The address to listen on. A port alone accepts connections from this machine only. HOST:PORT requires a token.
+  # The address for metrics, health checks and profiles. A port alone accepts connections from this machine only. HOST:PORT
+  # requires a token.
   # listen: 9464
-  # A file that contains the token.
+  # A file that contains the bearer token for the admin address.
   # token_file: /run/secrets/gaia-admin-token
   # The bearer token for clients, at least 16 characters. It is safer in GAIA_ADMIN_TOKEN or admin.token_file.
   # token: a-long-random-text
@@ -97,7 +99,7 @@ log:
 
 # How long finished jobs are kept. Until then a repeat with the same key runs nothing (docs/scaling.md).
 retention:
-  # Succeeded or cancelled jobs.
+  # How long succeeded or cancelled jobs are kept.
   succeeded_hours: 168
   # Discarded jobs.
   discarded_hours: 720
