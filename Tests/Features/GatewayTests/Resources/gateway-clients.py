@@ -1,10 +1,10 @@
 """Clients and services of a gateway, for GatewayTests: gateway-clients.py GAIA SCENARIO"""
-import base64, collections, contextlib, hashlib, hmac, http.client, http.server, itertools, json, os, random, re, shutil
+import asyncio, base64, collections, contextlib, hashlib, hmac, http.client, http.server, itertools, json, os, random, re, shutil
 import signal, socket, ssl, subprocess, sys, tempfile, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import websockets.sync.client, websockets.sync.server
+import websockets.asyncio.client, websockets.sync.client, websockets.sync.server
 
 GAIA, TIMEOUT, KEY = sys.argv[1], 240, "gaia_ada"
 HOME = Path(tempfile.mkdtemp(prefix="gateway-", dir="/tmp"))
@@ -391,10 +391,14 @@ def browsers():
     """Live events, the pages and memory use the same port as services."""
     # These leave open connections to gaia web, which a WebSocket must not use.
     same({call("/live/gaia-live.js", None).status for _ in range(5)}, {200})
-    with websockets.sync.client.connect(
-        f"wss://127.0.0.1:{PORT}/live/ws?access_token={token(scope='topic:a')}", ssl=tls, proxy=None, open_timeout=TIMEOUT
-    ) as peer:
-        same(json.loads(peer.recv(TIMEOUT))["type"], "hello")
+
+    # Not the client with threads: over TLS it reads while it writes, and its request sometimes never arrives.
+    async def greeting():
+        url = f"wss://127.0.0.1:{PORT}/live/ws?access_token={token(scope='topic:a')}"
+        async with websockets.asyncio.client.connect(url, ssl=tls, proxy=None, open_timeout=TIMEOUT) as peer:
+            return json.loads(await asyncio.wait_for(peer.recv(), TIMEOUT))
+
+    same(asyncio.run(greeting())["type"], "hello")
 
     pages = {"Host": "teach.example", "Origin": "https://teach.example", "Content-Type": "application/x-www-form-urlencoded"}
     cookie = call("/sign-in", None, "token=gaia_viewer", pages).headers["Set-Cookie"]
