@@ -87,7 +87,8 @@ package final class HistoryRecorder: Sendable {
         state.unsent.append(Report(number: state.reports, end: .now, types: exchange(&state.types, with: [:])))
         guard state.unsent.count > unsentMax else { return }
         let ends = state.unsent.map(\.end)
-        let shortest = (1..<unsentMax).min { ends[$0 + 1] - ends[$0 - 1] < ends[$1 + 1] - ends[$1 - 1] } ?? 1
+        func span(_ index: Int) -> Duration { ends[index - 1].duration(to: ends[index + 1]) }
+        let shortest = (1..<unsentMax).min { span($0) < span($1) } ?? 1
         for (type, counts) in state.unsent.remove(at: shortest).types {
             state.unsent[shortest].types[type, default: HistoryCounts()].add(counts)
         }

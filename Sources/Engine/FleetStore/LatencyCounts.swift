@@ -4,8 +4,10 @@ import FleetObservability
 /// one before, from 0.1 ms to 100 days.
 package struct LatencyCounts: Sendable, Equatable, Codable {
     /// The upper bounds of the buckets, in seconds. One more bucket is for longer durations.
-    package static let bounds: [Double] = (0...146).map {
-        0.0001 * Double(1 << ($0 / 4)) * [1, 1.189207, 1.414214, 1.681793][$0 % 4]
+    package static let bounds: [Double] = (0...146).map { (index: Int) in
+        let steps: [Double] = [1, 1.189207, 1.414214, 1.681793]
+        let doubling: Int = 1 << (index / 4)
+        return 0.0001 * Double(doubling) * steps[index % 4]
     }
 
     /// The counts, up to the highest bucket that was used.

@@ -68,7 +68,8 @@ struct DeadCommand: AsyncParsableCommand {
                 let figures = [
                     Format.count(part.count), Format.count(part.trend?.last), trend ?? "-", part.last ?? "-",
                 ]
-                return [part.group] + figures + cause + [message.count <= 90 ? message : message.prefix(89) + "…"]
+                let shortened = message.count <= 90 ? message : "\(message.prefix(89))…"
+                return [part.group] + figures + cause + [shortened]
             }
             let cause = [group.type, group.cause, group.host ?? "-"]
             guard group.subgroups.count > 1 else { return [row(group, cause, group.message ?? "-")] }

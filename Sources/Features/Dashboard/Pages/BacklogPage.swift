@@ -60,9 +60,10 @@ extension DashboardPages {
     }
 
     private func subjects(_ views: [BacklogView]) -> HTML {
+        func size(_ jobs: SubjectBacklog) -> Int { jobs.waiting + jobs.running }
         let rows = views.filter { !settings.hides($0.subsystem) }.flatMap { view in
             (view.subjects ?? []).map { (subsystem: view.subsystem, jobs: $0) }
-        }.sorted { $0.jobs.waiting + $0.jobs.running > $1.jobs.waiting + $1.jobs.running }
+        }.sorted { size($0.jobs) > size($1.jobs) }
         return .table(
             ["Subject", "Subsystem", "#Waiting", "#Oldest", "#Running", "#Weight"], rows,
             empty: "No subject that you can see has jobs."
