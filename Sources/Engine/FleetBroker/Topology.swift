@@ -26,8 +26,10 @@ extension FleetBroker {
         topology.bindings = [
             AMQPBinding(queue: enqueueQueue, exchange: enqueueExchange, routingKey: ""),
             AMQPBinding(queue: deadQueue, exchange: deadExchange, routingKey: ""),
-            AMQPBinding(queue: unroutableQueue, exchange: unroutableExchange, routingKey: ""),
             AMQPBinding(queue: orderedQueue, exchange: jobsExchange, routingKey: orderedPrefix + "#"),
+            // Last, because producers publish while this is declared on an empty broker. A job with a group that waited here
+            // would be overtaken. Until now the broker returns it, and its producer sends it again.
+            AMQPBinding(queue: unroutableQueue, exchange: unroutableExchange, routingKey: ""),
         ]
         for subsystem in Set(subsystems).sorted() {
             let (jobs, parked, types) = (jobsQueue(subsystem), parkedQueue(subsystem), "\(subsystem).#")

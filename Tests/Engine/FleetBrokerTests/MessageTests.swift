@@ -468,6 +468,12 @@ struct TopologyTests {
         #expect(topology.bindings.count == 8)
     }
 
+    @Test("While the topology is declared, a job with a group cannot get into gaia.unroutable and lose its place")
+    func orderOfBindings() {
+        let queues = topology.bindings.map(\.queue).filter { ["gaia.ordered", "gaia.unroutable"].contains($0) }
+        #expect(queues == ["gaia.ordered", "gaia.unroutable"])
+    }
+
     @Test("Unroutable jobs are kept, and dead letters arrive with any routing key")
     func exchanges() throws {
         let jobs = try #require(topology.exchanges.first { $0.name == "gaia.jobs" })
