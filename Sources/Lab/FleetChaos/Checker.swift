@@ -355,7 +355,9 @@ struct Checker: Sendable {
                     \.newState)
                 return lost.contains("succeeded") ? "succeeded" : ends[key] ?? lost.last ?? "scheduled"
             }
-            if fate != .runs { early.insert(line.key) }
+            // A lost success does not count against a job that was released after its upstream job had ended in another way.
+            let fateWithoutLosses = evidence.workload.fate(of: item) { ends[$0] ?? "scheduled" }
+            if fate != .runs, fateWithoutLosses != .runs { early.insert(line.key) }
         }
         return finding(early) { "\($0) jobs started before their upstream jobs had ended as they must" }
     }
