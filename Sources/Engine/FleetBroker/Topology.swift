@@ -28,7 +28,7 @@ extension FleetBroker {
             AMQPBinding(queue: deadQueue, exchange: deadExchange, routingKey: ""),
             AMQPBinding(queue: orderedQueue, exchange: jobsExchange, routingKey: orderedPrefix + "#"),
             // Last, because producers publish while this is declared on an empty broker. A job with a group that waited here
-            // would be overtaken. Until now the broker returns it, and its producer sends it again.
+            // would be overtaken. Before this binding exists, the broker returns the job, and its producer sends it again.
             AMQPBinding(queue: unroutableQueue, exchange: unroutableExchange, routingKey: ""),
         ]
         for subsystem in Set(subsystems).sorted() {

@@ -133,7 +133,7 @@ extension FleetStore {
         try await disown(claims(of: identities, by: owner))
     }
 
-    /// Has the leader publish the results of those of these jobs that are finished.
+    /// Asks the leader to publish the results of these jobs. Unfinished jobs are skipped.
     package func publishResults(of identities: [JobIdentity]) async throws {
         try await pool.execute(
             SQL.publishResults, [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))])

@@ -30,7 +30,7 @@ package struct Claiming: Sendable {
     var suspects = Batcher<CrashSuspect>(batchMax: 1)
     /// Whether a suspect runs now.
     var isAlone = false
-    /// Jobs whose messages were returned to the broker, but whose claims may have been committed, or have ended them.
+    /// Jobs whose messages were returned to the broker. This worker may own them, or their results may not be published yet.
     var unconfirmed = Batcher<JobIdentity>()
     /// When a claim first and last found a row locked, since the last successful claim.
     var locked: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)?
