@@ -3,8 +3,8 @@ import Dispatch
 import Synchronization
 import SystemThreads
 
-/// Resolves names with `IPAddress.lookUp`. That call blocks, so it runs on a few threads. The lookups of one job can use only
-/// some of them, because a page can name many hosts whose name server never answers.
+/// Resolves names with `IPAddress.lookUp`. That call blocks, so it runs on a few threads. One job can use only some of the threads
+/// and some of the queue, because a page can name many hosts whose name server never answers.
 final class NameResolver: Sendable {
     private struct Request: Sendable {
         let host: String
@@ -27,6 +27,10 @@ final class NameResolver: Sendable {
                 running.append(requests[index].job)
                 return requests.remove(at: index)
             }
+
+            func hasRoom(for job: ObjectIdentifier, waitingMax: Int) -> Bool {
+                requests.count < waitingMax && requests.count { $0.job == job } < waitingPerJob
+            }
         }
         let state = Mutex(State())
         /// Signalled once for each request, and once for each thread when it must end.
@@ -34,6 +38,8 @@ final class NameResolver: Sendable {
     }
 
     static let threadsPerJob = 4
+    /// As many as a job's connections. Their limit is not enough, because a request stays after its connection is closed.
+    static let waitingPerJob = 256
 
     private let shared = Shared()
     private let threads: Int
@@ -60,8 +66,8 @@ final class NameResolver: Sendable {
         _ answer: @escaping @Sendable ([IPAddress]) -> Void
     ) -> Bool {
         let isTaken = shared.state.withLock { state in
-            if state.requests.count >= waitingMax { state.requests.removeAll { $0.deadline <= .now } }
-            guard !state.isClosed, state.requests.count < waitingMax else { return false }
+            if !state.hasRoom(for: job, waitingMax: waitingMax) { state.requests.removeAll { $0.deadline <= .now } }
+            guard !state.isClosed, state.hasRoom(for: job, waitingMax: waitingMax) else { return false }
             state.requests.append(Request(host: host, job: job, deadline: deadline, answer: answer))
             return true
         }

@@ -349,6 +349,18 @@ struct ListenerTests {
         try await eventually("all answers") { hostile.hosts.withLock { $0.count } == 20 }
     }
 
+    @Test("A job cannot fill the queue of lookups")
+    func floodOfLookups() async throws {
+        let (hostile, other) = (NameLog(), NameLog())
+        // Without threads, every request waits.
+        let names = NameResolver(threads: 0, waitingMax: 1_000)
+        func ask(for job: NameLog) -> Bool {
+            names.resolve("name", for: ObjectIdentifier(job), until: .now + noTimeLimit) { _ in }
+        }
+        #expect((0..<1_000).count { _ in ask(for: hostile) } == 256)
+        #expect(ask(for: other))
+    }
+
     private final class NameLog: Sendable { let hosts = Mutex<[String]>([]) }
 
     @Test("Closing a listener closes only its own connections, and frees its port")
