@@ -91,8 +91,10 @@ extension Worker {
             return .epochBegan(owner, asked: asked)
         case .disown(let identities, let owner):
             try await store.disown(identities, by: owner)
-            try await store.publishResults(of: identities)
             return .disowned
+        case .publishResults(let identities):
+            try await store.publishResults(of: identities)
+            return .resultsScheduled
         case .release(let owner):
             try await store.release(owner)
             return .released

@@ -50,6 +50,9 @@ extension SimulatedWorker {
                 guard let owned, !owned.isEmpty else { return reply(owned.map { _ in .disowned }) }
                 database.ask(self, .disown, { $0.disown(owned) }) { reply($0.map { _ in .disowned }) }
             }
+        case .publishResults:
+            // The simulated broker loses no messages, so the next worker publishes these results.
+            database.ask(self, .other, { _ in () }) { reply($0.map { .resultsScheduled }) }
         case .release(let owner):
             database.ask(self, .release(owner), { $0.release(owner) }) { reply($0.map { .released }) }
         }

@@ -25,10 +25,12 @@ private struct BParameters: JobParameters {
 
 func arrival(
     _ key: String, _ type: String = "a", payload: String = "{}", generation: UInt32 = 1, number: UInt64 = 1,
-    redelivered: Bool = false, returns: Int64? = nil
+    redelivered: Bool = false, returns: Int64? = nil, priority: Int = 0
 ) throws -> Arrival {
     let (name, definition) = try definition(type)
-    var message = Job(type: name, key: key, payload: Array(payload.utf8)).message()
+    var job = Job(type: name, key: key, payload: Array(payload.utf8))
+    job.priority = priority
+    var message = job.message()
     message.properties.headers["x-delivery-count"] = returns.map { .int($0) }
     return try Arrival(
         delivery(message, queue: "q", generation: generation, number: number, redelivered: redelivered),

@@ -2,6 +2,7 @@ import AMQPClient
 import FleetBroker
 import FleetModel
 import FleetStore
+import FleetTestKit
 import FleetWorker
 import Testing
 
@@ -194,22 +195,37 @@ struct WorkerCoreTests {
         #expect(runs.count == 1)
     }
 
-    @Test("A worker remembers a job that its claim has ended, if it returns the message without publishing the result")
-    func returnedResult() throws {
+    @Test(
+        "A worker that returns a message has the result published, because its request may have ended the job",
+        arguments: ["claim", "waiters", "store", "refusal"])
+    func returnedResult(request: String) throws {
         var worker = Worker()
-        let message = try arrival("1")
-        let result = JobResult(
-            identity: message.identity, type: message.job.type.name, state: .indeterminate, attempt: 1, finishedAt: "",
-            output: nil, error: nil)
-        guard case .claim(let batch, let owner)? = worker.at(1, .arrived([message])).requests.first else {
-            Issue.record("no claim")
-            return
+        // A job with a priority is stored in the backlog.
+        let message = try arrival("1", priority: request == "store" ? 1 : 0)
+        let refusal = RejectedDelivery(
+            delivery(message.job.message(), queue: "q"), Rejection(.invalidParameters, "bad"))
+        var asked = try #require(
+            worker.at(1, request == "refusal" ? .refused([refusal]) : .arrived([message])).requests.first)
+        if request == "waiters", case .claim(let batch, let owner) = asked {
+            let result = JobResult(
+                identity: message.identity, type: message.job.type.name, state: .indeterminate, attempt: 1,
+                finishedAt: "",
+                output: nil, error: nil)
+            asked = try #require(
+                worker.at(1, .answered(.claims(batch, [.ended(result)], owner, isRepeat: false))).requests.first)
         }
-        let waiters = worker.at(1, .answered(.claims(batch, [.ended(result)], owner, isRepeat: false))).requests
-        _ = worker.at(2, .unanswered(try #require(waiters.first), .noAnswer))
+        _ = worker.at(2, .unanswered(asked, .noAnswer))
         #expect(worker.at(8.6, .tick).requeued.count == 1)
-        let back = worker.at(9, .answered(.renewed(true, owner, asked: worker.began + .seconds(5))))
-        #expect(back.requests.contains { if case .disown([message.identity], _) = $0 { true } else { false } })
+        let owner = try #require(worker.core.lease.owner)
+        let back = worker.at(9, .answered(.renewed(true, owner, asked: worker.began + .seconds(5)))).requests
+        func publishes(_ request: WorkerCore.Request) -> Bool {
+            if case .publishResults([message.identity]) = request { true } else { false }
+        }
+        let publish = try #require(back.first(where: publishes))
+        // The key of a refused message can belong to a job that runs here. That job must not be released.
+        #expect(back.contains { if case .disown = $0 { true } else { false } } == (request == "claim"))
+        _ = worker.at(9, .unanswered(publish, .locked))
+        #expect(worker.at(10.1, .tick).requests.contains(where: publishes))
     }
 
     @Test("A locked row blocks only its own job")

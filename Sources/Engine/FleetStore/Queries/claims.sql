@@ -241,7 +241,7 @@ cross join lateral (select * from gaia.job where subsystem = n.subsystem and key
 where j.state = 'running' and j.worker = $1 and j.epoch = $2;
 
 -- name: publishResults
--- A worker that was cut off returned these messages, and its claims may have ended their jobs. The next worker would publish the
+-- A worker that was cut off returned these messages, and its requests may have ended their jobs. The next worker would publish the
 -- results, but the broker can lose the messages first.
 -- $1 subsystems, $2 keys
 select gaia.publish_now(n.subsystem, n.key)::text

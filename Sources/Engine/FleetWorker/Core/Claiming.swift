@@ -30,8 +30,10 @@ package struct Claiming: Sendable {
     var suspects = Batcher<CrashSuspect>(batchMax: 1)
     /// Whether a suspect runs now.
     var isAlone = false
-    /// Jobs whose messages were returned to the broker. This worker may own them, or their results may not be published yet.
+    /// Jobs whose messages were returned to the broker. This worker may own them.
     var unconfirmed = Batcher<JobIdentity>()
+    /// Jobs whose messages were returned to the broker. A request of this worker may have ended them, without a published result.
+    var unpublished = Batcher<JobIdentity>()
     /// When a claim first and last found a row locked, since the last successful claim.
     var locked: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)?
     /// When the ledger last answered a claim.
@@ -59,7 +61,7 @@ package struct Claiming: Sendable {
 
     var isIdle: Bool {
         claims.isEmpty && repeats.isEmpty && holds.isEmpty && finished.isEmpty && suspects.isEmpty
-            && unconfirmed.isEmpty && stores.isEmpty
+            && unconfirmed.isEmpty && unpublished.isEmpty && stores.isEmpty
     }
 
     /// The first time after `now` at which a stage here, or the `other` stage, can start its next batch. Called after each event.
@@ -78,6 +80,7 @@ package struct Claiming: Sendable {
         consider(finished.wakeAt)
         consider(suspects.wakeAt)
         consider(unconfirmed.wakeAt)
+        consider(unpublished.wakeAt)
         return first
     }
 }
@@ -96,6 +99,7 @@ extension WorkerCore {
         }
         if let batch = claiming.holds.next(at: now) { ask(.hold(batch)) }
         if let batch = claiming.finished.next(at: now) { ask(.waiters(batch)) }
+        if !database.isUnreachable, let batch = claiming.unpublished.next(at: now) { ask(.publishResults(batch)) }
     }
 
     /// Takes waiting deliveries for all free slots, and sorts them: new jobs to claim, repeats of running jobs, and jobs of
@@ -253,17 +257,23 @@ extension WorkerCore {
         }
     }
 
-    /// Returns all messages that wait for the ledger to the broker. Claims without an answer may have been committed;
-    /// ``Request/disown(_:_:)`` releases those jobs later, or publishes their results.
+    /// Returns all messages that wait for the ledger to the broker.
+    ///
+    /// Requests without an answer may have been committed. A claim can take a job, so ``Request/disown(_:_:)`` releases it later.
+    /// A claim, a store or a refusal can end a job, so ``Request/publishResults(_:)`` follows for every returned message.
     mutating func returnUnclaimed() {
         let unconfirmed = claiming.claims.removeAll()
-        let all = unconfirmed + claiming.repeats.removeAll() + claiming.holds.removeAll()
-        for arrival in all { intake.release(arrival.identity.subsystem) }
-        let finished = claiming.finished.removeAll().map(\.arrival)
-        requeue(all + claiming.stores.removeAll() + finished)
-        requeue(refusals.removeAll().map(\.tag))
-        // When the lease is released, other workers can claim these jobs anyway.
-        if !isDraining { claiming.unconfirmed.add(contentsOf: (unconfirmed + finished).map(\.identity)) }
+        let withSlots = unconfirmed + claiming.repeats.removeAll() + claiming.holds.removeAll()
+        for arrival in withSlots { intake.release(arrival.identity.subsystem) }
+        let all = withSlots + claiming.stores.removeAll() + claiming.finished.removeAll().map(\.arrival)
+        let refused = refusals.removeAll()
+        requeue(all)
+        requeue(refused.map(\.tag))
+        // A draining worker does not wait for the database. When its lease is released, other workers can claim these jobs.
+        if isDraining { return }
+        claiming.unconfirmed.add(contentsOf: unconfirmed.map(\.identity))
+        claiming.unpublished.add(
+            contentsOf: all.map(\.identity) + refused.compactMap { DeadLetter($0.delivery).identity })
     }
 
     // MARK: Health

@@ -34,8 +34,10 @@ extension WorkerCore {
         case complete([SettledRun])
         case renew(WorkerEpoch, asked: Instant)
         case beginEpoch(after: WorkerEpoch, asked: Instant)
-        /// Release jobs whose claim may have been committed although no answer came, and publish the results of finished ones.
+        /// Release jobs whose claim may have been committed although no answer came.
         case disown([JobIdentity], WorkerEpoch)
+        /// Have the leader publish the results of those jobs that have finished.
+        case publishResults([JobIdentity])
         case release(WorkerEpoch)
     }
 
@@ -57,6 +59,7 @@ extension WorkerCore {
         case renewed(Bool, WorkerEpoch, asked: Instant)
         case epochBegan(WorkerEpoch, asked: Instant)
         case disowned
+        case resultsScheduled
         case released
     }
 }
@@ -97,6 +100,7 @@ extension WorkerCore {
             if lease.renewed(isHeld, epoch, asked: asked) { lost(.ended) }
         case .epochBegan(let epoch, let asked): lease.epochBegan(epoch, asked: asked)
         case .disowned: claiming.unconfirmed.done(at: now)
+        case .resultsScheduled: claiming.unpublished.done(at: now)
         case .released: end(.drained)
         }
     }
@@ -138,6 +142,12 @@ extension WorkerCore {
             if batch.count > 1 { return claiming.unconfirmed.halve(batch) }
             // This job is released when the epoch ends. The others must not wait for that.
             claiming.unconfirmed.done(at: now)
+        case .publishResults(let batch):
+            if case .noAnswer = failure { return claiming.unpublished.failed(batch, at: now, using: &random) }
+            if batch.count > 1 { return claiming.unpublished.halve(batch) }
+            // The ledger has no job with a key that it cannot store.
+            guard failure.invalidData == nil else { return claiming.unpublished.done(at: now) }
+            claiming.unpublished.postpone(batch[0], until: now + Self.lockedPause, at: now)
         case .release: end(.timedOut)
         }
     }
