@@ -344,13 +344,16 @@ struct Checker: Sendable {
     /// these commits are lost later, the job's message can outlive them, and a worker claims it.
     private func workflowOrder() -> [Finding] {
         var ends: [String: String] = [:]
-        var (started, early): (Set<String>, Set<String>) = ([], [])
+        var (stored, started, early): (Set<String>, Set<String>, Set<String>) = ([], [], [])
         for line in evidence.transitions {
+            stored.insert(line.key)
             if line.isEnd { ends[line.key] = line.newState }
             guard ["queued", "running"].contains(line.newState), let item = byKey[line.key],
                 started.insert(line.key).inserted
             else { continue }
             let fate = evidence.workload.fate(of: item) { key in
+                // A handler links its jobs with `before`. If the commit of such a job is lost, its link is lost too.
+                if byKey[key]?.parent != nil, !stored.contains(key), losses.canHaveLost(key) { return "succeeded" }
                 let lost = losses.changes(of: key).filter { line.isClaim && $0.isEnd && $0.at <= line.at }.map(
                     \.newState)
                 return lost.contains("succeeded") ? "succeeded" : ends[key] ?? lost.last ?? "scheduled"

@@ -66,13 +66,25 @@ create table chaos.stale_write (
     term bigint not null
 );
 
+-- When each term was first renewed. `gaia.leader.since` is too early to judge a write: the term begins only with the commit.
+create table chaos.term (term bigint primary key, renewed_at timestamptz not null);
+
+create function chaos.note_term() returns trigger language plpgsql as $$
+begin
+    insert into chaos.term values (new.term, now()) on conflict do nothing;
+    return null;
+end $$;
+
+create trigger chaos_term after update on gaia.leader
+for each row when (old.term = new.term) execute function chaos.note_term();
+
 create function chaos.note_stale_write() returns trigger language plpgsql as $$
 declare
     lead gaia.leader;
 begin
     select * into lead from gaia.leader;
     if current_setting('application_name') like 'dispatcher%' and current_setting('application_name') <> lead.name
-        and statement_timestamp() > lead.since then
+        and statement_timestamp() > (select renewed_at from chaos.term where term = lead.term) then
         insert into chaos.stale_write values (
             clock_timestamp(), tg_op || ' of ' || tg_table_name, current_setting('application_name'), lead.name,
             lead.term);
