@@ -226,6 +226,12 @@ struct WorkerCoreTests {
         #expect(back.contains { if case .disown = $0 { true } else { false } } == (request == "claim"))
         _ = worker.at(9, .unanswered(publish, .locked))
         #expect(worker.at(10.1, .tick).requests.contains(where: publishes))
+
+        // A row can stay locked for hours, so a worker that stops does not wait for it.
+        worker.at(10.1, .answered(.disowned))
+        worker.at(10.2, .stop(immediately: false))
+        let last = worker.at(10.3, .unanswered(publish, .locked)).requests
+        #expect(last.contains { if case .release = $0 { true } else { false } })
     }
 
     @Test("A locked row blocks only its own job")

@@ -145,8 +145,9 @@ extension WorkerCore {
         case .publishResults(let batch):
             if case .noAnswer = failure { return claiming.unpublished.failed(batch, at: now, using: &random) }
             if batch.count > 1 { return claiming.unpublished.halve(batch) }
-            // The ledger has no job with a key that it cannot store.
-            guard failure.invalidData == nil else { return claiming.unpublished.done(at: now) }
+            // The ledger has no job with a key that it cannot store. A worker that stops does not wait for a lock, and leaves the
+            // result to the worker that gets the message.
+            guard failure.invalidData == nil, !isDraining else { return claiming.unpublished.done(at: now) }
             claiming.unpublished.postpone(batch[0], until: now + Self.lockedPause, at: now)
         case .release: end(.timedOut)
         }
