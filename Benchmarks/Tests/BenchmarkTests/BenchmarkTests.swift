@@ -130,6 +130,7 @@ struct BenchmarkTests {
     func measures(_ command: String, _ figures: [String]) async throws {
         let (status, program) = try await run("\(command) --json")
         try #require(status == .exited(0), "\(program.capturedOutput)")
+        #expect(!program.capturedOutput.contains("The first failure"), "jobs have failed")
         let report = try JSONDecoder().decode(Report.self, from: Data(program.standardOutput.utf8))
         #expect(Set(report.machine.versions.keys) == ["gaia", "RabbitMQ", "PostgreSQL", "librabbitmq", "libpq"])
         for name in figures {

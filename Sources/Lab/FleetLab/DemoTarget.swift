@@ -14,6 +14,7 @@ import NIOCore
 ///     500                    no effect
 ///     500                    the effect was applied, but the caller does not know it and must repeat the request
 ///     200                    the effect was applied
+/// GET /health            200 when it listens
 /// ```
 ///
 /// An effect is applied once per key, as payment providers do with an `Idempotency-Key`. `raw` counts the requests that reached
@@ -89,6 +90,7 @@ package struct DemoTarget: Sendable {
 
     private func makeRouter() -> Router<BasicRequestContext> {
         let router = Router()
+        router.get("health") { _, _ in "ok\n" }
         router.get("page") { _, _ in
             EditedResponse(headers: [.contentType: "text/html"], response: "<title>Hello from the demo</title>")
         }
