@@ -421,7 +421,7 @@ let package = Package(
             "FleetWeb",
             process + hummingbird + [
                 "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
-                "CurlClient", "Digests", coreMetrics, tracing,
+                "CurlClient", "Digests", "SystemThreads", coreMetrics, tracing,
             ], texts: ["Queries", "Schema"]),
         web.library(
             "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],

@@ -33,12 +33,13 @@ def post(path, **body):
     request = urllib.request.Request(os.environ["GAIA_URL"] + path, json.dumps(body).encode(), headers)
     for _ in range(10):
         try:
-            return json.load(urllib.request.urlopen(request, timeout=10))
+            if (answer := urllib.request.urlopen(request, timeout=10)).headers["X-Gaia-Fleet"]:
+                return json.load(answer)
         except (OSError, http.client.HTTPException) as error:
-            if getattr(error, "code", 500) < 500:
+            if getattr(error, "code", 500) < 500 and error.headers["X-Gaia-Fleet"]:
                 sys.exit(error.read().decode())
             print("trying again:", error, file=sys.stderr)
-            time.sleep(1)
+        time.sleep(1)  # Also after an answer without that header: it is from a proxy, and says nothing about the request.
     sys.exit("gaia web does not answer; check GAIA_URL")
 
 

@@ -1,5 +1,5 @@
 #!/bin/bash
-# A pull worker for the subsystem demo. It needs curl, jq, GAIA_URL and GAIA_TOKEN; see docs/reference/pull-workers.md.
+# A pull worker for the subsystem demo. It needs curl 7.84, jq, GAIA_URL and GAIA_TOKEN; see docs/reference/pull-workers.md.
 set -euo pipefail
 url=${GAIA_URL:?}/v1/workers token=${GAIA_TOKEN:?}
 types='[{"name": "demo.greet.v1"}]' # It gets no other jobs.
@@ -7,10 +7,10 @@ types='[{"name": "demo.greet.v1"}]' # It gets no other jobs.
 # Your code: reads a job, prints JSON. Nothing interrupts it. A long job must send progress, and stop if the response says so.
 handle() { jq '{greeting: "Hello, \(.payload.name)!"}'; }
 
-post() { # PATH BODY. Repeats a request until it is answered. A lost lease or job is not an error.
-    until reply=$(curl -sS -m 10 -w '%{http_code}' -H @<(echo "Authorization: Bearer $token") \
-        -H 'Content-Type: application/json' --data-binary @- "$url$1" <<<"$2") && [[ $reply != *5?? && $reply != *429 ]]; do sleep 1; done
-    if [[ $reply == *2?? || ($1 && $reply == *40[49]) ]]; then echo "${reply%???}"; else echo "${reply%???}" >&2; return 1; fi
+post() { # PATH BODY. Repeats a request until the fleet answers, and not a proxy. A lost lease or job is not an error.
+    until reply=$(curl -sS -m 10 -w '\n%header{x-gaia-fleet} %{http_code}' -H @<(echo "Authorization: Bearer $token") \
+        --json @- "$url$1" <<<"$2") && [[ $reply == *[0-9]\ [24]?? && $reply != *429 ]]; do sleep 1; done
+    if [[ $reply == *2?? || ($1 && $reply == *40[49]) ]]; then head -n -1 <<<"$reply"; else echo "$reply" >&2; return 1; fi
 }
 send() { post "/$(jq .worker <<<"$me")/$1" "$(jq '{epoch} + input' <<<"$me ${2:-null}")"; } # VERB [MEMBERS]
 register() { post "" "{\"name\": \"shell-$HOSTNAME-$$\", \"host\": \"$HOSTNAME\", \"types\": $types, \"previous\": $1}"; }

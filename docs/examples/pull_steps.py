@@ -57,13 +57,14 @@ def post(path, **body):  # Repeats a request until it is answered.
     request = urllib.request.Request(os.environ["GAIA_URL"] + "/v1/workers" + path, json.dumps(body).encode(), headers)
     while True:
         try:
-            return json.load(urllib.request.urlopen(request, timeout=10))
+            if (answer := urllib.request.urlopen(request, timeout=10)).headers["X-Gaia-Fleet"]:
+                return json.load(answer)
         except (OSError, http.client.HTTPException) as error:
-            if getattr(error, "code", 500) < 500 and error.code != 429:
+            if getattr(error, "code", 500) < 500 and error.code not in (408, 429) and error.headers["X-Gaia-Fleet"]:
                 problem = json.load(error)
                 raise Failure(problem["code"], problem["detail"])
             print("trying again:", error, file=sys.stderr)
-            time.sleep(1)
+        time.sleep(1)  # Also after an answer without that header: it is from a proxy, and says nothing about the request.
 
 def send(verb, **body):
     return post(f"/{me['worker']}/{verb}", epoch=me["epoch"], **body)

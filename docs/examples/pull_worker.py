@@ -11,12 +11,12 @@ def post(path, **body):  # Repeats a request until it is answered. Returns {} if
     request = urllib.request.Request(os.environ["GAIA_URL"] + "/v1/workers" + path, json.dumps(body).encode(), headers)
     while True:
         try:
-            return json.load(urllib.request.urlopen(request, timeout=10))
+            if (answer := urllib.request.urlopen(request, timeout=10)).headers["X-Gaia-Fleet"]: return json.load(answer)
         except (OSError, http.client.HTTPException) as error:
-            if getattr(error, "code", 500) < 500 and error.code != 429:
+            if getattr(error, "code", 500) < 500 and error.code not in (408, 429) and error.headers["X-Gaia-Fleet"]:
                 return {} if path and error.code in (404, 409) else sys.exit(error.read().decode())
             print("trying again:", error, file=sys.stderr)
-            time.sleep(1)
+        time.sleep(1)  # Also after an answer without that header: it is from a proxy, and says nothing about the request.
 
 def send(verb, **body): return post(f"/{me['worker']}/{verb}", epoch=me["epoch"], **body)
 

@@ -807,7 +807,7 @@ components:
       properties:
         code:
           description: Only if the job was refused.
-          enum: [key_conflict, invalid_job, not_enqueued, not_confirmed]
+          enum: [key_conflict, invalid_job, not_enqueued, not_confirmed, late_request, request_id_reused]
           type: string
         key: {type: string}
         message: {description: 'The reason, if the status alone does not say it.', type: string}

@@ -50,6 +50,7 @@ def rejection_reasons() -> set[str]:
 def problem_codes() -> set[str]:
     codes = literal_codes("Problem|tooMany|invalidToken")
     codes |= {*cases("PullLeases.swift", "Code"), *cases("JobSignal.swift", "Reason")}
+    codes |= set(find(r'case \w+ = "(\w+)"', "Changes.swift"))
     codes |= {*find(r'Code = "(\w+)"', "Entrances.swift"), *find(r'case \.\w+: "(\w+)"', "EnqueueResult.swift")}
     codes |= set(find(r'rawValue \?\? "(\w+)"', "EnqueueService.swift"))
     codes |= {f"limit_{case}" for case in find(r"Self\.refusal\(\.(\w+)", "ContextAPI.swift")}

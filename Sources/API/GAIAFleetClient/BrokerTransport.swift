@@ -222,6 +222,7 @@ package final class BrokerTransport: JobTransport {
         properties.correlationID = ticket.id
         properties.replyTo = queue.name
         properties.appID = name
+        properties.headers[ChangeID.header.lowercased()] = .string(ChangeID().description)
         if let traceparent { properties.headers[JobHeader.traceparent] = .string(traceparent) }
         let message = AMQPMessage(
             exchange: FleetBroker.enqueueExchange, routingKey: "", mandatory: true, properties: properties,

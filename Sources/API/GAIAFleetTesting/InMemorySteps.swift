@@ -167,8 +167,8 @@ package struct InMemorySteps: Sendable {
         let hasKey = try RawJSON(document)["key"] != nil
         var child = try JobDocument(Array((hasKey ? document : #"{"key":"child","# + document.dropFirst()).utf8)).job
         if !hasKey {
-            child.key = "\(job.identity)/\(name)"
-            if child.key.utf8.count > 200 { child.key = "\(name.prefix(30))~\(callers.count)-\(count)" }
+            child.key = "call/\(job.identity)/\(name)"
+            if child.key.utf8.count > 200 { child.key = "call/\(name.prefix(30))~\(callers.count)-\(count)" }
         }
         (child.subject, child.run) = (child.subject ?? job.subject, child.run ?? job.run)
         return child

@@ -14,6 +14,23 @@ package final class PostgresPool: Sendable {
     /// with more than two. Nil for the process itself, which can use all.
     @TaskLocal package static var client: String?
 
+    /// See ``atomically(_:)``. A task that outlives the transaction finds no session in it.
+    private final class SharedTransaction: Sendable {
+        let lane: Lane
+        let session: Mutex<PostgresSession?>
+
+        init(_ session: PostgresSession, in lane: Lane) {
+            self.lane = lane
+            self.session = Mutex(session)
+        }
+    }
+
+    @TaskLocal private static var shared: SharedTransaction?
+    private var sharedSession: PostgresSession? {
+        guard let shared = Self.shared, shared.lane === lane else { return nil }
+        return shared.session.withLock { $0 }
+    }
+
     private let engine: Engine
     private let lane: Lane
     private var isOwner: Bool { lane === engine.lane }
@@ -81,6 +98,7 @@ package final class PostgresPool: Sendable {
     static let deadlocksMax = 5
 
     private func transact(_ calls: [WorkUnit.Call]) async throws(PostgresError) -> [PostgresRows] {
+        if let sharedSession { return try await sharedSession.run(calls) }
         var deadlocks = 0
         while true {
             do throws(PostgresError) {
@@ -127,10 +145,39 @@ package final class PostgresPool: Sendable {
         isolation: PostgresIsolation = .readCommitted, actor: isolated (any Actor)? = #isolation,
         _ body: (PostgresSession) async throws -> R
     ) async throws -> R {
+        if let sharedSession { return try await body(sharedSession) }
         let lease = try await acquire()
         defer { engine.post(.release(lease)) }
         let session = PostgresSession(engine: engine, lane: lane, lease: lease, transaction: isolation)
         return try await session.commitAfter(body)
+    }
+
+    /// Runs `body` in a transaction. The statements, pipelines and transactions that its task sends to this pool become part of it.
+    /// After a deadlock, `body` runs again.
+    package func atomically<R: Sendable>(_ body: () async throws -> R) async throws -> R {
+        var deadlocks = 0
+        while true {
+            do {
+                return try await withTransaction { session in
+                    let shared = SharedTransaction(session, in: lane)
+                    defer { shared.session.withLock { $0 = nil } }
+                    return try await Self.$shared.withValue(shared) { try await body() }
+                }
+            } catch let error as PostgresError where error.sqlState == "40P01" && deadlocks < Self.deadlocksMax {
+                deadlocks += 1
+                engine.logger.notice("repeating a transaction after a deadlock: \(error)")
+            }
+        }
+    }
+
+    /// Inside ``atomically(_:)``: if `body` throws, only its own statements are undone, and the transaction can go on.
+    package func withSavepoint<R>(_ body: () async throws -> R) async throws -> R {
+        guard let session = sharedSession else { return try await body() }
+        try await session.script("savepoint part")
+        do { return try await body() } catch {
+            try await session.script("rollback to savepoint part")
+            throw error
+        }
     }
 
     private func acquire() async throws(PostgresError) -> Lease {

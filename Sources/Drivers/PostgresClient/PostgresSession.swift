@@ -49,7 +49,7 @@ package final class PostgresSession: Sendable {
         ).get()
     }
 
-    private func run(_ calls: [WorkUnit.Call]) async throws(PostgresError) -> [PostgresRows] {
+    func run(_ calls: [WorkUnit.Call]) async throws(PostgresError) -> [PostgresRows] {
         guard let isolation = transaction else { return try await engine.run(.calls(calls), in: lane, on: lease).get() }
         let begin = takeBegin() ? Self.begin(isolation) : nil
         return try await engine.run(.calls(calls), in: lane, on: lease, context: .inTransaction, begin: begin).get()

@@ -31,7 +31,8 @@ struct CronDuty {
         } catch let unfit as InvalidSchedule {
             // Pause it, or it would block all other schedules.
             _ = try await store.pauseSchedule(unfit.name, true, fault: unfit.reason)
-            logger.error("\(unfit); the schedule is now paused; correct it with gaia cron set \(unfit.name)")
+            logger.error(
+                "\(unfit); the schedule is now paused; correct it with \(shell: "gaia cron set \(unfit.name)")")
             return .zero
         }
     }

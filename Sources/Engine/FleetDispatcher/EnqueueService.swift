@@ -116,9 +116,15 @@ final class EnqueueService: Sendable {
                 "messaging.batch.message_count": .int(Int64(jobs.count)),
             ])
         defer { span.end() }
+        // Without an id, a second try after a lost commit must still find the first.
+        var id = ChangeID.untimed()
+        if case .string(let text)? = delivery.properties.headers[ChangeID.header.lowercased()] {
+            id = ChangeID(text) ?? id
+        }
         let lines = await enqueuer.enqueue(
             jobs, producer: delivery.properties.appID,
-            traceparent: tracer.traceparent(of: span.context) ?? traceparent)
+            traceparent: tracer.traceparent(of: span.context) ?? traceparent,
+            request: ChangeRequest(id, from: "amqp", actor: nil, content: ""))
         metrics.answered(lines)
         let body = "{\"jobs\":[" + lines.map(\.document).joined(separator: ",") + "]}"
         let flawed = lines.filter { !$0.isSafe }

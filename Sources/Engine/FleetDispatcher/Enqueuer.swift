@@ -116,11 +116,12 @@ package final class Enqueuer: Sendable {
     ///   - producer: the sender, which is stored with the jobs.
     ///   - traceparent: the trace context of the request, for the jobs that have none.
     ///   - newTo: the `reply_to` for new immediate jobs that have none.
+    ///   - request: a job has its key, but a schedule needs this to be set only once. Nil if the caller takes care of that.
     ///   - relay: for a process that cannot write to the ledger. It must pass the jobs that need the ledger on to the dispatcher.
     /// - Returns: a result for each job, in the same order.
     package func enqueue(
         _ jobs: [Result<JobDocument, InvalidJobDocument>], producer: String?, traceparent: String? = nil,
-        newTo: String? = nil, relay: Relay? = nil
+        newTo: String? = nil, request: ChangeRequest? = nil, relay: Relay? = nil
     ) async rethrows -> [EnqueueResult] {
         var lines: [EnqueueResult] = []
         var (now, later, schedules): ([Entry], [Entry], [Entry]) = ([], [], [])
@@ -192,7 +193,7 @@ package final class Enqueuer: Sendable {
             return lines
         }
         for (index, schedule) in schedules.enumerated() {
-            if let error = await put(schedule, until: end, &lines), ContinuousClock.now >= end {
+            if let error = await put(schedule, for: request, until: end, &lines), ContinuousClock.now >= end {
                 // The database is unreachable. Do not wait again for each of the others.
                 fail(schedules[(index + 1)...], error, &lines)
                 break
@@ -248,14 +249,30 @@ package final class Enqueuer: Sendable {
 
     /// - Returns: the error, if it is temporary and the schedule was not stored.
     private func put(
-        _ entry: Entry, until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
+        _ entry: Entry, for request: ChangeRequest?, until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
     ) async -> (any Error)? {
         guard let schedule = CronSchedule(entry.document) else { return nil }
         do {
-            let answer = try await patiently(until: end) { try await self.store.put(schedule) }
+            let answer = try await patiently(until: end) {
+                guard
+                    let request = request?.part(entry.line, content: entry.document.with { $0.traceparent = nil }.line)
+                else {
+                    return try await self.store.put(schedule)
+                }
+                return try await self.store.once(
+                    Change("set schedule", on: schedule.job.key), for: request,
+                    outcome: { (answer: CronPutAnswer) in
+                        (answer.isChanged ? "The schedule was set." : "Nothing was changed.", answer.isChanged)
+                    }
+                ) { _ in try await self.store.put(schedule) }
+            }
             lines[entry.line].status = answer.isChanged ? .scheduled : .duplicate
             lines[entry.line].message = answer.remark
             lines[entry.line].nextAt = answer.nextAt
+            return nil
+        } catch let refusal as RequestRefusal {
+            lines[entry.line].status = .invalid
+            (lines[entry.line].ownCode, lines[entry.line].message) = (refusal.rawValue, refusal.description)
             return nil
         } catch  where error is UnknownZone || error is InvalidJobDocument || DatabaseFault.isData(error) {
             lines[entry.line].status = .invalid

@@ -25,6 +25,8 @@ package struct EnqueueResult: Sendable, Equatable {
     package var message: String?
     /// The next tick of a schedule, as ISO 8601 in UTC.
     package var nextAt: String?
+    /// Replaces `invalid_job` as its ``code``.
+    package var ownCode: String?
 
     package init(key: String, type: String, status: Status, message: String? = nil) {
         (self.key, self.type, self.status, self.message) = (key, type, status, message)
@@ -50,7 +52,7 @@ package struct EnqueueResult: Sendable, Equatable {
         switch status {
         case .queued, .scheduled, .duplicate: nil
         case .conflict: "key_conflict"
-        case .invalid: "invalid_job"
+        case .invalid: ownCode ?? "invalid_job"
         case .failed: "not_enqueued"
         case .unknown: "not_confirmed"
         }

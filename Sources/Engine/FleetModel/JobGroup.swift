@@ -104,6 +104,6 @@ package enum SubsystemMode: String, Sendable, CaseIterable {
 
     /// Says that something needs the mode `fair`, and how to switch.
     package static func refusal(of what: String, in subsystem: String) -> String {
-        "\(what) needs the mode fair; to switch: gaia subsystem set \(subsystem) --mode fair"
+        "\(what) needs the mode fair; to switch: \(shell: "gaia subsystem set \(subsystem) --mode fair")"
     }
 }

@@ -61,6 +61,6 @@ package struct UnknownJobType: Error, Sendable, Equatable, CustomStringConvertib
         return isSubsystemKnown
             ? "\(cause). 'gaia types' lists the known types; a new type is known once a worker that has its handler has started"
             : "\(cause). Start a Swift worker that serves it, or add it for workers in other languages: "
-                + "gaia subsystem add \(type.subsystem) --pull"
+                + "\(shell: "gaia subsystem add \(type.subsystem) --pull")"
     }
 }

@@ -63,12 +63,12 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
                 + "it, or run the step again with: \(Self.replay(step))"
         case .indeterminate(let step, let reason):
             "the step '\(step)' has begun, has no result, and must not be repeated (\(reason.prefix(1_000))); decide with: "
-                + "gaia job resolve KEY --step '\(step)'"
+                + "\(shell: "gaia job resolve KEY --step \(step)")"
         case .invalid(let reason): reason
         }
     }
 
-    private static func replay(_ step: String) -> String { "gaia job replay KEY --from '\(step)'" }
+    private static func replay(_ step: String) -> String { "\(shell: "gaia job replay KEY --from \(step)")" }
 
     /// The failure to record if a handler throws this error.
     public var failure: JobFailure {
@@ -211,7 +211,7 @@ extension JobContext {
         of parameters: some JobParameters, step name: String, _ configure: (inout Job) -> Void
     ) async throws -> String {
         func invalid(_ reason: String) -> StepError { .invalid("the step '\(name)' cannot call its job: \(reason)") }
-        let defaultKey = step(named: name).idempotencyKey
+        let defaultKey = "call/\(step(named: name).idempotencyKey)"
         return try await steps(for: name).wait(name, kind: .call) { write in
             var child: Job
             do {

@@ -83,14 +83,3 @@ package enum CredentialHeaders {
         }
     }
 }
-
-extension JobRecord {
-    /// The record without credential headers. Never store its payload.
-    package var masked: JobRecord {
-        var record = self
-        record.payload = CredentialHeaders.masking(payload)
-        record.output = output.map(CredentialHeaders.masking)
-        record.summary.changeValues(\.masked)
-        return record
-    }
-}

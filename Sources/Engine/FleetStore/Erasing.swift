@@ -65,11 +65,6 @@ extension FleetStore {
     /// - Returns: how many schedules named an erased person.
     package func eraseSchedules() async throws -> Int { try await pool.execute(SQL.eraseSchedules).only().get(0) }
 
-    /// - Returns: how many lines under Activity had one of these actors.
-    package func eraseActions(by actors: [String]) async throws -> Int {
-        try await pool.execute(SQL.eraseActions, [.textArray(actors)]).affectedRows
-    }
-
     /// For jobs outside the ledger: whether each declares an erased person, and if it is for others too, its payload without them.
     package func screen(_ jobs: [(type: String, subject: String?, payload: String)]) async throws
         -> [(namesErased: Bool, rest: String?)]

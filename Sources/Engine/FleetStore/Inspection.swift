@@ -12,10 +12,10 @@ package struct JobRecord: Sendable {
     package let token: Int64
     package let worker: String?
     package internal(set) var payload: String
-    package let replyTo: String?
-    package let correlationID: String?
-    package let subject: String?
-    package let producer: String?
+    package internal(set) var replyTo: String?
+    package internal(set) var correlationID: String?
+    package internal(set) var subject: String?
+    package internal(set) var producer: String?
     package let createdAt: String
     package let notBefore: String?
     package let deadlineAt: String?
@@ -31,15 +31,15 @@ package struct JobRecord: Sendable {
     package let finishedAt: String?
     package internal(set) var output: String?
     /// JSON text: an array of errors, oldest first.
-    package let errors: String
+    package internal(set) var errors: String
     /// JSON text: the progress that the handler last reported, and when.
-    package let progress: String?
+    package internal(set) var progress: String?
     /// How many workers died while they ran it.
     package let crashes: Int
     /// The producer's own backoff.
     package let backoff: String?
     package let priority: Int
-    package let group: JobGroup?
+    package internal(set) var group: JobGroup?
     /// The key of the debounced job that ran in its place.
     package let replacedBy: String?
     package let run: String?
@@ -49,6 +49,8 @@ package struct JobRecord: Sendable {
     /// Retention has removed its payload, output, steps and log.
     package let areDetailsRemoved: Bool
     package var summary = StepSummary()
+    /// How much of it the caller sees. The rest is empty.
+    package internal(set) var level = JobAccess.Level.whole
 }
 
 /// A worker, for `gaia status`.
@@ -105,16 +107,19 @@ package struct LeaderRecord: Sendable {
 
 extension FleetStore {
     /// Jobs with this key in one subsystem, or in all if `subsystem` is nil (several subsystems can use the same key).
-    package func job(_ key: String, subsystem: String?) async throws -> [JobRecord] {
+    ///
+    /// A user finds only that user's jobs. Others get at least the outline, so check ``JobRecord/level`` before you show it.
+    package func job(_ key: String, subsystem: String?, for access: JobAccess) async throws -> [JobRecord] {
         let rows = try await pool.execute(SQL.jobShow, [subsystem.map { .text($0) } ?? .null, .text(key)])
         func time(_ row: PostgresRow, _ column: String) throws -> String? {
             try row.get(column, as: PostgresTimestamp?.self)?.iso8601
         }
-        var records = try rows.map { row in
+        var records: [JobRecord] = []
+        for row in rows {
             let worker = try row.get("worker", as: Int64?.self)
             let workerName = try row.get("worker_name", as: String?.self)
             let queued = try row.get("queued_at", as: PostgresTimestamp?.self)
-            return JobRecord(
+            var record = JobRecord(
                 identity: JobIdentity(subsystem: try row.get("subsystem"), key: try row.get("key")),
                 type: try row.get("type"), state: try row.get("state"),
                 attempt: Int(try row.get("attempt", as: Int32.self)),
@@ -136,9 +141,12 @@ extension FleetStore {
                 replacedBy: try row.get("replaced_by"), run: try row.get("run"),
                 traceparent: try row.get("traceparent"), wait: try row.get("wait"),
                 areDetailsRemoved: try row.get("details_removed"))
-        }
-        for (index, row) in rows.enumerated() where try row.get("has_steps_or_signals", as: Bool.self) {
-            records[index].summary = try await stepSummary(of: records[index].identity)
+            guard access.reaches(record.type, subject: record.subject) else { continue }
+            record = record.reduced(to: access.level(of: record.type, subject: record.subject))
+            if try row.get("has_steps_or_signals", as: Bool.self) {
+                record.summary = try await stepSummary(of: record, for: access)
+            }
+            records.append(record)
         }
         return records
     }

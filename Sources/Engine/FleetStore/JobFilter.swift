@@ -97,27 +97,6 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
     }
 }
 
-/// What the caller of a search can see. The default is everything. The lists have types, subsystems, or `*` for all.
-package struct JobAccess: Codable, Sendable, Equatable {
-    /// The caller can read these jobs, and sees their subjects.
-    package var readable = ["*"]
-    /// If set, ``readable`` holds only for jobs with this subject, and not for ``internalTypes``.
-    package var user: String?
-    package var internalTypes: [String] = []
-    /// The start of the keys that ``user`` has chosen. A search by key can leave it out.
-    package var keyPrefix: String?
-    /// Whether the caller also sees the other jobs.
-    package var seesAll = true
-    /// Of the other jobs, these show no subject, and a search by subject does not find them.
-    package var hidden: [String] = []
-
-    package init() {}
-
-    fileprivate var hidesSubjects: Bool {
-        hidden.contains { name in !readable.contains { $0 == "*" || $0 == name || name.hasPrefix("\($0).") } }
-    }
-}
-
 package struct InvalidJobFilter: Error, CustomStringConvertible {
     package let description: String
 

@@ -100,10 +100,12 @@ extension FleetStore {
         _ = try await pool.pipeline(statements)
     }
 
-    /// The first and the last lines of a job's log after a number, in order. By default, all.
-    package func log(of job: JobIdentity, after: Int = 0, first: Int = 10_000, last: Int = 0) async throws
+    /// The first and the last lines of a job's log after a number, in order. By default, all. None if the caller must not see them.
+    package func log(of record: JobRecord, after: Int = 0, first: Int = 10_000, last: Int = 0) async throws
         -> [StoredLogLine]
     {
+        guard record.level >= .masked else { return [] }
+        let job = record.identity
         let rows = try await pool.execute(
             SQL.logRead,
             [.text(job.subsystem), .text(job.key), .int64(Int64(after)), .int32(Int32(first)), .int32(Int32(last))])

@@ -32,11 +32,11 @@ extension JobRecord {
         add("finished_at", finishedAt)
         if areDetailsRemoved {
             json.member("details_removed", json: "true")
-        } else {
+        } else if level >= .masked {
             json.member("payload", json: payload)
         }
         if let output { json.member("output", json: output) }
-        json.member("errors", json: errors)
+        if level >= .masked { json.member("errors", json: errors) }
         if let progress { json.member("progress", json: progress) }
         json.member("crashes", crashes)
         add("backoff", backoff)

@@ -14,10 +14,6 @@ extension FleetStore {
         try await pool.execute(SQL.actionBegin, [.text(actor), .text(verb), .text(target)]).only().get(0)
     }
 
-    package func endAction(_ id: Int64, outcome: String) async throws {
-        try await pool.execute(SQL.actionEnd, [.int64(id), .text(outcome)])
-    }
-
     /// The actions up to this id, the latest first.
     package func actions(through id: Int64 = .max, on target: String? = nil, atMost limit: Int) async throws
         -> [OperatorAction]

@@ -119,7 +119,7 @@ package struct ScheduledRun: Sendable, Equatable {
 }
 
 /// What storing a schedule did.
-package struct CronPutAnswer: Sendable {
+package struct CronPutAnswer: Codable, Sendable {
     /// False if the ledger already had the same schedule.
     package let isChanged: Bool
     package let nextAt: String
@@ -153,13 +153,6 @@ package struct CronRunAnswer: Sendable, Equatable {
     package let outcome: Outcome
     /// The job of the run, or the one that is in the way.
     package let job: JobIdentity
-
-    package static let idRule = "the id of a run must be 1 to 64 letters, digits, '_', '.' or '-'"
-
-    package static func isID(_ text: String) -> Bool {
-        (1...64).contains(text.utf8.count)
-            && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "_.-".contains($0)) }
-    }
 }
 
 /// A tick that created no job.
@@ -327,7 +320,7 @@ extension FleetStore {
 
     /// Creates a job of a schedule now, also if the schedule is paused. Its next tick stays.
     ///
-    /// - Parameter id: becomes part of the job's key, so a repeat creates no second job. See ``CronRunAnswer/isID(_:)``.
+    /// - Parameter id: becomes part of the job's key.
     /// - Returns: nil if there is no schedule with this name.
     package func runSchedule(_ name: String, id: String, ignoresOverlap: Bool = false) async throws -> CronRunAnswer? {
         try await pool.execute(SQL.cronRun, [.text(name), .text(id), .bool(ignoresOverlap)]).first.map { row in

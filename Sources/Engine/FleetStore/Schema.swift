@@ -31,7 +31,7 @@ package struct Schema: Sendable {
             EmbeddedText.staging_sql, EmbeddedText.releasing_sql, EmbeddedText.steps_sql, EmbeddedText.runs_sql,
             EmbeddedText.signals_sql, EmbeddedText.search_sql, EmbeddedText.bulk_sql, EmbeddedText.counting_sql,
             EmbeddedText.notifying_sql, EmbeddedText.demand_sql,
-            EmbeddedText.expiry_sql,
+            EmbeddedText.expiry_sql, EmbeddedText.requests_sql,
         ])
 
     /// FNV-1a, without indentation, empty lines and lines that are comments. So you can edit those without a migration.

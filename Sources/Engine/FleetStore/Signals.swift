@@ -35,6 +35,12 @@ extension FleetStore {
         return answer
     }
 
+    /// Whether the job has a signal with this key.
+    package func has(_ signal: JobSignal) async throws -> Bool {
+        let values = [signal.job.subsystem, signal.job.key, signal.key].map(PostgresValue.text)
+        return try await !pool.execute(SQL.hasSignal, values).isEmpty
+    }
+
     /// The names of the signals that a job waits for. `wait` identifies the first step that waits for each.
     package func awaitedSignals(of job: JobIdentity, atMost limit: Int32) async throws -> [(name: String, wait: String)]
     {

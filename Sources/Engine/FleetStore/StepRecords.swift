@@ -4,20 +4,14 @@ import PostgresClient
 /// The result of a step or the payload of a signal, as much of it as was read.
 package struct StoredValue: Sendable {
     /// JSON text, or only its start.
-    package private(set) var text: String
+    package let text: String
     package let bytes: Int
     package let isWhole: Bool
 
-    /// See ``CredentialHeaders``.
-    package var masked: StoredValue {
-        var value = self
-        value.text = CredentialHeaders.masking(text)
-        return value
-    }
-
-    fileprivate init?(_ row: PostgresRow) throws {
-        guard let text = try row.get("value", as: String?.self) else { return nil }
-        self.text = text
+    /// Nil if there is no value, or if the caller must not see it.
+    fileprivate init?(_ row: PostgresRow, _ level: JobAccess.Level) throws {
+        guard level >= .masked, let text = try row.get("value", as: String?.self) else { return nil }
+        self.text = level == .whole ? text : CredentialHeaders.masking(text)
         bytes = Int(try row.get("bytes", as: Int32.self))
         isWhole = text.utf8.count == bytes
     }
@@ -44,18 +38,14 @@ package struct StepRecord: Sendable {
     package let startedAt: String
     package let until, finishedAt: String?
     /// For a failed call, the error of the child.
-    package private(set) var output: StoredValue?
+    package let output: StoredValue?
+    /// Whether it has an output that the caller must not see.
+    package let isOutputHidden: Bool
 
     /// It must not be repeated, has begun, and has no result.
     package var isStarted: Bool { state == "started" }
 
-    package func changingOutput(_ change: (StoredValue) -> StoredValue?) -> StepRecord {
-        var step = self
-        step.output = output.flatMap(change)
-        return step
-    }
-
-    fileprivate init(_ row: PostgresRow) throws {
+    fileprivate init(_ row: PostgresRow, of job: JobRecord, for access: JobAccess) throws {
         let word: String = try row.get("kind")
         guard let kind = StepKind(rawValue: word) else { throw UnknownState(name: word) }
         self.kind = kind
@@ -68,7 +58,12 @@ package struct StepRecord: Sendable {
         startedAt = try row.get("started_at", as: PostgresTimestamp.self).iso8601
         until = try row.get("until", as: PostgresTimestamp?.self)?.iso8601
         finishedAt = try row.get("finished_at", as: PostgresTimestamp?.self)?.iso8601
-        output = try StoredValue(row)
+        // The output of a call is a copy, so the rules of the called job hold for it too.
+        let source = try row.get("child_type", as: String?.self).map {
+            try access.level(of: $0, subject: row.get("child_subject", as: String?.self))
+        }
+        output = try StoredValue(row, min(job.level, source ?? .whole))
+        isOutputHidden = try output == nil && row.get("bytes", as: Int32?.self) != nil
     }
 
     /// A JSON object.
@@ -84,6 +79,7 @@ package struct StepRecord: Sendable {
             if let until { json.member("until", until) }
             if let finishedAt { json.member("finished_at", finishedAt) }
             output?.write(as: "output", to: &json)
+            if isOutputHidden { json.member("output_hidden", json: "true") }
         }.text
     }
 }
@@ -91,7 +87,7 @@ package struct StepRecord: Sendable {
 /// A signal that no step has read.
 package struct UnreadSignal: Sendable {
     package let name, key, sentAt: String
-    package fileprivate(set) var payload: StoredValue?
+    package let payload: StoredValue?
 
     /// A JSON object.
     var document: String {
@@ -117,27 +113,24 @@ package struct StepSummary: Sendable {
     /// The oldest first.
     package var signals: [UnreadSignal] = []
     package var signalCount = 0
-
-    /// For callers who must not see all that a job has computed or received.
-    package mutating func changeValues(_ change: (StoredValue) -> StoredValue?) {
-        steps = steps.map { $0.changingOutput(change) }
-        for index in signals.indices { signals[index].payload = signals[index].payload.flatMap(change) }
-    }
 }
 
 extension FleetStore {
-    func stepSummary(of job: JobIdentity) async throws -> StepSummary {
+    func stepSummary(of record: JobRecord, for access: JobAccess) async throws -> StepSummary {
+        let job = record.identity
         func arguments(_ count: Int) -> [PostgresValue] {
             [.text(job.subsystem), .text(job.key), .int64(Int64(count)), .int64(Int64(StepSummary.valueBytesMax))]
         }
         let steps = try await pool.execute(SQL.stepSummary, arguments(StepSummary.stepsMax))
         let signals = try await pool.execute(SQL.unreadSignals, arguments(StepSummary.signalsMax))
         return try StepSummary(
-            steps: steps.map { try StepRecord($0) }, stepCount: steps.first?.get("total", as: Int.self) ?? 0,
+            steps: steps.map { try StepRecord($0, of: record, for: access) },
+            stepCount: steps.first?.get("total", as: Int.self) ?? 0,
             signals: signals.map { row in
                 try UnreadSignal(
                     name: row.get("name"), key: row.get("signal_key"),
-                    sentAt: row.get("sent_at", as: PostgresTimestamp.self).iso8601, payload: StoredValue(row))
+                    sentAt: row.get("sent_at", as: PostgresTimestamp.self).iso8601,
+                    payload: StoredValue(row, record.level))
             }, signalCount: signals.first?.get("total", as: Int.self) ?? 0)
     }
 
@@ -155,16 +148,19 @@ extension FleetStore {
     /// The steps of a job in their order, with their whole results. A page ends early if the results are large.
     ///
     /// - Returns: also the value of `after` for the next page, or nil after the last one.
-    package func steps(of job: JobIdentity, named name: String? = nil, after: Int = 0, atMost count: Int = 500)
+    package func steps(
+        of job: JobRecord, for access: JobAccess, named name: String? = nil, after: Int = 0, atMost count: Int = 500
+    )
         async throws -> (steps: [StepRecord], next: Int?)
     {
         let rows = try await pool.execute(
             SQL.stepPage,
             [
-                .text(job.subsystem), .text(job.key), name.map { .text($0) } ?? .null, .int64(Int64(after)),
+                .text(job.identity.subsystem), .text(job.identity.key), name.map { .text($0) } ?? .null,
+                .int64(Int64(after)),
                 .int64(Int64(count)), .int64(Int64(StepLimit.totalBytes / 4)),
             ])
-        let steps = try rows.map { try StepRecord($0) }
+        let steps = try rows.map { try StepRecord($0, of: job, for: access) }
         let left = try rows.first?.get("total", as: Int.self) ?? 0
         return (steps, left > steps.count ? steps.last?.number : nil)
     }

@@ -98,15 +98,16 @@ extension StepAnswer {
         case "invalid": self = .invalid(result ?? "")
         case "erased":
             self = .invalid(
-                "the result of the step '\(name)' was erased; to run it again: gaia job replay \(job) --from \(name)")
+                "the result of the step '\(name)' was erased; to run it again: \(shell: "gaia job replay \(job) --from \(name)")"
+            )
         case "removed":
             self = .invalid(
                 "the step '\(name)' has called a job whose output retention has removed; call one with another key, "
-                    + "and then: gaia job replay \(job) --from \(name)")
+                    + "and then: \(shell: "gaia job replay \(job) --from \(name)")")
         case "too-large":
             self = .invalid(
                 "the result of the step '\(name)' exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; "
-                    + "send or return references instead, and then: gaia job replay \(job) --from \(name)")
+                    + "send or return references instead, and then: \(shell: "gaia job replay \(job) --from \(name)")")
         default: throw UnknownState(name: answer)
         }
     }

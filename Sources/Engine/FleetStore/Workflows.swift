@@ -170,7 +170,8 @@ package final class LedgerWorkflows: JobWorkflows {
             throw WorkflowError.unavailable("there is no job \(name); enqueue it with \(attempt.identity) in 'after'")
         case "not-waiting":
             throw WorkflowError.invalid(
-                "\(name) does not wait for \(attempt.identity), or it no longer waits; see: gaia job explain \(name)")
+                "\(name) does not wait for \(attempt.identity), or it no longer waits; see: \(shell: "gaia job explain \(name)")"
+            )
         default: throw UnknownState(name: answer)
         }
     }
@@ -194,7 +195,8 @@ package final class LedgerWorkflows: JobWorkflows {
             output: row.get(3, as: String?.self).map(RawJSON.init(unchecked:)),
             code: isMessage ? "dead-lettered" : row.get(4, as: String?.self),
             message: isMessage
-                ? "its message was dead-lettered; see: gaia dead show \(job)" : row.get(5, as: String?.self))
+                ? "its message was dead-lettered; see: \(shell: "gaia dead show \(job)")" : row.get(5, as: String?.self)
+        )
     }
 
     /// The statements are harmless to repeat, also if it is unknown whether they were committed.

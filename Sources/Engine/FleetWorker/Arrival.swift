@@ -113,7 +113,8 @@ package final class Arrival: Sendable {
         } catch {
             throw Rejection(
                 .invalidParameters,
-                "the payload is not a valid \(job.type): \(error); gaia types \(job.type) prints the schema")
+                "the payload is not a valid \(job.type): \(error); \(shell: "gaia types \(job.type)") prints the schema"
+            )
         }
     }
 

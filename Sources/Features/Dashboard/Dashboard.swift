@@ -116,7 +116,7 @@ struct DashboardPages: PageBuilder {
     var operations: OperationContext {
         var operations = OperationContext(
             settings: dashboard.settings, store: store, caller: user, amqp: dashboard.setup.http.amqp)
-        operations.pages = settings
+        operations.access = access
         return operations
     }
 }

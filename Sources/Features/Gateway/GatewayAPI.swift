@@ -58,7 +58,6 @@ package final class GatewayAPI: WebPart {
 // These are valid names, so they cannot be nil.
 extension HTTPField.Name {
     fileprivate static let gatewayRoute = Self("X-Gaia-Route")!
-    fileprivate static let idempotencyKey = Self("Idempotency-Key")!
 }
 
 /// A job of a principal.
@@ -66,6 +65,8 @@ private struct ClientJob {
     let key: String
     /// Its key begins with a hash of the principal, so the same key of another principal names another job.
     let identity: JobIdentity
+    /// The grant of a route lets a principal read the jobs that it has sent there.
+    private(set) var access = JobAccess()
 
     private static let keyBytesMax = 128
 
@@ -78,6 +79,7 @@ private struct ClientJob {
             throw Problem.badRequest("an idempotency key must have 1 to \(Self.keyBytesMax) letters, digits and _ . -")
         }
         identity = JobIdentity(subsystem: subsystem, key: call.caller.ownKey(key))
+        (access.readable, access.user) = ([subsystem], call.caller.user)
     }
 
     /// - Parameter record: nil if the job was just enqueued.
@@ -112,7 +114,8 @@ extension GatewayAPI {
         // A job that came by another way needs the grant to read it.
         let open = try await gatewayRoutes.value().filter { call.caller.has($0.grant) }
         func record() async throws -> JobRecord {
-            guard let known = try await jobs.record(job.identity), let type = try? JobType(validating: known.type),
+            guard let known = try await jobs.record(job.identity, for: job.access),
+                let type = try? JobType(validating: known.type),
                 open.contains(where: { $0.runs(type) })
             else {
                 throw Problem(.notFound, "you have no job with this key; use the Location from the response 202")
@@ -135,7 +138,7 @@ extension GatewayAPI {
         }
         let limit = min(try await route(of: call, running: type).wait, call.wait ?? .zero)
         // The header can be a quoted string (RFC 8941).
-        let key = call.headers[.idempotencyKey]?.filter { $0 != "\"" } ?? UUID().uuidString.lowercased()
+        let key = call.headers[.requestID]?.filter { $0 != "\"" } ?? UUID().uuidString.lowercased()
         let job = try ClientJob(subsystem: type.subsystem, key: key, call)
         let payload = try call.json().text
         let subject = call.caller.user ?? call.caller.principal
@@ -149,7 +152,7 @@ extension GatewayAPI {
         func stored() async throws -> JobRecord? {
             let delayed = JobDocument(job: document.job, payload: payload, delay: .milliseconds(1))
             try check(await jobs.one(delayed, call, newTo: nil), job)
-            return try await jobs.record(job.identity)
+            return try await jobs.record(job.identity, for: job.access)
         }
         guard limit > .zero else { return try job.response(await stored()) }
         try await jobs.waiting(for: job.identity, call) { wait -> Void in
@@ -160,7 +163,9 @@ extension GatewayAPI {
                 throw refusal.reason == "conflict" ? Self.keyInUse : Self.invalid(refusal.message)
             }
         }
-        if let record = try await jobs.record(of: document, orThrow: Self.keyInUse) { return try job.response(record) }
+        if let record = try await jobs.record(of: document, for: job.access, orThrow: Self.keyInUse) {
+            return try job.response(record)
+        }
         return try job.response(await stored())
     }
 

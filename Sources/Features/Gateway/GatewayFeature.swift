@@ -17,7 +17,7 @@ package struct GatewayFeature: Feature {
     package let grants = [
         GrantKind(
             "route", scope: "ROUTE",
-            help: "Use the gateway's route with this prefix, such as /api/chat or HOST/api/chat.",
+            help: "Use the gateway's route with this prefix, such as /api/chat or HOST/api/chat.", isForUsers: true,
             flaw: { scope in
                 let (host, path) = (scope.prefix { $0 != "/" }, scope.drop { $0 != "/" })
                 let isPlain = scope.allSatisfy { ServiceInstance.isInName($0) || "/~".contains($0) }
@@ -69,7 +69,7 @@ package struct GatewayFeature: Feature {
         if configuration.statsListen == nil { configuration.statsListen = try await HAProxyProcess.freeAddress() }
         configuration.isEmbedded = true
         return try fleet.settings.gatewayServices(configuration, fleet.monitor) { [url = configuration.url] in
-            fleet.banner.partIsReady(adding: ["  export GATEWAY='\(url)'"])
+            fleet.banner.partIsReady(adding: [ReadyBanner.export("GATEWAY", "\(url)")])
         }
     }
 }

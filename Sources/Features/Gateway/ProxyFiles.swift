@@ -120,7 +120,9 @@ struct ProxyFiles {
         // HAProxy 2.6 cannot read a whole array.
         let places = ["aud"] + (0..<8).map { "aud[\($0)]" }
         let issuer = configuration.jwt.issuer.map { claim("iss", is: $0) } ?? "always_true"
-        return keys.map { "acl signed var(req.token),jwt_verify(\($0)) -m int 1" }
+        return keys.map {
+            "acl signed var(req.token),jwt_verify(\($0)),concat(/,req.algorithm) -m str 1/\($0.prefix(5))"
+        }
             + places.map { "acl audience \(claim($0, is: configuration.jwt.audience))" } + ["acl issuer \(issuer)"]
     }
 

@@ -49,7 +49,7 @@ package final class JobAPI: WebPart {
         let jobs = RouteGroup(
             "/v1/jobs", notFound: { $0.count > 2 ? slashInKey : nil },
             [
-                Route(.post, needs: .scoped("enqueue"), about: .enqueue) { try await self.enqueue($0) },
+                Route(.post, needs: .scoped("enqueue"), about: .enqueue.changing) { try await self.enqueue($0) },
                 Route(.get, "{subsystem}/{key}", needs: .scoped("read", "view"), about: .show) {
                     try await self.show($0)
                 },
@@ -99,6 +99,7 @@ package final class JobAPI: WebPart {
 
     private func enqueue(_ call: HTTPCall) async throws -> Response {
         try requireRoom(call)
+        _ = try call.headers.requestID()
         for name in call.headers.map(\.name.canonicalName) where JobHeader.options.contains(name) {
             throw Problem.badRequest(
                 "the header \(name) works only over AMQP; use a member of the job, such as delay_ms")
@@ -109,9 +110,7 @@ package final class JobAPI: WebPart {
         do { given = try JobDocument(compact: text[...].utf8) } catch { throw EnqueueResult(error).problem }
         let document = try context.settings.features.admit(given, from: call.caller)
         guard let limit = call.wait else {
-            let line = await one(document, call, newTo: nil)
-            try await recordSchedules([document], [line], call)
-            return try Self.response(line, document)
+            return try Self.response(await one(document, call, newTo: nil), document)
         }
         guard document.cron == nil else {
             throw Problem.badRequest("'wait' does not work with a schedule; remove 'wait' or 'cron'")
@@ -130,8 +129,11 @@ package final class JobAPI: WebPart {
     private func enqueue(_ jobs: [Result<JobDocument, InvalidJobDocument>], _ call: HTTPCall, newTo queue: String?)
         async -> [EnqueueResult]
     {
+        // `try?`: the route for schedules has checked the header.
+        let id = (try? call.headers.requestID()) ?? .untimed()
+        let request = ChangeRequest(id, from: call.caller.principal, actor: "\(call.caller.name) (API)", content: "")
         let lines = await context.enqueuer.enqueue(
-            jobs, producer: Self.producer, traceparent: call.traceparent, newTo: queue)
+            jobs, producer: Self.producer, traceparent: call.traceparent, newTo: queue, request: request)
         for case (.success(let document), let line) in zip(jobs, lines) {
             // A repeat with `reply_to` is published again.
             let isPublishedAgain = line.status == .duplicate && document.cron == nil && document.job.replyTo != nil
@@ -140,14 +142,6 @@ package final class JobAPI: WebPart {
             }
         }
         return lines
-    }
-
-    /// Jobs are the traffic of applications, but a schedule is a change to the fleet.
-    private func recordSchedules(_ documents: [JobDocument?], _ lines: [EnqueueResult], _ call: HTTPCall) async throws {
-        for (document, line) in zip(documents, lines) where document?.cron != nil && line.status == .scheduled {
-            try await context.operations(for: call).record(
-                Change("set schedule", on: line.key), outcome: "The schedule was set.")
-        }
     }
 
     private func many(_ text: String, _ call: HTTPCall) async throws -> Response {
@@ -168,8 +162,6 @@ package final class JobAPI: WebPart {
             }
         }
         let lines = await enqueue(admitted, call, newTo: nil)
-        // `try?`: invalid jobs are in the answer.
-        try await recordSchedules(admitted.map { try? $0.get() }, lines, call)
         let jobs = "[" + lines.map(\.document).joined(separator: ",") + "]"
         let isOut = !lines.isEmpty && lines.allSatisfy { $0.status == .failed || $0.status == .unknown }
         if isOut {
@@ -212,7 +204,7 @@ package final class JobAPI: WebPart {
         }
         // Read the ledger after a timeout too: the message about the job's end may have been lost.
         let inUse = EnqueueResult(key: line.key, type: line.type, status: .conflict, message: Self.keyInUse).problem
-        if let record = try await record(of: document, orThrow: inUse),
+        if let record = try await record(of: document, for: context.settings.access(of: call.caller), orThrow: inUse),
             JobState(rawValue: record.state)?.isFinal == true
         {
             // It can be that of a job that was discarded before it ran, and so has left the key free.
@@ -287,11 +279,11 @@ package final class JobAPI: WebPart {
 
     private func show(_ call: HTTPCall) async throws -> Response {
         let (subsystem, key) = (call.parameter("subsystem"), call.parameter("key"))
-        let (request, operations) = (
+        let (request, operations) = try (
             ShowJob(JobIdentity(subsystem: subsystem, key: key)), context.operations(for: call)
         )
         func present() async throws -> Response {
-            try request.response(await retryingOnce { try await request.perform(in: operations) })
+            try request.response(await request.perform(in: operations))
         }
         guard let limit = call.wait else { return try await present() }
         try operations.require("read", within: subsystem)
@@ -309,8 +301,10 @@ package final class JobAPI: WebPart {
     /// The record of a job that the client has sent.
     ///
     /// - Throws: `conflict` if another job has taken the key while this one was in its queue.
-    package func record(of document: JobDocument, orThrow conflict: Problem) async throws -> JobRecord? {
-        guard let record = try await record(document.job.identity) else { return nil }
+    package func record(of document: JobDocument, for access: JobAccess, orThrow conflict: Problem) async throws
+        -> JobRecord?
+    {
+        guard let record = try await record(document.job.identity, for: access) else { return nil }
         if record.type == document.job.type.name, record.payload == document.payload { return record }
         if case .conflict = try await retryingOnce({ try await store.compareWithLedger([document]) })[0] {
             throw conflict
@@ -318,8 +312,8 @@ package final class JobAPI: WebPart {
         return record
     }
 
-    package func record(_ identity: JobIdentity) async throws -> JobRecord? {
-        try await retryingOnce { try await store.job(identity.key, subsystem: identity.subsystem) }.first
+    package func record(_ identity: JobIdentity, for access: JobAccess) async throws -> JobRecord? {
+        try await retryingOnce { try await store.job(identity.key, subsystem: identity.subsystem, for: access) }.first
     }
 }
 

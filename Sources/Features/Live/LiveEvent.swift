@@ -4,15 +4,15 @@ import NIOCore
 
 /// A message of the stream `gaia.live`, encoded once for all clients.
 struct LiveEvent: Sendable {
-    enum About {
-        case noJob
-        case job(type: String)
-        /// A rejected message can contain jobs of any type.
-        case anyJob
+    /// The job that an event of the fleet is about.
+    struct About {
+        /// As for `JobAccess.level`. A rejected message can contain jobs of any type.
+        let type: String
+        let key: String?
     }
 
     let offset: Int64
-    let about: About
+    let about: About?
     /// Nil for a marker, which no client gets (see ``LiveStream``).
     let topic: TopicPattern.Words?
     let json: ByteBuffer
@@ -28,11 +28,11 @@ struct LiveEvent: Sendable {
         self.offset = offset
         topic = delivery.routingKey == Self.markerTopic ? nil : TopicPattern.words(of: delivery.routingKey)
         if topic.map(Self.isOfFleet) == true {
-            let type = (try? RawJSON(delivery.body))?["data"]?["type"]?.string
-            let withoutType: About = delivery.routingKey.hasPrefix("session.") ? .noJob : .anyJob
-            about = delivery.routingKey == "job.rejected" ? .anyJob : type.map { .job(type: $0) } ?? withoutType
+            let (event, key) = (try? RawJSON(delivery.body), delivery.routingKey)
+            let type = key == "job.rejected" ? nil : event?["data"]?["type"]?.string
+            about = About(type: type ?? (key.hasPrefix("session.") ? "session" : "*"), key: event?["subject"]?.string)
         } else {
-            about = .noJob
+            about = nil
         }
         json = .message("event") { json in
             json.member("offset", offset)

@@ -1,5 +1,5 @@
 import Digests
-import FleetPages
+import FleetStore
 import FleetWeb
 
 /// What a client of live events can do.
@@ -7,8 +7,7 @@ struct LiveGrant: Sendable {
     let caller: Caller
     /// The patterns that features allow it, besides its grants `topic:`.
     let topics: [TopicPattern]
-    /// Has the job types whose events it does not get.
-    let pages: PageSettings
+    let access: JobAccess
 
     static let kinds = [
         kind("topic", "Follow the live events that match.", roles: [.operator]),
@@ -17,7 +16,7 @@ struct LiveGrant: Sendable {
 
     private static func kind(_ name: String, _ help: String, roles: [TokenRole]) -> GrantKind {
         GrantKind(
-            name, scope: "PATTERN", help: help, widest: "#", roles: roles,
+            name, scope: "PATTERN", help: help, widest: "#", roles: roles, isForUsers: true,
             covers: { held, needed in (try? TopicPattern(held).covers(TopicPattern(needed))) == true },
             flaw: { scope in
                 do throws(Problem) { _ = try TopicPattern(scope) } catch { return error.detail }
@@ -33,11 +32,10 @@ struct LiveGrant: Sendable {
     }
 
     func hides(_ event: LiveEvent) -> Bool {
-        switch event.about {
-        case .noJob: false
-        case .job(let type): pages.hides(type)
-        case .anyJob: !pages.hiddenTypes.isEmpty
-        }
+        guard let job = event.about else { return false }
+        // An event does not name the subject of its job. But the keys of the jobs that a user has sent have that user's prefix.
+        let isOwn = access.keyPrefix.map { job.key?.utf8.starts(with: $0.utf8) == true } == true
+        return access.level(of: job.type, subject: isOwn ? access.user : nil) < .masked
     }
 }
 

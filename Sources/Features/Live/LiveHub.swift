@@ -3,7 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetObservability
-import FleetPages
+import FleetStore
 import FleetWeb
 import HTTPTypes
 import Hummingbird
@@ -45,7 +45,8 @@ package final class LiveHub: WebPart {
     let publishBytes: Share
     private let configuration: HTTPConfiguration
     private let features: Features
-    private let pageSettings: PageSettings
+    private let fleetSettings: FleetConfiguration
+    private let store: FleetStore
     private let clients: Share
     private let shards = EventLoopGroupProvider.singleton.eventLoopGroup.makeIterator().map(LiveShard.init)
     private let admission = Mutex(Admission())
@@ -56,7 +57,7 @@ package final class LiveHub: WebPart {
     init(_ context: WebContext) throws {
         (configuration, settings) = (context.configuration, try context.settings.settings(LiveSettings.self))
         (authenticator, features) = (context.authenticator, context.settings.features)
-        pageSettings = try context.settings.settings(PageSettings.self)
+        (fleetSettings, store) = (context.settings, context.store)
         // The other connections are kept for other requests.
         let total = max(1, configuration.connectionsMax * 3 / 4)
         clients = Share(
@@ -123,10 +124,12 @@ package final class LiveHub: WebPart {
 
     /// - Parameter isPage: whether it is the script of one of our pages. These show hidden types to nobody.
     func grant(of caller: Caller, isPage: Bool = false) -> LiveGrant {
-        let base = isPage ? pageSettings : PageSettings()
+        var access = fleetSettings.access(of: caller, isPage: isPage)
+        // For the events that it matches, a grant `topic:` does what `view` does.
+        access.seesAll = true
         return LiveGrant(
             caller: caller, topics: features.on.flatMap { $0.topics(of: caller) }.compactMap { try? TopicPattern($0) },
-            pages: base.hiding(pageSettings.hiddenTypes + features.all.flatMap(\.privateTypes), from: caller))
+            access: access)
     }
 
     /// Adds a client. Call it on the channel's event loop.
@@ -211,7 +214,9 @@ package final class LiveHub: WebPart {
     package var upgrade: Listener.Upgrade? { { WebSocketChannel(http: $0, hub: self) } }
 
     package var routes: [RouteGroup] {
-        let publish = Route(.post, needs: .scoped("publish"), about: .publishEvent) { try await self.publish($0) }
+        let publish = Route(.post, needs: .scoped("publish"), about: .publishEvent.changing) {
+            try await self.publish($0)
+        }
         let follow = Route(.get, needs: .scoped("topic"), about: .followEvents, answersHead: false) {
             try self.eventStream($0)
         }
@@ -265,10 +270,15 @@ package final class LiveHub: WebPart {
     }
 
     /// `POST /v1/events`
-    private func publish(_ call: HTTPCall) async throws(Problem) -> Response {
-        guard let topic = call.target.text("topic") else { throw .badRequest("name a topic, such as ?topic=broadcast") }
+    private func publish(_ call: HTTPCall) async throws -> Response {
+        guard let topic = call.target.text("topic") else {
+            throw Problem.badRequest("name a topic, such as ?topic=broadcast")
+        }
         try call.caller.checkPublishing(to: topic)
-        try await stream.publish(call.json(), to: topic, from: call.caller.sender)
+        _ = try await call.once(Change("publish", on: topic) { ($0.scope, $0.isAtomic) = (nil, false) }, in: store) {
+            try await stream.publish(call.json(), to: topic, from: call.caller.sender)
+            return true
+        }
         return Response(status: .noContent)
     }
 

@@ -71,9 +71,19 @@ final class MemoryAPI: WebPart {
         }
         let store = store
         let routes = [
-            route(.post, about: .storeMemory) { try await store.store($0.decode(StoreParameters.schema), as: $1) },
-            route(.delete, about: .deleteMemories) {
-                ["deleted": try await store.delete(user: $0.filter().user, as: $1)]
+            route(.post, about: .storeMemory.changing) { call, principal in
+                let new: StoreParameters = try call.decode(StoreParameters.schema)
+                // A rollback would undo this, and the process does it only once.
+                try await store.addModels()
+                let change = Change("store", on: "") { ($0.scope, $0.parent) = (nil, "\(principal) \(new.user)") }
+                return try await self.once(change, call) { try await store.store(new, as: principal) }
+            },
+            route(.delete, about: .deleteMemories.changing) { call, principal in
+                let user = try call.filter().user
+                let change = Change("delete", on: "\(principal) \(user)")
+                return [
+                    "deleted": try await self.once(change, call) { try await store.delete(user: user, as: principal) }
+                ]
             },
             route(.get, about: .listMemories) { call, principal in
                 let after = try call.number("after", 1...Int.max).map { Int64($0) }
@@ -87,12 +97,43 @@ final class MemoryAPI: WebPart {
                 return try await store.context(call.filter(), budget: budget, as: principal)
             },
             route(.get, "{id}", about: .getMemory) { try await store.memory($0.memoryID(), as: $1) },
-            route(.patch, "{id}", about: .changeMemory) {
-                try await store.change($0.memoryID(), $0.decode(MemoryChange.schema), as: $1)
+            route(.patch, "{id}", about: .changeMemory.changing) { call, principal in
+                let (id, values): (Int64, MemoryChange) = try (call.memoryID(), call.decode(MemoryChange.schema))
+                return try await self.once(Change("change", on: "\(principal) #\(id)"), call) {
+                    StoreOutput(memory: try await store.change(id, values, as: principal), created: false)
+                }.memory
             },
-            route(.delete, "{id}", about: .deleteMemory) { ["deleted": try await store.delete($0.memoryID(), as: $1)] },
+            route(.delete, "{id}", about: .deleteMemory.changing) { call, principal in
+                let id = try call.memoryID()
+                let change = Change("delete", on: "\(principal) #\(id)")
+                return ["deleted": try await self.once(change, call) { try await store.delete(id, as: principal) }]
+            },
         ]
         return [RouteGroup("/memories", bodyLimit: bodyLimit, notFound: { _ in Self.pathAdvice }, routes)]
+    }
+
+    private func once(_ change: Change, _ call: HTTPCall, _ body: () async throws -> Int) async throws -> Int {
+        try await call.once(change, in: FleetStore(pool: database), body)
+    }
+
+    /// Only the id of the memory is kept for a repeat, because its text must go when it is deleted.
+    private func once(_ change: Change, _ call: HTTPCall, _ body: () async throws -> StoreOutput) async throws
+        -> StoreOutput
+    {
+        struct Receipt: Codable, Sendable {
+            let id: Int64
+            let created: Bool
+        }
+        var first: StoreOutput?
+        let receipt = try await call.once(change, in: FleetStore(pool: database)) {
+            let output = try await body()
+            first = output
+            return Receipt(id: output.memory.id, created: output.created)
+        }
+        if let first { return first }
+        let memory = try await store.read([receipt.id], as: call.caller.principal)[receipt.id]
+        guard let memory else { throw MemoryError.missing(receipt.id) }
+        return StoreOutput(memory: memory, created: receipt.created)
     }
 
     private static func answer(_ call: HTTPCall, _ perform: () async throws -> any Encodable) async throws -> Response {
@@ -102,10 +143,9 @@ final class MemoryAPI: WebPart {
             return .json(isNew ? .created : .ok, Array(try PayloadCoding.encode(output).utf8))
         } catch let error as MemoryError {
             if error.kind == .full { throw Problem(.forbidden, code: "memory_quota", error.description) }
-            // Only these constants have a reason phrase, which is the problem's title.
-            let statuses: [HTTPResponse.Status] = [.badRequest, .notFound, .conflict, .unprocessableContent]
-            throw statuses.first { $0.code == error.kind.rawValue }.map { Problem($0, error.description) }
-                ?? Problem.unavailable(error.description)
+            throw error.kind.rawValue < 500
+                ? Problem(Problem.status(error.kind.rawValue), error.description)
+                : Problem.unavailable(error.description)
         } catch let error as InvalidJSON {
             throw Problem.badRequest(error.description)
         } catch  where error is InvalidParameters || error is InvalidJobDocument {
@@ -115,12 +155,6 @@ final class MemoryAPI: WebPart {
 }
 
 extension HTTPCall {
-    /// A user's token is only for the memories about that user.
-    private func checkUser(_ user: String) throws {
-        guard let own = caller.user, !own.utf8.elementsEqual(user.utf8) else { return }
-        throw Problem(.forbidden, "'user' must be \(own), the user of your token")
-    }
-
     fileprivate func memoryID() throws -> Int64 {
         guard let id = Int64(parameter("id")), (1...1 << 53).contains(id) else {
             throw Problem(.notFound, MemoryAPI.pathAdvice)
@@ -136,13 +170,15 @@ extension HTTPCall {
                 otherwise: "the body must be a JSON object")
         }
         let value = try PayloadCoding.decode(Body.self, from: body)
-        if let user = (value as? StoreParameters)?.user ?? (value as? SearchParameters)?.user { try checkUser(user) }
+        if let user = (value as? StoreParameters)?.user ?? (value as? SearchParameters)?.user {
+            try caller.require(person: user)
+        }
         return value
     }
 
     fileprivate func filter() throws -> SearchParameters {
         guard let user = target.query["user"] else { throw InvalidParameters("the query parameter 'user' is missing") }
-        try checkUser(user)
+        try caller.require(person: user)
         var filter = SearchParameters(user: user, query: target.query["about"])
         (filter.type, filter.session) = (target.query["type"], target.query["session"])
         // Not by characters: a comma and a combining mark after it are one.

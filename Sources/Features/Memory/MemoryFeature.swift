@@ -25,7 +25,7 @@ package struct MemoryFeature: Feature {
     package let commands: [any ParsableCommand.Type] = [MemoryCommand.self]
     /// The payloads of these jobs are data about people.
     package let privateTypes = ["memory"]
-    package let grants = [GrantKind("memory", help: "Store, search and delete its own memories.")]
+    package let grants = [GrantKind("memory", help: "Store, search and delete its own memories.", isForUsers: true)]
     package let internalTypes = [EmbedParameters.type.name]
     package let metrics = [
         "gaia_memory_searches_total": "Searches for memories, by how they were answered: text, vector or fused.",

@@ -91,7 +91,8 @@ final class PullAPI: WebPart {
         }
         let contextVerbs = ContextVerb.allCases.map { verb in
             Route(
-                .post, "{worker}/\(verb.rawValue)", needs: .scoped("work"), about: verb.about,
+                .post, "{worker}/\(verb.rawValue)", needs: .scoped("work"),
+                about: verb == .spend ? verb.about.changing : verb.about,
                 answer: Self.answering { try await self.handlers.perform(verb, worker: Self.worker(of: $0), $0, $1) })
         }
         let step = Route(
@@ -124,7 +125,10 @@ final class PullAPI: WebPart {
             let caller = call.caller
             do {
                 return try await body(
-                    call, PullCredential(principal: caller.principal, scopes: caller.scopes(of: "work")))
+                    call,
+                    PullCredential(
+                        principal: caller.principal, scopes: caller.scopes(of: "work"),
+                        readable: caller.scopes(of: "read")))
             } catch let error as InvalidJSON {
                 throw Problem.badRequest(error.description)
             } catch let error as InvalidJobDocument {
@@ -153,7 +157,7 @@ final class PullAPI: WebPart {
             try await retryingOnce { try await store.leave(caller) }
             return .json(.ok, Array(#"{"status":"gone"}"#.utf8))
         case .claim: return .json(.ok, Array(try await claim(body.request(by: caller), call).utf8))
-        case .progress: return try await progress(body, caller)
+        case .progress: return try await progress(body, caller, call)
         case .complete, .fail, .snooze, .suspend, .release: return try await settle(verb, body, caller, call)
         }
     }
@@ -214,10 +218,10 @@ final class PullAPI: WebPart {
     // MARK: Progress and outcomes
 
     @inline(never)
-    private func progress(_ body: DocumentFields, _ caller: PullCaller) async throws -> Response {
+    private func progress(_ body: DocumentFields, _ caller: PullCaller, _ call: HTTPCall) async throws -> Response {
         let jobs = try body.jobs(of: .progress)
         let reports = try jobs.map { (claim: $0, fraction: try $1.fraction(), note: try $1.note("note")) }
-        let unstored = try await storeLogs(of: jobs, caller)
+        let unstored = try await storeLogs(of: jobs, caller, call)
         let answers = try await retryingOnce { try await store.extend(reports, by: caller) }
         for case (let attempt, let progress)? in answers {
             intake.worker?.announce(progress: progress, of: attempt.job, attempt: attempt.ownership.attempt)
@@ -244,7 +248,7 @@ final class PullAPI: WebPart {
         }
         if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
         let shared = next.flatMap { claims.isOnlyChosen($0.caller) ? nil : $0 }
-        let unstored = try await storeLogs(of: jobs, caller)
+        let unstored = try await storeLogs(of: jobs, caller, call)
         let (answers, first) =
             ended.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, ended, by: caller), next: shared)
         let receipts = zip(ended, answers).map {
@@ -257,15 +261,25 @@ final class PullAPI: WebPart {
         return Self.response(receipts, claim: try await claim(next, first: first, call))
     }
 
-    /// Stores the lines that come with a report or an outcome. If the database fails, the rest of the request still counts.
+    /// Stores the lines that come with a report or an outcome. If the database fails, or the caller is at its bound, the rest of
+    /// the request still counts.
     ///
     /// - Returns: the claims whose lines may not be stored.
-    private func storeLogs(of jobs: [(claim: ClaimID, fields: DocumentFields)], _ caller: PullCaller) async throws
+    private func storeLogs(of jobs: [(claim: ClaimID, fields: DocumentFields)], _ caller: PullCaller, _ call: HTTPCall)
+        async throws
         -> Set<ClaimID>
     {
         let writes = try jobs.compactMap { try $1.log(of: $0) }
+        let unfinished = handlers.web.unfinished
         for range in LogWrite.statements(for: writes) {
-            do { try await store.write(writes[range], by: caller.owner, after: caller.check()) } catch {
+            do {
+                try unfinished.requireRoom(for: call.caller, toCancel: true)
+                try await store.write(writes[range], by: caller.owner, after: caller.check())
+                for write in writes[range] {
+                    let bytes = write.lines.reduce(0) { $0 + $1.text.utf8.count }
+                    unfinished.add(written: bytes, to: write.claim.identity, for: call.caller)
+                }
+            } catch {
                 // The rest of the request gets this refusal too, unless it repeats an outcome.
                 if (error as? PostgresError).flatMap(PullRefusal.init) != nil { return [] }
                 let open = writes[range.lowerBound...].map(\.claim)

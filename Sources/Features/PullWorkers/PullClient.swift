@@ -1,11 +1,12 @@
 import CurlClient
+import FleetHost
 import FleetModel
 import FleetStore
 import Foundation
 
 /// The client side of the pull protocol, for `gaia mcp`, benchmarks and fault injection.
 ///
-/// Every request can be repeated. So after a lost connection or a status of 429 or 5xx, the client sends the same request again.
+/// Every request can be repeated. So after a lost connection, a status of 429 or 5xx, or a proxy's answer, the client sends the same request again.
 package struct PullClient: Sendable {
     /// The response to a registration.
     package struct Registration: Sendable {
@@ -100,9 +101,11 @@ package struct PullClient: Sendable {
     package func send(_ path: String, _ body: [UInt8]?, method: String? = nil, wait: Int = 0) async throws -> JSONValue
     {
         var tries = 0
-        let headers = [
+        var headers = [
             (name: "Authorization", value: "Bearer \(token)"), (name: "Content-Type", value: "application/json"),
         ]
+        // The requests of a worker are fenced by its epoch and its tokens.
+        if !path.hasPrefix("/v1/workers") { headers.append((ChangeID.header, ChangeID().description)) }
         return try await RetryLoop(cap: .seconds(1), limit: patience)(
             isHopeless: {
                 ($0 as? Failure).map {
@@ -116,13 +119,15 @@ package struct PullClient: Sendable {
                     CurlRequest(
                         method: method ?? (body == nil ? "GET" : "POST"), url: url, headers: headers, body: body,
                         timeout: timeout + .seconds(wait)))
-                // A proxy can answer with HTML. Then the status is all that we know.
-                let json = try? JSONValue(response.body)
-                if let json, (200..<300).contains(response.status) { return json }
+                guard response.isFromFleet, let json = try? JSONValue(response.body) else {
+                    throw Failure(
+                        status: 502, code: nil,
+                        description: "\(path) got the status \(response.status), but no answer from gaia web")
+                }
+                if (200..<300).contains(response.status) { return json }
                 throw Failure(
-                    status: response.status, code: json?["code"]?.string.flatMap(PullRefusal.Code.init),
-                    description: json?["detail"]?.string
-                        ?? "\(path) got the status \(response.status), but no answer from gaia web")
+                    status: response.status, code: json["code"]?.string.flatMap(PullRefusal.Code.init),
+                    description: json["detail"]?.string ?? "\(path) got the status \(response.status)")
             })
     }
 }

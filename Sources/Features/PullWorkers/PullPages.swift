@@ -31,7 +31,7 @@ struct PullPages: PageBuilder {
     private func work(of session: SessionRecord, _ isBrief: Bool) -> HTML {
         let jobs: [HTML] = session.jobs.prefix(isBrief ? 1 : Self.linesMax).map { job in
             guard let identity = JobIdentity(job.id) else { return "" }
-            let words: [String?] = isBrief || settings.hides(identity.subsystem) ? [] : [job.title, job.note]
+            let words: [String?] = isBrief || access.hides(identity.subsystem) ? [] : [job.title, job.note]
             let facts: [String?] = [
                 job.fraction.map(Format.percent), Format.span(Double(job.runningMilliseconds) / 1_000),
             ]
@@ -42,7 +42,7 @@ struct PullPages: PageBuilder {
         let hash = Digest.sha256(session.question ?? "")
         let answer = button("Answer", "answer", ["session": session.name, "question": hash], inputs: input)
         let isHidden =
-            !isOperator && session.jobs.compactMap { JobIdentity($0.id) }.contains { settings.hides($0.subsystem) }
+            !isOperator && session.jobs.compactMap { JobIdentity($0.id) }.contains { access.hides($0.subsystem) }
         let question = isBrief || isHidden || session.answer != nil ? nil : session.question
         return
             "\(if: jobs.isEmpty, "idle")\(for: jobs, { $0 })\(with: question, { "<blockquote>\($0, max: 2_000)\(answer)</blockquote>" })"

@@ -356,7 +356,7 @@ extension ContextVerb {
                 )
             case .lock: ("takeLock", "Take a lock until the claim ends.", .object(required: ["lock_token": .integer()]))
             case .unlock: ("releaseLock", "Release a lock.", .object())
-            case .spend: ("spendUnits", "Take units of a rate; a repeat takes them again.", .object())
+            case .spend: ("spendUnits", "Take units of a rate.", .object())
             case .permit: ("takePermit", "Take a permit until the claim ends.", .object())
             case .returnPermit: ("returnPermit", "Return a permit.", .object())
             }

@@ -36,7 +36,8 @@ struct PullStatus: StatusPart {
         return [
             Alarm(
                 .warning, "\(names) \(verb) for a person.",
-                command: "gaia session show \(name), then gaia session answer \(name) TEXT", link: .workers,
+                command: "\(shell: "gaia session show \(name)"); then \(shell: "gaia session answer \(name) TEXT")",
+                link: .workers,
                 fault: .sessionWaiting, place: "session \(names)")
         ]
     }
@@ -54,7 +55,7 @@ struct PullStatus: StatusPart {
         return (
             "waiting-for-person",
             "It is running on \(owner.name), which waits for a person: '\(question)'. "
-                + "To answer: gaia session answer \(owner.name) TEXT"
+                + "To answer: \(shell: "gaia session answer \(owner.name) TEXT")"
         )
     }
 }

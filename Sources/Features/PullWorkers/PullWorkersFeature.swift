@@ -42,7 +42,8 @@ package struct PullWorkersFeature: Feature {
                     let name = subsystem(scope)
                     if try await store.pullSubsystems().contains(where: { $0.name == name }) { return }
                     throw ProcessFailure(
-                        .notFound, "'\(name)' is not a pull subsystem; to add it: gaia subsystem add \(name) --pull")
+                        .notFound,
+                        "'\(name)' is not a pull subsystem; to add it: \(shell: "gaia subsystem add \(name) --pull")")
                 })
         ]
     }

@@ -47,7 +47,7 @@ struct LessonCommand: AsyncParsableCommand {
                 }
                 Terminal.print(
                     isClosed
-                        ? "the lesson \(name) stays closed; to open it: gaia lesson open \(name)"
+                        ? "the lesson \(name) stays closed; to open it: \(shell: "gaia lesson open \(name)")"
                         : "the lesson \(name) is open")
             }
         }

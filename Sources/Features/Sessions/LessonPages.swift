@@ -25,7 +25,7 @@ struct LessonPages: PageBuilder {
     }
 
     /// The names of lessons and the titles of tasks come from payloads.
-    private var isHidden: Bool { settings.hides(SessionTask.type.name) }
+    private var isHidden: Bool { access.hides(SessionTask.type.name) }
 
     private func page() async throws -> WebPage {
         let content: HTML

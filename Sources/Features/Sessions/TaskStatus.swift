@@ -70,7 +70,7 @@ struct TaskStatus: StatusPart {
         else { return nil }
         func text(_ column: String) throws -> String? { try row.get(column) }
         if let reason = try text("stuck") {
-            return ("no-taker", "Nobody can take it: \(reason). Start such a session; see gaia session list.")
+            return ("no-taker", "Nobody can take it: \(reason). Start such a session; see gaia session list")
         }
         if let task = try text("path_task"), let name = try text("path_session") {
             return ("paths-in-use", "Its paths are used by the task \(task) on the session \(name).")

@@ -47,7 +47,7 @@ struct ClassroomDemo: Demo {
         Progress.shared.clear()
         Terminal.print(
             """
-            30 simulated learners are working on fractions. Open the teacher's page:
+            30 simulated learners are working on fractions. Open the teacher's page, and click Sign in:
 
               http://127.0.0.1:\(fleet.port)/#token=\(token)
 

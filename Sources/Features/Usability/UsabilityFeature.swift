@@ -27,9 +27,11 @@ package struct UsabilityFeature: Feature {
     package let grants = [
         GrantKind(
             "class", scope: "CLASS", help: "See a class as its teacher, and answer its alerts.", roles: [.operator],
+            isForUsers: true,
             flaw: Self.flaw),
         GrantKind(
             "learner", scope: "CLASS", help: "For a JWT: send the user's own events and ratings in a class.",
+            isForUsers: true,
             flaw: Self.flaw),
     ]
     package let demos: [any Demo.Type] = [ClassroomDemo.self]
@@ -48,13 +50,10 @@ package struct UsabilityFeature: Feature {
 
     /// A user speaks only for herself, and only in her classes. This reads the payload as the worker does, so both see the same events.
     package func admit(_ job: Job, from caller: Caller) throws {
-        guard let user = caller.user else { return }
+        guard caller.user != nil else { return }
         let members = try Self.members(in: job)
         let learners = try members.map(\.learner) + Self.declaredLearners(in: job)
-        guard learners.allSatisfy({ $0.utf8.elementsEqual(user.utf8) }) else {
-            throw Problem(
-                .forbidden, code: "other_user", "a user can send only her own data; set 'learner' to the claim 'sub'")
-        }
+        for learner in learners { try caller.require(person: learner) }
         for member in members { try caller.require(Grant("learner", member.classID)) }
     }
 

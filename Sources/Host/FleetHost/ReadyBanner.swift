@@ -29,6 +29,6 @@ package final class ReadyBanner: Sendable {
 
     /// The line that sets a variable in a shell.
     package static func export(_ name: String, _ value: String) -> PrintableText {
-        "  export \(name)='\(value.replacing("'", with: #"'\''"#))'"
+        "  \(shell: "export \(name)=\(value)")"
     }
 }

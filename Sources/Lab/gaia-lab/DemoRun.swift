@@ -218,7 +218,7 @@ struct DemoRun: Sendable {
         try await publish([job], with: producer)
         let deadline = ContinuousClock.now + timeout
         while ContinuousClock.now < deadline {
-            let record = try await store.job(job.key, subsystem: job.type.subsystem).first
+            let record = try await store.job(job.key, subsystem: job.type.subsystem, for: .trusted).first
             if let record, JobState(rawValue: record.state)?.isFinal == true { return record }
             try await Task.sleep(for: .milliseconds(50))
         }
@@ -228,7 +228,9 @@ struct DemoRun: Sendable {
     /// A job that took more than one attempt, in the format of `gaia job show`.
     private func example(_ store: FleetStore, _ subsystem: String) async throws -> PrintableText? {
         for number in 0..<min(jobs, 200) {
-            if let record = try await store.job(key(number), subsystem: subsystem).first, record.attempt > 1 {
+            if let record = try await store.job(key(number), subsystem: subsystem, for: .trusted).first,
+                record.attempt > 1
+            {
                 return JobView(record).text
             }
         }

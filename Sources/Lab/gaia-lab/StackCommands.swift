@@ -61,7 +61,7 @@ struct StackCommand: AsyncParsableCommand {
                     Terminal.print(try Terminal.json(running.addresses))
                 } else {
                     for (name, value) in running.environment.sorted(by: { $0.key < $1.key }) {
-                        Terminal.print("export \(name)='\(value)'")
+                        Terminal.print("\(shell: "export \(name)=\(value)")")
                     }
                 }
             }
@@ -102,7 +102,8 @@ struct StackCommand: AsyncParsableCommand {
                 }
                 guard status.isRunning else {
                     throw ProcessFailure(
-                        .unavailable, "Start the servers: \(CommandName.lab) stack up --directory \(stack.directory)")
+                        .unavailable,
+                        "Start the servers: \(CommandName.lab) \(shell: "stack up --directory \(stack.directory)")")
                 }
             }
         }

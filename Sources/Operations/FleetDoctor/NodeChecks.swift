@@ -34,7 +34,7 @@ extension Checks {
         guard node.isRunning else {
             return add(
                 .nodeDown, place, "The node belongs to the cluster but is not running.",
-                remedy: "start it; to remove it for good: rabbitmqctl forget_cluster_node \(node.name)",
+                remedy: "start it; to remove it for good: \(shell: "rabbitmqctl forget_cluster_node \(node.name)")",
                 advice: "start it, or remove it from the cluster")
         }
         if !node.partitions.isEmpty {

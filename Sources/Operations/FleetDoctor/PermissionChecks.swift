@@ -80,7 +80,7 @@ extension Checks {
         let remedy =
             roles.count == 1
             ? roles.map { role in
-                "rabbitmqctl set_permissions --vhost NAME \(user.name) '\(role.configure)' '\(role.write)' '\(role.read(added: needs.featureQueues))'"
+                "\(shell: "rabbitmqctl set_permissions --vhost NAME \(user.name) \(role.configure) \(role.write) \(role.read(added: needs.featureQueues))")"
             }[0] : "create a separate user for each role: gaia topology users"
         if !missing.isEmpty {
             add(
@@ -120,7 +120,7 @@ extension Checks {
         guard !wide.isEmpty else { return }
         add(
             .tagWide, "user \(user.name)", "The user has the tag \(wide.joined(separator: ", ")).",
-            remedy: "rabbitmqctl set_user_tags \(user.name) \(allowed.sorted().joined(separator: " "))",
+            remedy: allowed.sorted().reduce("\(shell: "rabbitmqctl set_user_tags \(user.name)")") { "\($0) \($1)" },
             advice: "remove the tag")
     }
 

@@ -32,14 +32,14 @@ extension JobExplainer {
     /// What a job that has ended means for its group. Empty if nothing.
     func blockedGroup(_ identity: JobIdentity, _ job: JobDiagnostics) -> String {
         guard let place = job.place, place.state == .blocked else { return "" }
-        return "\(command(".")) It blocks \(group(place)), with \(Self.jobs(place.behind)) behind it."
-            + command(" To go on without it: gaia backlog skip \(identity)")
+        return "It blocks \(group(place)), with \(Self.jobs(place.behind)) behind it."
+            + command(" To go on without it: \(shell: "gaia backlog skip \(identity)")")
     }
 
     private func group(_ place: BacklogPlace) -> String { "its group '\(shown(place.group ?? ""))'" }
 
     private func orphan() async throws -> String {
-        try await store.leader()?.leads == true ? "" : " There is no leader: start gaia dispatcher."
+        try await store.leader()?.leads == true ? "" : " There is no leader: start gaia dispatcher"
     }
 
     private func limited(_ name: String) async throws -> Verdict {
@@ -69,28 +69,28 @@ extension JobExplainer {
         if job.place?.state == .blocked, job.state.isFinal {
             let (what, remedy) =
                 job.state == .indeterminate
-                ? ("is indeterminate", "To decide about it: gaia job resolve \(first)")
-                : ("was discarded", "To run it again: gaia dead replay \(first)")
+                ? ("is indeterminate", "To see how to decide about it: \(shell: "gaia job explain \(first)")")
+                : ("was discarded", "To run it again: \(shell: "gaia dead replay \(first)")")
             return (
                 "group-blocked",
-                "\(position), which \(what) and blocks the group.\(command(" \(remedy). To go on without it: gaia backlog skip \(first)"))"
+                "\(position), which \(what) and blocks the group.\(command(" \(remedy); to go on without it: \(shell: "gaia backlog skip \(first)")"))"
             )
         }
-        return ("behind", "\(position), which \(try await doing(job, first)).")
+        return ("behind", "\(position), which \(try await doing(job, first))")
     }
 
     private func doing(_ job: JobDiagnostics, _ identity: JobIdentity) async throws -> String {
-        if job.state.isFinal { return "has just ended" }
-        if job.state == .running, let owner = job.owner, owner.isOwner { return "is running on \(owner.name)" }
+        if job.state.isFinal { return "has just ended." }
+        if job.state == .running, let owner = job.owner, owner.isOwner { return "is running on \(owner.name)." }
         if let wait = job.stepWait {
-            return "waits in a step (\(wait))\(command("; see gaia job explain \(identity)"))"
+            return "waits in a step (\(wait))\(command("; see \(shell: "gaia job explain \(identity)")", else: "."))"
         }
-        if job.pause != nil { return "is paused" }
+        if job.pause != nil { return "is paused." }
         if job.wait ?? .zero > .zero, let time = job.notBefore {
-            return job.state == .retrying ? "retries at \(time)" : "runs at \(time)"
+            return job.state == .retrying ? "retries at \(time)." : "runs at \(time)."
         }
-        if let limit = job.place?.limit { return "waits for the limit \(shown(limit))" }
-        return "waits too\(command("; see gaia job explain \(identity)"))"
+        if let limit = job.place?.limit { return "waits for the limit \(shown(limit))." }
+        return "waits too\(command("; see \(shell: "gaia job explain \(identity)")", else: "."))"
     }
 
     private func ready(_ identity: JobIdentity, _ job: JobDiagnostics, _ place: BacklogPlace) async throws -> Verdict {

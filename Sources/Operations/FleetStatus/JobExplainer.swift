@@ -22,7 +22,7 @@ package struct JobExplanation: Codable, Sendable {
     package var text: PrintableText {
         var lines: [PrintableText] = ["\(job)", "  \(sentence)"]
         if ["waiting-for-jobs", "blocked"].contains(cause) {
-            lines.append("  To see its workflow: gaia job tree \(job)")
+            lines.append("  To see its workflow: \(shell: "gaia job tree \(job)")")
         }
         return (lines + timeline.map { "    \($0.at)  \($0.what)" }).joined(separator: "\n")
     }
@@ -53,9 +53,10 @@ package struct JobExplainer: Sendable {
         -> JobExplanation
     {
         let (cause, sentence) = try await verdict(record, job)
-        let removal = record.areDetailsRemoved ? " Retention has removed its payload, output, steps and log." : ""
+        let removal = record.areDetailsRemoved ? "Retention has removed its payload, output, steps and log." : ""
         return JobExplanation(
-            job: "\(record.identity)", cause: cause, sentence: sentence + removal + blockedGroup(record.identity, job),
+            job: "\(record.identity)", cause: cause,
+            sentence: Self.joined([sentence, removal, blockedGroup(record.identity, job)]),
             timeline: timeline(record, job, steps: listsSteps ? events(of: record.summary) : []))
     }
 
@@ -75,34 +76,34 @@ package struct JobExplainer: Sendable {
             return (
                 "discarded",
                 "It expired before a worker started it."
-                    + command(" To run it anyway: gaia dead replay \(record.identity)")
+                    + command(" To run it anyway: \(shell: "gaia dead replay \(record.identity)")")
             )
         case .discarded where job.claimedAt == nil:
             return (
                 "discarded",
                 "No worker could run it: \(lastError(record)). Enqueue a corrected job with the same key, or run this one again"
-                    + (namesCommands ? ": gaia dead replay \(record.identity)" : ".")
+                    + (namesCommands ? ": \(shell: "gaia dead replay \(record.identity)")" : ".")
             )
         case .discarded where record.summary.stepCount > 0:
             return (
                 "discarded",
                 "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record))."
-                    + command(" To go on after its recorded steps: gaia job replay \(record.identity).")
-                    + command(" To repeat some of them, add --from STEP")
+                    + command(" To go on after its recorded steps: \(shell: "gaia job replay \(record.identity)")")
+                    + command("; to repeat some of them, add --from STEP")
             )
         case .discarded:
             return (
                 "discarded",
                 "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record))."
-                    + command(" To run it again: gaia dead replay \(record.identity)")
+                    + command(" To run it again: \(shell: "gaia dead replay \(record.identity)")")
             )
         case .cancelled: return ("cancelled", "It was cancelled: \(lastError(record)).")
         case .indeterminate:
             if let verdict = indeterminateStep(record) { return verdict }
             return (
                 "indeterminate",
-                "Its worker died while it ran, and it is not safe to retry: \(lastError(record)). "
-                    + "Find out whether it took effect\(command(", then: gaia job resolve \(record.identity)"))"
+                "It may have taken effect, and it is not safe to retry: \(lastError(record)). "
+                    + findOut("it", about: record.identity)
             )
         case _ where try await store.overview().isStandby:
             return (
@@ -122,8 +123,22 @@ package struct JobExplainer: Sendable {
         }
     }
 
+    private func findOut(_ what: String, about job: some Any) -> String {
+        "Find out whether \(what) took effect."
+            + command(" If it did: \(shell: "gaia job resolve \(job) --as succeeded"); if it did not, use --as retry")
+    }
+
     /// The part of a sentence that gives a command.
-    func command(_ text: String) -> String { namesCommands ? text : "" }
+    func command(_ text: String, else other: String = "") -> String { namesCommands ? text : other }
+
+    /// Joins sentences. A period after a command would be pasted with it, so a semicolon follows a sentence that has none.
+    static func joined(_ sentences: [String]) -> String {
+        sentences.filter { !$0.isEmpty }.reduce("") { text, next in
+            if text.isEmpty { return next }
+            return text.hasSuffix(".")
+                ? "\(text) \(next)" : "\(text); \(next.prefix(1).lowercased())\(next.dropFirst())"
+        }
+    }
 
     func shown(_ text: String) -> String { hidesMessages ? "(hidden)" : text }
 
@@ -172,12 +187,12 @@ package struct JobExplainer: Sendable {
             let scope = pause.scope == Pauses.fleet ? "all" : pause.scope
             return (
                 "paused",
-                "\(Pauses.text(pause.scope)) has been paused since \(pause.since)\(reason).\(command(" To resume: gaia resume \(scope)"))"
+                "\(Pauses.text(pause.scope)) has been paused since \(pause.since)\(reason).\(command(" To resume: \(shell: "gaia resume \(scope)")"))"
             )
         }
         if let place = job.place, let verdict = try await backlog(record.identity, job, place) { return verdict }
         let leads = try await store.leader()?.leads == true
-        let orphan = leads ? "" : " There is no leader to publish it: start gaia dispatcher."
+        let orphan = leads ? "" : " There is no leader to publish it: start gaia dispatcher"
         if let wait = job.wait, wait > .zero, let time = job.notBefore, job.scheduledReason != "held" {
             let pause =
                 wait < .seconds(100) ? "\(Format.tenths(wait / .seconds(1))) s" : Format.span(wait / .seconds(1))
@@ -216,8 +231,8 @@ package struct JobExplainer: Sendable {
         let check =
             leads
             ? "If its message is lost, the leader publishes it again."
-            : "No dispatcher leads, so a lost message is not replaced: start gaia dispatcher."
-        return (queue.cause, "\(seen) \(queue.sentence) \(check)")
+            : "No dispatcher leads, so a lost message is not replaced: start gaia dispatcher"
+        return (queue.cause, Self.joined([seen, queue.sentence, check]))
     }
 
     private func isFair(_ subsystem: String) async throws -> Bool {
@@ -228,15 +243,14 @@ package struct JobExplainer: Sendable {
     private func upstream(of job: JobIdentity) async throws -> Verdict {
         let (groups, total) = try await store.related(to: job, upstream: true)
         let orphan =
-            try await store.leader()?.leads == true ? "" : " There is no leader to release it: start gaia dispatcher."
-        if let reason = groups.first.flatMap(blockage) {
-            return ("blocked", "It is blocked, because \(reason)\(orphan)")
-        }
+            try await store.leader()?.leads == true ? "" : "There is no leader to release it: start gaia dispatcher"
+        func verdict(_ cause: String, _ sentence: String) -> Verdict { (cause, Self.joined([sentence, orphan])) }
+        if let reason = groups.first.flatMap(blockage) { return verdict("blocked", "It is blocked, because \(reason)") }
         if let (cause, next) = try await store.holdingUpstream(of: job, isBlocking: true) {
             let reason =
                 try await store.related(to: next, upstream: true).groups.first.flatMap(blockage)
-                ?? "\(cause) cannot go on without an operator.\(command(" See: gaia job explain \(cause)."))"
-            return ("blocked", "It is blocked\(next == job ? "" : " behind \(next)"), because \(reason)\(orphan)")
+                ?? "\(cause) cannot go on without an operator.\(command(" See: \(shell: "gaia job explain \(cause)")"))"
+            return verdict("blocked", "It is blocked\(next == job ? "" : " behind \(next)"), because \(reason)")
         }
         let open = groups.filter { group in
             let hasStopped =
@@ -245,37 +259,37 @@ package struct JobExplainer: Sendable {
         }
         guard let first = open.first, let example = first.examples.first else {
             if let (cause, next) = try await store.holdingUpstream(of: job, isBlocking: false), next != job {
-                return (
+                return verdict(
                     "waiting-for-jobs",
-                    "It runs last, and \(cause) can still run before it.\(command(" See: gaia job explain \(cause)."))\(orphan)"
+                    "It runs last, and \(cause) can still run before it.\(command(" See: \(shell: "gaia job explain \(cause)")"))"
                 )
             }
-            return ("due", "The jobs that it waited for have ended; the dispatcher will release it.\(orphan)")
+            return verdict("due", "The jobs that it waited for have ended; the dispatcher will release it.")
         }
         let state =
             first.state == "absent"
-            ? "not in the ledger: it may be in a queue\(command(" (see: gaia job explain \(example))")). "
+            ? "not in the ledger: it may be in a queue. "
                 + "If it does not arrive within a week\(example.key.hasPrefix("cron/") ? " of its tick" : ""), "
                 + (first.always ? "this job no longer waits for it" : "this job is cancelled")
             : first.state
         let count = Format.count(open.map(\.count).reduce(0, +))
-        return (
-            "waiting-for-jobs", "It waits for \(count) of \(Format.jobs(total)). \(example) is \(state).\(orphan)"
-        )
+        let advice = first.state == "absent" ? command(" See: \(shell: "gaia job explain \(example)")") : ""
+        return verdict(
+            "waiting-for-jobs", "It waits for \(count) of \(Format.jobs(total)). \(example) is \(state).\(advice)")
     }
 
     /// Why these upstream jobs block a job, and what an operator can do. Nil if they do not block it.
     private func blockage(_ group: RelatedJobs) -> String? {
         guard !group.always, let example = group.examples.first else { return nil }
         let jobs = "\(example)\(group.count > 1 ? " (and \(Format.count(group.count - 1)) more)" : "")"
-        let drop = command(" To cancel the jobs that need it: gaia dead drop \(example).")
+        let drop = command("; to cancel the jobs that need it: \(shell: "gaia dead drop \(example)")")
         return switch group.state {
-        case "discarded": "\(jobs) failed.\(command(" To go on: gaia dead replay \(example)."))\(drop)"
+        case "discarded": "\(jobs) failed.\(command(" To go on: \(shell: "gaia dead replay \(example)")"))\(drop)"
         case "dead-lettered":
-            "\(jobs) was dead-lettered.\(command(" To see why: gaia dead show \(example).")) "
-                + "To go on, replay it or send a corrected job with the same key.\(drop)"
+            "\(jobs) was dead-lettered. To go on, replay it or send a corrected job with the same key."
+                + command(" To see why: \(shell: "gaia dead show \(example)")") + drop
         case "indeterminate":
-            "\(jobs) is indeterminate. Find out whether that took effect\(command(", then: gaia job resolve \(example)"))."
+            "\(jobs) is indeterminate. \(findOut("that", about: example))"
         default: nil
         }
     }
@@ -380,7 +394,7 @@ package struct JobExplainer: Sendable {
         guard let messages = status.ready, let consumers = status.consumers else {
             if let off { return ("no-queue", "There is no queue \(name), and \(off).") }
             if takers != nil {
-                return ("no-queue", "There is no queue \(name): start gaia web, or run gaia topology apply.")
+                return ("no-queue", "There is no queue \(name): start gaia web, or run gaia topology apply")
             }
             return ("no-queue", "There is no queue \(name), and \(try await unserved(subsystem)).")
         }

@@ -15,7 +15,7 @@ extension Rules {
             add(
                 level,
                 isOne ? "The schedule \(first) \(what.0)." : "The schedules \(Format.list(names)) \(what.1).",
-                advice, command: "see gaia cron show \(isOne ? first : "NAME")",
+                advice, command: "see \(shell: "gaia cron show \(isOne ? first : "NAME")")",
                 link: isOne
                     ? .init("Show the schedule", "/schedules", ["name": first])
                     : .init("Show schedules", "/schedules"),
@@ -48,7 +48,7 @@ extension Rules {
             let jobs = "\(ledger.failures.isComplete ? "" : "At least ")\(Format.jobs(count))"
             var alarm = Alarm(
                 .warning, "\(jobs) of \(type) \(count == 1 ? "was" : "were") discarded in the last hour.",
-                command: "to see the causes: gaia dead list \(type)",
+                command: "to see the causes: \(shell: "gaia dead list \(type)")",
                 link: .init("Show the causes", "/failures", ["type": type]), size: count)
             let hosts = failingHosts(of: type).prefix(Thresholds.namesMax).joined(separator: ", ")
             if hosts.isEmpty { return alarm }
@@ -63,7 +63,7 @@ extension Rules {
                 "\(Format.count(counts.retried)) of \(Format.count(counts.retried + counts.ended)) attempts of \(type) "
                     + "led to a retry in the last \(Thresholds.retryMinutes) minutes.",
                 // In any state: they may have succeeded or been discarded since.
-                command: "to see its latest jobs: gaia job list --type \(type)",
+                command: "to see its latest jobs: \(shell: "gaia job list --type \(type)")",
                 link: .init("Show its latest jobs", "/jobs", ["type": type]), size: counts.retried)
         }
     }
@@ -117,7 +117,7 @@ extension Rules {
             add(
                 .warning, "\(count == 1 ? "\(example) is" : "\(Format.capped(count)) jobs are") indeterminate.",
                 "find out whether \(count == 1 ? "it" : "each") took effect, then resolve it",
-                command: "see gaia job explain \(example)",
+                command: "see \(shell: "gaia job explain \(example)")",
                 link: count == 1 ? .job(example) : .init("Show the jobs", "/failures"), size: count)
         }
         if let example = ledger.overview.blockedJob {
@@ -125,7 +125,7 @@ extension Rules {
             let what = count == 1 ? "\(example) is" : "\(Format.capped(count)) jobs are"
             add(
                 .warning, "\(what) blocked, because an upstream job has not succeeded.",
-                command: "to see why: gaia job explain \(example)", link: .job(example), size: count)
+                command: "to see why: \(shell: "gaia job explain \(example)")", link: .job(example), size: count)
         }
         for backlog in ledger.backlogs {
             guard let key = backlog.blockingKey else { continue }
@@ -135,7 +135,7 @@ extension Rules {
                 ? "A group of \(name) is blocked, because \(name)/\(key) has not succeeded."
                 : "\(Format.capped(count)) groups of \(name) are blocked, because their first jobs have not succeeded."
             add(
-                .warning, what, "replay or skip", command: "see gaia backlog list \(name)",
+                .warning, what, "replay or skip", command: "see \(shell: "gaia backlog list \(name)")",
                 link: .init("Show the backlog", "/backlog"), size: count)
         }
         for pause in ledger.pauses {
@@ -143,7 +143,7 @@ extension Rules {
             let isFleet = pause.scope == Pauses.fleet
             add(
                 .note, "\(isFleet ? "The whole fleet" : pause.scope) is paused\(reason).",
-                command: "to resume: gaia resume \(isFleet ? "all" : pause.scope)",
+                command: "to resume: \(shell: "gaia resume \(isFleet ? "all" : pause.scope)")",
                 link: .init("Show pauses", "/types"))
         }
     }

@@ -10,35 +10,35 @@ extension JobExplainer {
         var sentences: [String] = []
         for step in awaited.prefix(3) { sentences.append(try await sentence(about: step, of: record)) }
         if awaited.count > 3, namesCommands {
-            sentences.append("To see its other waits: gaia job steps \(record.identity)")
+            sentences.append("To see its other waits: \(shell: "gaia job steps \(record.identity)")")
         }
-        if let pause = job.pause { sentences.append("\(Pauses.text(pause.scope)) is paused, so it cannot go on yet") }
+        if let pause = job.pause { sentences.append("\(Pauses.text(pause.scope)) is paused, so it cannot go on yet.") }
         if try await store.leader()?.leads != true {
             sentences.append("There is no leader to wake it: start gaia dispatcher")
         }
-        return (cause, sentences.joined(separator: ". ") + ".")
+        return (cause, Self.joined(sentences))
     }
 
     private func sentence(about step: StepRecord, of record: JobRecord) async throws -> String {
         let until = step.until.map { " until \($0)" } ?? ""
         if let name = step.signal {
             if record.summary.signals.contains(where: { $0.name == name }) {
-                return "The signal '\(name)' has arrived, and the leader wakes the job"
+                return "The signal '\(name)' has arrived, and the leader wakes the job."
             }
             return
-                "It waits for the signal '\(name)'\(until)\(command("; send it with: gaia job signal \(record.identity) \(Self.word(name)) --payload JSON"))"
+                "It waits for the signal '\(name)'\(until)\(command("; send it with: \(shell: "gaia job signal \(record.identity) \(name) --payload JSON")", else: "."))"
         }
         guard let child = step.child else {
             return
-                "It sleeps in '\(step.name)'\(until)\(command("; to end the sleep: gaia job run-now \(record.identity)"))"
+                "It sleeps in '\(step.name)'\(until)\(command("; to end the sleep: \(shell: "gaia job run-now \(record.identity)")", else: "."))"
         }
         let start = "It waits in '\(step.name)' for \(child), which"
         guard let called = try await store.diagnostics(of: child) else {
-            return "\(start) is not in the ledger; enqueue it again, or cancel this job"
+            return "\(start) is not in the ledger; enqueue it again, or cancel this job."
         }
         let state = called.stepWait ?? called.state.rawValue
         let remedy = called.state == .indeterminate ? "to decide about it" : "see"
-        return "\(start) is \(state)\(command("; \(remedy): gaia job explain \(child)"))"
+        return "\(start) is \(state)\(command("; \(remedy): \(shell: "gaia job explain \(child)")", else: "."))"
     }
 
     /// Nil if no step of the job is indeterminate.
@@ -50,8 +50,9 @@ extension JobExplainer {
             "indeterminate",
             "Its step '\(step.name)' began at \(step.startedAt), has no result, and must not be repeated.\(others) "
                 + "Find out whether it took effect"
-                + command(", then: gaia job resolve \(record.identity) --step \(Self.word(step.name)) ")
-                + command("--as succeeded --output JSON, or --as retry")
+                + command(
+                    ". If it did: \(shell: "gaia job resolve \(record.identity) --step \(step.name) --as succeeded")")
+                + command("; add --output JSON for its result. If it did not, use --as retry")
         )
     }
 
@@ -71,11 +72,5 @@ extension JobExplainer {
         guard summary.stepCount > steps.count, let first = summary.steps.first else { return steps + signals }
         let rest = "\(Format.count(summary.stepCount - steps.count)) more steps; to see all: gaia job steps"
         return [JobExplanation.Event(at: first.startedAt, what: rest)] + steps + signals
-    }
-
-    /// A name as one word for a shell.
-    private static func word(_ name: String) -> String {
-        name.allSatisfy { $0.isLetter || $0.isNumber || "-_.:".contains($0) }
-            ? name : "'\(name.replacing("'", with: #"'\''"#))'"
     }
 }

@@ -41,13 +41,13 @@ struct BulkCommand: AsyncParsableCommand {
         let isEmpty = action.state == .ready && action.jobs == 0
         switch action.state {
         case .counting: break
-        case .ready: lines += isEmpty ? [] : [action.effect, "To do it: gaia bulk start \(action.id)"]
+        case .ready: lines += isEmpty ? [] : [action.effect, "To do it: \(shell: "gaia bulk start \(action.id)")"]
         default: lines.append(action.progress)
         }
         if let job = action.waitsFor { lines.append("Wave \(action.waves) waits for \(job).") }
         if let job = action.failedJob { lines.append("The latest failure is \(job).") }
         if action.state == .failed, action.changed + action.skipped < action.jobs {
-            lines.append("To go on past failures: gaia bulk continue \(action.id)")
+            lines.append("To go on past failures: \(shell: "gaia bulk continue \(action.id)")")
         }
         let title = isEmpty ? "No job to \(action.verb.rawValue)" : "\(action.title): \(action.state.rawValue)"
         Terminal.print("\(action.id)  \(title)")
@@ -167,7 +167,8 @@ extension FleetConfiguration {
         (request.patch, request.from) = (patch, step)
         let counted = try await count(request)
         if counted.jobs > 0 { return counted }
-        let rest = counted.leftAlone.isEmpty ? "to see all: gaia dead list" : "see: gaia bulk show \(counted.id)"
+        let rest =
+            counted.leftAlone.isEmpty ? "to see all: gaia dead list" : "see: \(shell: "gaia bulk show \(counted.id)")"
         throw ProcessFailure(.notFound, "there is no job to \(verb) in 'd-\(cause)'; \(rest)")
     }
 
@@ -176,7 +177,7 @@ extension FleetConfiguration {
         let action = try await follow(perform(StartBulkAction(counted.id)), while: .running, patience: patience)
         try action.requireSuccess()
         if !action.leftAlone.isEmpty {
-            Terminal.error("gaia: some jobs were left alone; see: gaia bulk show \(action.id)")
+            Terminal.error("gaia: some jobs were left alone; see: \(shell: "gaia bulk show \(action.id)")")
         }
         if action.isCut { Terminal.error("gaia: more jobs match than one action takes; repeat the command") }
         return action
@@ -201,9 +202,9 @@ extension BulkView {
     func requireSuccess() throws {
         if let failedJob {
             let rest = state == .failed && changed + skipped < jobs ? ", so the rest was not replayed" : ""
-            throw ProcessFailure(.workFailed, "\(failedJob) failed again\(rest); see: gaia bulk show \(id)")
+            throw ProcessFailure(.workFailed, "\(failedJob) failed again\(rest); see: \(shell: "gaia bulk show \(id)")")
         }
         guard state != .done else { return }
-        throw ProcessFailure(.workFailed, "the bulk action is \(state.rawValue); see: gaia bulk show \(id)")
+        throw ProcessFailure(.workFailed, "the bulk action is \(state.rawValue); see: \(shell: "gaia bulk show \(id)")")
     }
 }

@@ -169,8 +169,7 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The schedule's name.")
         var name: String
-        @Option(
-            name: .long, help: "Names the run, so that repeating the command creates no second job; default: random.")
+        @Option(name: .long, help: "Names the run; default: random.")
         var id: String?
         @Flag(name: .long, help: "Create the job even if an earlier one has not ended.")
         var force = false

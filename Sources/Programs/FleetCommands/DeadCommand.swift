@@ -74,7 +74,7 @@ struct DeadCommand: AsyncParsableCommand {
             let cause = [group.type, group.cause, group.host ?? "-"]
             guard group.subgroups.count > 1 else { return [row(group, cause, group.message ?? "-")] }
             let hasMore = group.subgroups.map(\.count).reduce(0, +) < group.count
-            return [row(group, cause, hasMore ? "for all subgroups: gaia dead list \(group.group)" : "")]
+            return [row(group, cause, hasMore ? "for all subgroups: \(shell: "gaia dead list \(group.group)")" : "")]
                 + group.subgroups.map { row($0, ["", "", ""], $0.message ?? "-") }
         }
     }

@@ -50,7 +50,7 @@ struct PayloadChange {
         } catch {
             throw ProcessFailure(
                 .refused,
-                "\(job.identity): the new payload is not valid for \(job.type): \(error); for the schema: gaia types \(job.type)"
+                "\(job.identity): the new payload is not valid for \(job.type): \(error); for the schema: \(shell: "gaia types \(job.type)")"
             )
         }
         return text
@@ -106,7 +106,8 @@ extension DeadSession {
             let failed = states.filter { $0.value == .retrying || $0.value.isFinal && $0.value != .succeeded }
             if let identity = failed.keys.min(), let state = failed[identity] {
                 throw ProcessFailure(
-                    .workFailed, "\(identity) \(words(forEnd: state.rawValue)); see: gaia job show \(identity)")
+                    .workFailed,
+                    "\(identity) \(words(forEnd: state.rawValue)); see: \(shell: "gaia job show \(identity)")")
             }
             if try await isRefused() {
                 throw ProcessFailure(
@@ -229,7 +230,7 @@ extension DeadCommand.Replay {
             let state = try await remote.awaitEnd(of: job, until: .now + within)?["state"]?.string
             guard state == JobState.succeeded.rawValue else {
                 let what = state.map(words(forEnd:)) ?? "has not finished within \(Terminal.seconds(within))"
-                throw ProcessFailure(.workFailed, "\(job) \(what); see: gaia job show \(job)")
+                throw ProcessFailure(.workFailed, "\(job) \(what); see: \(shell: "gaia job show \(job)")")
             }
         }
         Terminal.print("1 job replayed")

@@ -31,10 +31,10 @@ enum DeadTarget: CustomStringConvertible {
     func verb(_ verb: String) -> String { keys.isEmpty ? "\(verb) group" : verb }
     func name(_ jobs: [JobIdentity]) -> String { keys.isEmpty ? description : jobs.first?.description ?? description }
 
-    /// The text as a key and, if it has that form, as `SUBSYSTEM/KEY`.
+    /// The text as `SUBSYSTEM/KEY`, if it has that form, and then as a key.
     var keys: [(key: String, subsystem: String?)] {
         guard case .key(let text) = self else { return [] }
-        return [(text, nil)] + (JobIdentity(text).map { [($0.key, $0.subsystem)] } ?? [])
+        return (JobIdentity(text).map { [($0.key, $0.subsystem)] } ?? []) + [(text, nil)]
     }
 }
 

@@ -50,7 +50,7 @@ struct JobCommand: AsyncParsableCommand {
                 } while next != nil && jobs.count < limit
                 if next == nil, after == nil { total = JobCount(jobs: jobs.count) }
                 if json {
-                    if let next { Terminal.error("gaia: there can be more; add --after \(next)") }
+                    if let next { Terminal.error("gaia: there can be more; add \(shell: "--after \(next)")") }
                     return Terminal.print(try Terminal.json(jobs))
                 }
                 if jobs.isEmpty {
@@ -63,7 +63,7 @@ struct JobCommand: AsyncParsableCommand {
                     ]
                 }
                 Terminal.print(Terminal.table(["job", "type", "state", "attempt", "created", "subject"], rows))
-                Terminal.print("\(total.text)\(next.map { "; for older ones, add --after \($0)" } ?? "")")
+                Terminal.print("\(total.text)\(next.map { "; for older ones, add \(shell: "--after \($0)")" } ?? "")")
             }
         }
     }

@@ -155,12 +155,12 @@ extension JobCommand {
                 let record = try await loaded.perform(
                     ResolveJob(identity, as: decision.rawValue, step: step, output: json, reason: reason))
                 guard let step else { return Terminal.print("\(identity): \(decision.rawValue)") }
-                let next = record["steps"]?.elements?.first { $0["state"]?.string == "started" }?["name"]?.string
                 let rest =
-                    record["state"]?.string == JobState.cancelled.rawValue
-                    ? "the job is cancelled, as was requested earlier"
-                    : record["state"]?.string == JobState.indeterminate.rawValue
-                        ? "now decide about the step '\(next ?? "")'" : "the job goes on"
+                    switch JobState(rawValue: record.state) {
+                    case .cancelled: "the job is cancelled, as was requested earlier"
+                    case .indeterminate: "now decide about the step '\(record.step ?? "")'"
+                    default: "the job goes on"
+                    }
                 Terminal.print("\(identity), step '\(step)': \(decision.rawValue); \(rest)")
             }
         }

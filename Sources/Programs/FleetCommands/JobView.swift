@@ -18,7 +18,7 @@ package struct JobView {
     var identity: JobIdentity { JobIdentity(subsystem: self["subsystem"], key: self["key"]) }
 
     package var text: PrintableText {
-        let wait = members["wait"].map { ", \($0.plain) (see: gaia job explain \(identity))" } ?? ""
+        let wait = members["wait"].map { ", \($0.plain); see: \(shell: "gaia job explain \(identity)")" } ?? ""
         let attemptsMax = self["max_attempts"] == "0" ? "the type's default" : self["max_attempts"]
         var lines: [PrintableText] = [
             "\(identity)", "  type       \(self["type"])", "  state      \(self["state"])\(wait)",
@@ -57,7 +57,7 @@ package struct JobView {
             ? "hidden; it needs the grant read:\(self["type"])" : "removed by retention, with the output, steps and log"
         add("payload", members["payload"].map { Self.excerpt($0.text) } ?? absence)
         add("output", members["output"].map { Self.excerpt($0.text) })
-        lines += list("steps", count: "step_count", rest: "; see: gaia job steps \(identity)") {
+        lines += list("steps", count: "step_count", rest: "; see: \(shell: "gaia job steps \(identity)")") {
             Self.line(ofStep: $0, resultMax: 100)
         }
         lines += list("signals", count: "signal_count", rest: "") { signal in

@@ -35,7 +35,8 @@ struct PauseCommand: AsyncParsableCommand {
             Terminal.print("\(Pauses.text(answer.scope)) is \(answer.changed ? "" : "already ")paused")
             if let warning = answer.warning {
                 Terminal.error("gaia: \(warning)")
-                Terminal.error("gaia: to undo this: gaia resume \(scope); to see what is paused: gaia pause")
+                Terminal.error(
+                    "gaia: to undo this: \(shell: "gaia resume \(scope)"); to see what is paused: gaia pause")
             }
         }
     }

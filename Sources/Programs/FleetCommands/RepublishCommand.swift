@@ -59,7 +59,7 @@ extension JobCommand {
             }
             try await store.recordCommand("republish", on: "\(job)") {
                 if try await store.republish(job) { return }
-                throw ProcessFailure(.refused, "\(job) needs no message now; see: gaia job explain \(job)")
+                throw ProcessFailure(.refused, "\(job) needs no message now; see: \(shell: "gaia job explain \(job)")")
             }
             Terminal.print("\(job) will be published again")
         }

@@ -113,7 +113,7 @@ struct SubsystemCommand: AsyncParsableCommand {
                     throw ProcessFailure(
                         .refused,
                         "\(name) exists, and \(current.text) workers serve it; to take it from them: "
-                            + "gaia subsystem set \(name) --\(wanted.rawValue)")
+                            + "\(shell: "gaia subsystem set \(name) --\(wanted.rawValue)")")
                 }
                 let remedy = "its queues are not declared; run: gaia topology apply"
                 do {
@@ -254,8 +254,11 @@ struct SubsystemCommand: AsyncParsableCommand {
             switch try await store.need(ofSubsystem: name) {
             case .worker(let worker): throw refused("the worker \(worker) serves it; stop it first")
             case .schedule(let schedule):
-                throw refused("a schedule creates jobs for it; remove it: gaia cron remove \(schedule)")
-            case .job(let key): throw refused("it has a waiting job; cancel it: gaia job cancel \(name)/\(key)")
+                throw refused("a schedule creates jobs for it; remove it: \(shell: "gaia cron remove \(schedule)")")
+            case .job(let key):
+                throw refused(
+                    "it has a waiting job; cancel it: \(shell: "gaia job cancel \(JobIdentity(subsystem: name, key: key))")"
+                )
             case nil: break
             }
             let queues = [FleetBroker.jobsQueue(name), FleetBroker.parkedQueue(name)]
@@ -265,7 +268,7 @@ struct SubsystemCommand: AsyncParsableCommand {
                     // The count is also 0 if the queue answers late. The message returns to it when the session ends.
                     if jobs == 0, try await session.get(queue) == nil { continue }
                     throw refused(
-                        "\(queue) has \(jobs > 0 ? "\(jobs) " : "")jobs; start a worker to run them, or delete them: rabbitmqctl purge_queue \(queue)"
+                        "\(queue) has \(jobs > 0 ? "\(jobs) " : "")jobs; start a worker to run them, or delete them: \(shell: "rabbitmqctl purge_queue \(queue)")"
                     )
                 }
                 for queue in queues { try await session.deleteQueue(queue) }

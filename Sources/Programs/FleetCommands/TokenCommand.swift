@@ -189,6 +189,10 @@ struct TokenCommand: AsyncParsableCommand {
             try await report {
                 let loaded = try settings.load()
                 let (jwt, grants) = (try loaded.jwt(), try rights.grants(loaded.features))
+                if let grant = grants.first(where: { $0 != .all && !loaded.features.grants.isForUsers($0) }) {
+                    throw ProcessFailure(
+                        .usage, "a user's JWT cannot have the grant \(grant); use a token from: gaia token add")
+                }
                 guard let secret = jwt.secret else {
                     throw ConfigurationError("set jwt.secret (GAIA_JWT_SECRET) or jwt.secret_file, as for gaia web")
                 }

@@ -181,8 +181,9 @@ final class Connection: ChannelInboundHandler {
 extension Channel {
     /// Tells the ``Listener`` for whom this connection works now. Without that, it is among the first to be closed at a limit.
     ///
+    /// - Parameter principal: nil if it stays the same.
     /// - Parameter onDisconnect: called if the client closes the connection, or its side of it, before the response has ended.
-    package func assign(to principal: String, onDisconnect: @escaping @Sendable () -> Void = {}) {
+    package func assign(to principal: String?, onDisconnect: @escaping @Sendable () -> Void = {}) {
         eventLoop.execute {
             guard let connection = Connection.of(self), !connection.isDisconnected else { return onDisconnect() }
             connection.note(principal: principal, isBusy: true)

@@ -1,10 +1,15 @@
+import FleetModel
 import FleetStore
 import FleetWeb
 import PostgresClient
 
 /// A change to the fleet whose form was checked.
 package struct Action {
-    let target: String
+    /// The form gives its verb.
+    package var change: Change
+    /// Runs before the change is recorded.
+    package var check: (inout Change) async throws -> Void = { _ in }
+    var target: String { change.target }
     let question, destination: String?
     let perform: () async throws -> String?
     /// Is shown once, in the answer to the form, if the action succeeds. It is in no address and no record.
@@ -19,7 +24,9 @@ package struct Action {
     package init(
         target: String, question: String?, destination: String? = nil, perform: @escaping () async throws -> String?
     ) {
-        (self.target, self.question, self.destination, self.perform) = (target, question, destination, perform)
+        (change, self.question, self.destination, self.perform) = (
+            Change("", on: target), question, destination, perform
+        )
     }
 }
 
@@ -31,29 +38,43 @@ extension PageContext {
         guard path == "/action", let prepare = site.parts.compactMap({ $0.actions[verb] }).first else {
             throw PageError("There is no such action. Reload the page.", status: 404)
         }
-        let action = try await prepare(self)
+        var action = try await prepare(self)
+        if action.change.verb.isEmpty { action.change.scope = Change(verb, on: action.target).scope }
+        action.change.verb = verb
         let back = site.ownPage(fields["back"])
         if let question = action.question, fields["confirmed"] == nil {
             return confirmation(verb, action.target, question, back: back).response(site, for: user)
         }
-        // `gaia forget` finds a user by the principal.
-        let id = try await store.beginAction(verb, on: action.target, by: user.user == nil ? user.name : user.principal)
-        let outcome: String?
-        do { outcome = try await action.perform() } catch {
-            let isRefusal = error is PageError || (error as? Problem).map { $0.status.code < 500 } == true
-            if isRefusal || DatabaseFault.isData(error) { try await store.endAction(id, outcome: "Refused.") }
-            throw error
+        let request = ChangeRequest(
+            requestID ?? .untimed(), from: user.principal, actor: user.name,
+            content: "\(fields.sorted { $0.key < $1.key })")
+        var isRepeat = true
+        let done = try await store.perform(
+            action.change, for: request, check: action.check, problem: Self.refusal, outcome: \.outcome
+        ) {
+            isRepeat = false
+            return Done(action: $0 ?? 0, outcome: try await action.perform())
         }
-        try await store.endAction(id, outcome: outcome ?? "Nothing was changed.")
-        guard let outcome else {
+        guard let outcome = done.outcome else {
             throw PageError(
                 "Nothing was done, because \(action.target) has changed in the meantime. Reload the page.", status: 409)
         }
         let next = action.destination ?? back
-        if let secret = action.secret {
+        // A repeat has made another secret, which is not stored.
+        if let secret = action.secret, !isRepeat {
             return reveal(secret, action, outcome, next: next).response(site, for: user)
         }
-        return .redirect(to: "\(next)\(next.contains("?") ? "&" : "?")done=\(id)")
+        return .redirect(to: "\(next)\(next.contains("?") ? "&" : "?")done=\(done.action)")
+    }
+
+    private struct Done: Codable, Sendable {
+        let action: Int64
+        let outcome: String?
+    }
+
+    private static func refusal(_ error: any Error) -> Problem? {
+        if let error = error as? PageError { return Problem(Problem.status(error.status), error.text) }
+        return DatabaseFault.isData(error) ? Problem(.unprocessableContent, "\(error)") : error as? Problem
     }
 
     private func reveal(_ secret: String, _ action: Action, _ outcome: String, next: String) -> WebPage {

@@ -7,6 +7,7 @@ package struct PageContext: PageBuilder {
     package let site: Site
     package let user: Caller
     let path: String
+    let requestID: ChangeID?
     /// For a POST request: where the browser has opened the pages.
     package let origin: String?
     /// The query of a GET request, or the form of a POST request.
@@ -38,7 +39,8 @@ extension PageBuilder {
     package var user: Caller { context.user }
     package var fields: [String: String] { context.fields }
     package var store: FleetStore { FleetStore(pool: site.pool.use()) }
-    package var settings: PageSettings { site.settings.hiding(site.privateTypes, from: user) }
+    package var settings: PageSettings { site.settings }
+    package var access: JobAccess { settings.access(of: user, privateTypes: site.privateTypes, isPage: true) }
     package var isOperator: Bool { user.has(.operate) }
 
     /// Empty if the field is missing.
@@ -89,6 +91,6 @@ extension PageBuilder {
 
     /// Text that comes from a job, unless its type is hidden.
     package func content(_ text: String, of type: String, max: Int) -> HTML {
-        settings.hides(type) ? .concealed : "\(text, max: max)"
+        access.hides(type) ? .concealed : "\(text, max: max)"
     }
 }

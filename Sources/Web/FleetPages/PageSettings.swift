@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import FleetWeb
 
 /// The settings `pages.…`.
@@ -58,18 +59,16 @@ package struct PageSettings: SettingGroup {
             "pages.timeout_ms", \.timeout, 100...120_000, "The time limit for each database query of a page."),
     ]
 
-    /// These settings, which also hide those of these types and subsystems that the caller cannot read.
+    /// What a caller can see of jobs.
     ///
-    /// Pages and events show the jobs of everybody, and a user who is no operator can read only her own.
-    package func hiding(_ names: [String], from caller: Caller) -> PageSettings {
-        var settings = self
-        let isConfined = caller.confinedUser != nil
-        settings.hiddenTypes += names.filter { isConfined || !caller.has(Grant("read", $0 == "all" ? "*" : $0)) }
-        return settings
-    }
-
-    /// - Parameter name: a type, or a subsystem if the type is not known.
-    package func hides(_ name: String) -> Bool {
-        hiddenTypes.contains { $0 == "all" || $0 == name || name.hasPrefix($0 + ".") || $0.hasPrefix(name + ".") }
+    /// - Parameters:
+    ///   - privateTypes: like the hidden types, they need the grant `read`.
+    ///   - isPage: pages show the hidden types to nobody.
+    package func access(of caller: Caller, privateTypes: [String], isPage: Bool) -> JobAccess {
+        var access = JobAccess()
+        let hidden = hiddenTypes.map { $0 == "all" ? "*" : $0 }
+        (access.readable, access.seesAll, access.user) = (caller.scopes(of: "read"), caller.has(.view), caller.user)
+        (access.hidden, access.concealed) = (hidden + privateTypes, isPage ? hidden : [])
+        return access
     }
 }

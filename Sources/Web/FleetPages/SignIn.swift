@@ -121,13 +121,18 @@ final class SignIn: Sendable {
         let account: String
         do {
             if request.path == Self.accountPath {
-                let next = site.ownPage(request.query["next"]).utf8.prefix(Self.cookieBytesMax / 2)
+                let page = site.ownPage(request.query["next"])
+                // The provider may ask the person nothing. A link on another site would then sign the browser in without a click.
+                guard request.isFromOwnPage else { return .redirect(to: address("/sign-in", ["next": page])) }
+                let next = page.utf8.prefix(Self.cookieBytesMax / 2)
                 let secret = "\(AccessSecret.random(prefix: "")).\(Base64URL.encoded(next))"
                 return .redirect(
-                    to: try await provider.address(secret: secret),
+                    to: try await request.whileConnected { try await provider.address(secret: secret) },
                     cookie: cookie.header(secret, for: Self.providerTime, isSecure: isSecure))
             }
-            account = try await provider.account(request.query, secret: cookie.secret)
+            account = try await request.whileConnected { [secret = cookie.secret] in
+                try await provider.account(request.query, secret: secret)
+            }
         } catch {
             if logLines.allows() {
                 logger.warning("a sign-in with OpenID Connect failed: \(PrintableText.escaped("\(error)"))")

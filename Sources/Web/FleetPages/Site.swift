@@ -128,7 +128,7 @@ package final class Site: Pages, Service {
             return try await answer(
                 request,
                 PageContext(
-                    site: self, user: caller, path: request.path, origin: request.origin,
+                    site: self, user: caller, path: request.path, requestID: request.id, origin: request.origin,
                     fields: form(Self.formBytesMax)))
         } catch let problem as Problem where problem.status == .unauthorized {
             return .redirect(
@@ -142,7 +142,9 @@ package final class Site: Pages, Service {
             return PageError("The database refused a value: \(error.message)").page.response(
                 self, for: user, status: 422)
         } catch let error as PostgresError {
-            let advice = request.isPost ? "Check whether the action happened before you repeat it." : "Try again soon."
+            let advice =
+                request.isPost && request.id == nil
+                ? "Check whether the action happened before you repeat it." : "Try again soon."
             var page = PageError(
                 "The database did not answer. \(advice) \(user?.has(.view) == true ? error.description : "")",
                 status: 503

@@ -1,3 +1,4 @@
+import FleetModel
 import HTTPTypes
 import Hummingbird
 import NIOCore
@@ -29,6 +30,10 @@ package struct PageRequest: Sendable {
     package let authenticator: Authenticator
     /// The headers `Origin`, which only a POST request has, and `User-Agent`.
     package let origin, agent: String?
+    /// Whether it comes from a link or a form on one of our pages. Other sites cannot fake that, not even with a redirect.
+    package let isFromOwnPage: Bool
+    /// Our script sends one with each form.
+    package let id: ChangeID?
     /// What ``Pages/caller(of:)`` has returned or thrown.
     package fileprivate(set) var caller: Result<Caller?, Problem> = .success(nil)
     fileprivate let channel: any Channel
@@ -36,6 +41,13 @@ package struct PageRequest: Sendable {
     /// Holds the answer back. It ends early if the connection is closed, so the connections bound how many wait.
     package func delay(seconds: Int) async throws {
         for _ in 0..<seconds where channel.isActive { try await channel.sleep(for: .seconds(1)) }
+    }
+
+    /// Cancels `work` if the client disconnects, so the connections bound how many wait.
+    package func whileConnected(_ work: @escaping @Sendable () async throws -> String) async throws -> String {
+        let task = Task { try await work() }
+        channel.assign(to: nil) { task.cancel() }
+        return try await withTaskCancellationHandler(operation: { try await task.value }, onCancel: { task.cancel() })
     }
 }
 
@@ -85,7 +97,7 @@ extension Pages {
             cookies: request.headers[values: .cookie], host: request.head.authority,
             address: (channel.remoteAddress?.ipAddress ?? "an unknown address") + (client.map { " for \($0)" } ?? ""),
             authenticator: authenticator, origin: request.headers[.origin], agent: request.headers[.userAgent],
-            channel: channel)
+            isFromOwnPage: request.isSameOrigin, id: try request.headers.requestID(), channel: channel)
         do throws(Problem) { head.caller = .success(try await caller(of: head)) } catch {
             head.caller = .failure(error)
         }
@@ -135,10 +147,11 @@ private let securityHeaders: HTTPFields = [
 ]
 
 extension Request {
-    /// Scripts cannot set these headers. Browsers send the first only over HTTPS and to this machine, and the second with every POST.
+    /// Scripts cannot set these headers. Browsers send the first only over HTTPS and to this machine, and `Origin` with every POST.
     fileprivate var isSameOrigin: Bool {
         if let site = headers[fetchSite] { return site == "same-origin" }
-        guard let origin = headers[.origin], let host = head.authority else { return false }
-        return origin == "http://\(host)" || origin == "https://\(host)"
+        let page = method == .post ? headers[.origin].map { $0 + "/" } : headers[.referer]
+        guard let page, let host = head.authority else { return false }
+        return page.hasPrefix("http://\(host)/") || page.hasPrefix("https://\(host)/")
     }
 }

@@ -78,7 +78,11 @@ final class Responder: HTTPResponder {
         }
         func finished(_ response: Response) -> Response {
             var response = response
-            if isCrossOrigin { response.headers[.accessControlAllowOrigin] = "*" }
+            response.headers[.fleet] = String(WallClock.milliseconds)
+            if isCrossOrigin {
+                response.headers[.accessControlAllowOrigin] = "*"
+                response.headers[.accessControlExposeHeaders] = HTTPField.Name.fleet.rawName
+            }
             if request.method == .head {
                 response = Response(status: response.status, headers: response.headers)
             }
@@ -120,7 +124,7 @@ final class Responder: HTTPResponder {
             status: .noContent,
             headers: [
                 .accessControlAllowOrigin: "*",
-                .accessControlAllowHeaders: "authorization, content-type, last-event-id, traceparent",
+                .accessControlAllowHeaders: "authorization, content-type, idempotency-key, last-event-id, traceparent",
                 .accessControlMaxAge: "7200",
             ])
     }

@@ -5,14 +5,15 @@ package struct RouteDescription: Sendable {
     let id: String
     let tag: APITag?
     let text: String
-    let path, headers, answerHeaders: APIMembers
+    let path, answerHeaders: APIMembers
+    var headers: APIMembers
     /// The route accepts these query parameters.
     package var query: APIMembers
     let required: [String]
     let body, returns: APISchema?
     let mediaType: String
     let statuses: [Int: APISchema]
-    let errors: [Int]
+    var errors: [Int]
     let otherErrors: String?
 
     /// - Parameters:
@@ -68,7 +69,8 @@ extension APISchema {
         ],
         optional: [
             "code": .choice(
-                ["key_conflict", "invalid_job", "not_enqueued", "not_confirmed"], "Only if the job was refused."),
+                ["key_conflict", "invalid_job", "not_enqueued", "not_confirmed", "late_request", "request_id_reused"],
+                "Only if the job was refused."),
             "message": .string("The reason, if the status alone does not say it."),
             "next_at": .string("The next tick of a schedule."),
         ]

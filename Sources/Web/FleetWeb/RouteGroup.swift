@@ -31,7 +31,8 @@ package struct RouteGroup: Sendable {
 
 /// One method on one path. The body of POST, PUT and PATCH must be JSON.
 ///
-/// A route must be safe to repeat: after an outage, the host tells the client to send its request again.
+/// A route must be safe to repeat: after an outage, the host tells the client to send its request again. If it changes something,
+/// write it as an operation, or use ``HTTPCall/once(_:in:_:)``.
 package struct Route: Sendable {
     let methods: [HTTPRequest.Method]
     let path: String

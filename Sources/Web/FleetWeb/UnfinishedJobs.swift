@@ -4,8 +4,8 @@ import Logging
 import PostgresClient
 import Synchronization
 
-/// Bounds what a principal has left in the queues and the ledger: jobs that have not ended, schedules, and cancellations and signals
-/// for unknown keys.
+/// Bounds what a principal has left in the queues and the ledger: jobs that have not ended with their signals, steps and logs,
+/// schedules, and cancellations and signals for unknown keys and runs.
 ///
 /// The ledger does not know the jobs in a queue, and the broker does not know their senders. So each is noted in
 /// `gaia.unfinished_job`, and a periodic count deletes the notes of those that have ended. A request needs no statement for this.
@@ -14,6 +14,8 @@ package final class UnfinishedJobs: Sendable {
         let owner: String
         let job: JobIdentity
         let weight: Int
+        /// Steps and lines of a log can be repeated or deleted. So their weight holds only until the count measures them in the ledger.
+        let isEstimate: Bool
     }
 
     private struct State {
@@ -43,14 +45,15 @@ package final class UnfinishedJobs: Sendable {
 
     /// Call it before a request adds something. It reserves nothing, so concurrent requests can exceed the bound.
     ///
-    /// - Parameter toCancel: doubles the bound, so that a caller can cancel or signal all the jobs that it has in queues.
+    /// - Parameter toCancel: doubles the bound, so that a caller can still cancel, signal or run the jobs that it has.
     package func requireRoom(for caller: Caller, toCancel: Bool = false) throws(Problem) {
         let (owner, bound) = (AccessSecret.hash(caller.principal), bound(of: caller))
         if state.withLock({ $0.weights[owner, default: 0] }) < (toCancel ? 2 * bound : bound) { return }
         due.notify()
         throw .tooMany(
             code: "too_many_unfinished",
-            "this token can have \(bound) unfinished jobs, schedules and cancellations (http.unfinished_jobs); "
+            "this token can have \(bound) unfinished jobs, schedules, signals and cancellations, "
+                + "and large payloads, steps and logs count as more (http.unfinished_jobs); "
                 + "nothing was changed: wait until some have ended, or cancel some", retryAfter: 2)
     }
 
@@ -62,9 +65,23 @@ package final class UnfinishedJobs: Sendable {
             bytes: job.payload.count + document.after.count * Self.upstreamBytes, for: caller)
     }
 
-    /// Charges a job, or a cancellation or a signal that waits for it.
+    /// Charges a job, a signal for it, or a cancellation that waits for it.
     package func add(_ job: JobIdentity, bytes: Int = 0, for caller: Caller) {
-        let note = Note(owner: AccessSecret.hash(caller.principal), job: job, weight: 1 + bytes / Self.unitBytes)
+        charge(1 + bytes / Self.unitBytes, job, isEstimate: false, caller)
+    }
+
+    /// Charges a worker for the steps and the log of a job.
+    package func add(written bytes: Int, to job: JobIdentity, for caller: Caller) {
+        charge(bytes / Self.unitBytes, job, isEstimate: true, caller)
+    }
+
+    /// Charges the cancellation of a run that the ledger does not have.
+    package func add(cancelledRun name: String, for caller: Caller) {
+        add(JobIdentity(subsystem: "(run)", key: name), for: caller)
+    }
+
+    private func charge(_ units: Int, _ job: JobIdentity, isEstimate: Bool, _ caller: Caller) {
+        let note = Note(owner: AccessSecret.hash(caller.principal), job: job, weight: units, isEstimate: isEstimate)
         let (weight, unstored) = state.withLock { state in
             state.unstored.append(note)
             state.weights[note.owner, default: 0] += note.weight
@@ -97,7 +114,7 @@ package final class UnfinishedJobs: Sendable {
             let values: [PostgresValue] = [
                 .textArray(notes.map(\.owner)), .textArray(notes.map(\.job.subsystem)),
                 .textArray(notes.map(\.job.key)),
-                .int64Array(notes.map { Int64($0.weight) }),
+                .int64Array(notes.map { Int64($0.isEstimate ? 0 : $0.weight) }),
             ]
             try await store.pool.execute(SQL.unfinishedAdd, values)
             state.withLock { $0.unstored.removeFirst(notes.count) }

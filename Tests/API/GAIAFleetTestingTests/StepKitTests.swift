@@ -41,7 +41,7 @@ struct StepKitTests {
     func wholeJob(crashes: Crashes) async throws {
         let run = try await runner.run(
             Order(), crashes: crashes, script: [.signal("approved", "ada", after: .hours(2))])
-        #expect(try run.value == "stock paid ada test/test/ship")
+        #expect(try run.value == "stock paid ada call/test/test/ship")
         #expect(run.steps.map(\.name) == ["reserve", "charge", "approved", "cool-off", "ship"])
         #expect(run.steps.map(\.runs) == [1, 1, 0, 0, 0])
         #expect(run.steps.last?.child?.type == Ship.type)

@@ -119,7 +119,7 @@ struct WorkflowTests {
                 $0.events.contains { $0.type == "gaia.job.blocked" }
             }
             #expect(events.events.first { $0.type == "gaia.job.blocked" }?.key == "report")
-            #expect(try await gaia(fleet, "job", "explain", "report").contains("gaia dead replay test/<bad>"))
+            #expect(try await gaia(fleet, "job", "explain", "report").contains("gaia dead replay 'test/<bad>'"))
             let further = try await gaia(fleet, "job", "explain", "tidy")
             #expect(
                 further.contains("It runs last, and test/page-"), "\(further)")

@@ -64,6 +64,31 @@ struct TidyTests {
         }
     }
 
+    /// Whether a line has a command with a value that neither `ShellCommand` nor `gaia.shell_command` quotes.
+    private func hasUnquotedValue(_ line: String) -> Bool {
+        if line.contains(#/^\s*(//|--)/#) { return false }
+        // The last pattern is a sentence about a program, such as "gaia top needs 80 columns".
+        let rest = line.replacing(#/shell: "\w+|shell_command\('\w+|gaia \w+ (?:uses|needs|takes|on) /#, with: "")
+        return rest.replacing(": ", with: ";").contains(
+            #/(?:gaia [a-z]|rabbitmqctl |psql -|curl -)[\w ./:=-]*'*(?:\\\(|%)/#)
+            || rest.contains(#/export (?:[A-Z_]+='?)?\\\(/#)
+    }
+
+    @Test("ShellCommand builds each suggested command that contains a value")
+    func commands() throws {
+        #expect(hasUnquotedValue(#""see: gaia job show \(job)""#) && hasUnquotedValue("'gaia job show ''%s'' now'"))
+        let programs: [String] = ["gaia ", "rabbitmqctl ", "psql -", "curl -", "export "]
+        let folder = "\(packageRoot)/Sources"
+        for path in try FileManager.default.subpathsOfDirectory(atPath: folder)
+        where path.hasSuffix(".swift") || path.hasSuffix(".sql") {
+            for line in try String(contentsOfFile: "\(folder)/\(path)", encoding: .utf8).utf8.split(separator: 10) {
+                let text = String(Substring(line))
+                let hasProgram = programs.contains { strstr(text, $0) != nil }
+                if hasProgram, hasUnquotedValue(text) { Issue.record("\(path) must use ShellCommand: \(text)") }
+            }
+        }
+    }
+
     @Test("The engine and the hosts name no feature", arguments: ["Engine", "Web", "Host"])
     func features(group: String) throws {
         let words = [

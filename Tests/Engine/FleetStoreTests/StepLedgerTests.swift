@@ -183,7 +183,7 @@ struct StepLedgerTests {
         try await Ledger.with { ledger in
             let first = try await Attempt("k", in: ledger)
             for _ in 1...2 { #expect(try await first.write("a", Self.call()) == .waiting) }
-            let child = try await Attempt.child("test/k/a", in: ledger)
+            let child = try await Attempt.child("call/test/k/a", in: ledger)
             if moment != "after" { try await child.end(.succeed(output: "7")) }
             if moment == "followed before" { _ = try await Self.due("k", in: ledger) }
             try await first.end()

@@ -22,7 +22,7 @@ struct StepRepairTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let store = ledger.store
             try await store.playAttempt("k", ["a": .start(), "b": .start()], then: .unsure)
-            await expectRefusal(saying: "gaia job resolve test/k --step 'a'") {
+            await expectRefusal(saying: "gaia job resolve test/k --step a") {
                 _ = try await store.resolve(job, as: .retry, reason: "")
             }
             await expectRefusal(saying: "name 'a' or 'b'") {
@@ -162,7 +162,7 @@ struct StepRepairTests {
             var numbers: [Int] = []
             var next: Int? = 0
             while let after = next {
-                let page = try await ledger.store.steps(of: job, after: after)
+                let page = try await ledger.store.steps(of: ledger.record(job.key), for: .trusted, after: after)
                 #expect(page.steps.allSatisfy { $0.output?.isWhole != false })
                 #expect(page.steps.compactMap(\.output?.bytes).reduce(0, +) < 1_500_000)
                 numbers += page.steps.map(\.number)

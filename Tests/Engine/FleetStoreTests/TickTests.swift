@@ -370,6 +370,7 @@ struct TickTests {
             } catch is Undo {}
             try await bench.ledger.pool.script("update gaia.cron set retry_at = null")
             #expect(try await bench.lead() == [commits ? .skipped(.keyTaken) : .created])
+            #expect(try await bench.record().failures == (commits ? 1 : 0))
         }
     }
 

@@ -463,7 +463,7 @@ struct DashboardTests {
         #expect(try await first.post("/sign-out", "a=b").status == 303)
         #expect(try await [first.get("/jobs").status, second.get("/jobs").status] == [303, 200])
 
-        let jwt = HTTPFleet.jwt("cy", "view")
+        let jwt = HTTPFleet.jwt("cy", "class:7b")
         let (user, left) = try await (anybody.signedIn(jwt), anybody.signedIn(jwt))
         let bearer = "Bearer \(user.cookie.split(separator: "=")[1])"
         #expect(try await web.http.send("GET", web.url + "/v1/nothing", authorization: bearer).status == 401)
@@ -473,7 +473,7 @@ struct DashboardTests {
         for cookie in [left.cookie, forged, "\(parts[0])=\(jwt)"] {
             #expect(try await FormClient(http: web.http, site: web.url, cookie: cookie).get("/jobs").status == 303)
         }
-        #expect(try await user.get("/jobs").status == 200)
+        #expect(try await user.get("/jobs").status == 403)
         try await web.fleet.store.revokeUser("cy")
         try await eventually("the user to be signed out") { try await user.get("/jobs").status == 303 }
     }

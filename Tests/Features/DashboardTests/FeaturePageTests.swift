@@ -88,7 +88,8 @@ struct FeaturePageTests {
             let limits = TokenLimits(lifetime: .seconds(86_400), rate: 1_000)
             let ada = try await anybody.signedIn(store.addTestToken("ada", ["view", "operate"], limits: limits))
             let viewer = try await anybody.signedIn(web.addToken("bo", "view"))
-            let user = try await anybody.signedIn(HTTPFleet.jwt("cy", "view", "operate"))
+            let jwt = HTTPFleet.jwt("cy", "view", "operate")
+            #expect(try await anybody.post("/sign-in", "token=\(jwt)").status == 403)
             let admin = try await anybody.signedIn(web.addToken("root", "*"))
             func status(_ client: FormClient, _ form: String) async throws -> Int {
                 try await client.post("/action", "confirmed=yes&verb=\(form)").status
@@ -96,7 +97,6 @@ struct FeaturePageTests {
 
             #expect(try await viewer.get("/tokens").status == 403)
             #expect(try await status(viewer, "add+token&token=x&role=viewer") == 403)
-            #expect(try await status(user, "add+token&token=x&role=viewer&hours=1") == 403)
             #expect(try await status(admin, "add+route&route=/open&kind=service&target=a&access=public") == 303)
             #expect(try await status(ada, "add+route&route=/open/private&kind=service&target=a") == 303)
             let refused = [

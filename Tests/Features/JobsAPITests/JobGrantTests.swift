@@ -93,7 +93,7 @@ struct JobGrantTests {
             let taken = try await web.post(workJSON(key + "2", "the app's", Self.later))
             #expect(taken.json["code"] == .string("reserved_key"), "\(taken)")
             let viewer = Client(web: web, token: HTTPFleet.jwt("eve", grants + ["view", "enqueue:*"]))
-            #expect(try await viewer("GET", "/v1/jobs/test/for-ada").status == 200)
+            #expect(try await viewer("GET", "/v1/jobs/test/for-ada").isProblem(404))
             #expect(try await viewer("DELETE", "/v1/jobs/test/for-ada").isProblem(404))
             for subsystem in Features.standard.factories.map(\.name) where subsystem != "usability" {
                 let answer = try await viewer.post(#"{"type": "\#(subsystem).read.v1", "key": "f", "payload": {}}"#)
@@ -113,6 +113,40 @@ struct JobGrantTests {
             #expect(try await ada("DELETE", "/v1/jobs/test/k").json["key"] == .string(key))
             #expect(try await web.count("cancellation") == 1)
             #expect(try await web.count("operator_action") == 0)
+        }
+    }
+
+    @Test("No token can take a key, a group or a run that the fleet derives")
+    func reservedNames() async throws {
+        try await HTTPFleet.use(workers: 0) { web in
+            let mallory = Client(web: web, token: try await web.addToken("mallory", "enqueue:test.work.v1"))
+            let hash = String(repeating: "0", count: 32)
+            for name in ["cron/backup/2030-01-01T00:00Z", "call/shop/k/ship", "u-\(hash)-k"] {
+                let jobs = [
+                    workJSON(name), workJSON("k", "a", #", "run": "\#(name)""#),
+                    workJSON("k", "a", #", "group": "\#(name)""#), #"{"jobs": [\#(workJSON(name))]}"#,
+                ]
+                for job in jobs {
+                    #expect(try await mallory.post(job).json["code"] == .string("reserved_key"), "\(job)")
+                }
+            }
+            #expect(try await mallory.post(workJSON("order/42", "a", #", "run": "orders/7""#)).status == 202)
+        }
+    }
+
+    @Test("Signals and cancellations of unknown runs count against their sender")
+    func signalsAndRuns() async throws {
+        try await HTTPFleet.use(workers: 0, settings: ["GAIA_HTTP_UNFINISHED_JOBS": "2"]) { web in
+            let eve = Client(web: web, token: HTTPFleet.jwt("eve", "enqueue:test", "signal:test", "cancel:test"))
+            #expect(try await eve.post(workJSON("k", "a", Self.later)).status == 202)
+            #expect(try await eve("POST", "/v1/jobs/test/k/signals", #"{"name": "a"}"#).status == 202)
+            #expect(try await eve("POST", "/v1/jobs/test/k/signals", #"{"name": "b"}"#).status == 429)
+            #expect(try await eve("DELETE", "/v1/jobs/test/k").status == 200)
+            try await eventually("room for a job") { try await eve.post(workJSON("next")).status == 202 }
+
+            let mallory = Client(web: web, token: try await web.addToken("mallory", "cancel:*"))
+            for run in 1...4 { #expect(try await mallory("POST", "/v1/runs/\(run)/cancel", "{}").status == 200) }
+            #expect(try await mallory("POST", "/v1/runs/5/cancel", "{}").status == 429)
         }
     }
 
@@ -161,10 +195,9 @@ struct JobGrantTests {
             for path in [
                 "/v1/jobs/test/k", "/v1/jobs?type=test", "/v1/job-records?key=k", "/v1/job-explanations?key=k",
             ] {
-                for client in [viewer, user] {
-                    let answer = try await client("GET", path)
-                    #expect(answer.text.contains("discarded") && !answer.text.contains("secret"), "\(path): \(answer)")
-                }
+                let answer = try await viewer("GET", path)
+                #expect(answer.text.contains("discarded") && !answer.text.contains("secret"), "\(path): \(answer)")
+                #expect(try await !user("GET", path).text.contains("discarded"), "\(path)")
                 #expect(try await web.get(path).text.contains("secret"), "\(path)")
             }
             #expect(try await viewer("GET", "/v1/jobs?subject=secret").json["jobs"] == .array([]))

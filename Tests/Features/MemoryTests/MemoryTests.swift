@@ -140,7 +140,7 @@ struct MemoryTests {
                 ("POST", "", body), ("POST", "/search", #"{"user": "ada", "query": "tea"}"#), ("GET", "?user=ada", nil),
                 ("GET", "/context?user=ada", nil), ("DELETE", "?user=ada", nil),
             ] {
-                #expect(try await client(method, path, body, as: bo).isProblem(403, "must be bo"), "\(method) \(path)")
+                #expect(try await client(method, path, body, as: bo).isProblem(403, "name bo"), "\(method) \(path)")
             }
 
             try await web.fleet.store.remember(subsystems: ["memory"])

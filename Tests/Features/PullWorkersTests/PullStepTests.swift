@@ -182,6 +182,47 @@ struct PullStepTests {
         }
     }
 
+    @Test("The names of a child can continue the reserved names of its parent, and no others")
+    func reservedNames() async throws {
+        try await PullFleet.use { pull in
+            let (key, run) = ("u-\(String(repeating: "0", count: 32))-k", "cron/nightly/run-1")
+            let worker = try await pull.register("w")
+            try await pull.enqueue(key) { $0.run = run }
+            let job = try await worker.claim()
+            let cases: [(name: String, word: String)] = [
+                ("\(key)/1", "200"), ("\(key)-1", "200"), ("\(run)/report", "200"), ("call/demo/\(key)/1", "200"),
+                ("\(key)2", "reserved_key"), ("\(run)0", "reserved_key"), ("call/demo/other/1", "reserved_key"),
+            ]
+            for (name, word) in cases {
+                let child = #"{"type": "demo.c.v1", "key": "\#(name)", "run": "\#(run)", "payload": {}}"#
+                #expect(try await worker.ask("enqueue", job, #", "jobs": [\#(child)]"#).word == word, "\(name)")
+            }
+            let child = #", "job": {"type": "demo.c.v1", "run": "\#(run)", "payload": {}}"#
+            #expect(try await worker.step("call", "c", job, child).json["job"]?.string == "demo/call/demo/\(key)/c")
+        }
+    }
+
+    @Test("Steps and logs count against their worker until the job ends", arguments: [true, false])
+    func bounded(isStep: Bool) async throws {
+        try await PullFleet.use(settings: ["GAIA_HTTP_UNFINISHED_JOBS": "2"]) { pull in
+            let (worker, job) = try await pull.working()
+            let line = #""\#(String(repeating: "x", count: 2_000))""#
+            let lines = "[\(Array(repeating: line, count: 30).joined(separator: ","))]"
+            if isStep {
+                #expect(try await worker.step("record", "a", job, #", "output": \#(lines)"#).state == "succeeded")
+            } else {
+                #expect(try await worker.send("progress", job: job, #", "log": \#(lines)"#).status == 200)
+            }
+            try await eventually("the count") { try await pull.web.count("unfinished_job") == 1 }
+            #expect(try await worker.step("record", "b", job).word == "too_many_unfinished")
+            let ended = try await worker.send("complete", job: job, #", "log": ["last"]"#)
+            #expect(ended.text.contains("succeeded") && ended.text.contains("log_failed"), "\(ended)")
+            try await pull.enqueue("next")
+            let next = try await worker.claim()
+            try await eventually("room for a step") { try await worker.step("record", "a", next).status == 200 }
+        }
+    }
+
     @Test("A call gives the failure of its child", .long)
     func failedCall() async throws {
         try await PullFleet.use { pull in

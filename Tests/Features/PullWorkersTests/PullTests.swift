@@ -317,9 +317,8 @@ struct PullTests {
             #expect(try await heir.post(renew, body).isProblem(404))
             #expect(try await heir.register("w").id != worker.id)
 
-            let user = try await PullFleet(web: web, secret: HTTPFleet.jwt("ada", "work:demo")).register("ada")
-            try await all.enqueue("k")
-            #expect(try await user.send("complete", job: user.claim()).status == 200)
+            let user = PullFleet(web: web, secret: HTTPFleet.jwt("ada", "work:demo"))
+            #expect(try await user.post("", #"{"name": "ada", "host": "here"}"#).isProblem(403, "JWT"))
             let preflight = try await web.http.send(
                 "OPTIONS", web.url + "/v1/workers", authorization: nil,
                 headers: [("Access-Control-Request-Method", "POST")])

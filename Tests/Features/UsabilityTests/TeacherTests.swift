@@ -61,7 +61,9 @@ struct TeacherTests {
         try await School.use { school in
             let store = school.web.fleet.store
             try await school.record(.help, "mina")
-            try await store.endAction(store.beginAction("pause", on: "gaia", by: "ada"), outcome: "a secret")
+            try await store.pool.script(
+                "insert into gaia.operator_action (actor, verb, target, outcome) values ('ada', 'pause', 'gaia', 'a secret')"
+            )
             let (kim, lee) = try await (school.client("kim", "class:7b"), school.client("lee", "class:8a"))
             let (viewer, ada) = try await (school.client("bo", "view"), school.client("ada", "*"))
 

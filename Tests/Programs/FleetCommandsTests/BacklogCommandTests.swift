@@ -162,7 +162,7 @@ struct BacklogCommandTests {
             try await expect("g3", "behind", "its group '(hidden)'", isHidden: true)
             try await store.failInBacklog("g1")
             try await expect("g2", "group-blocked", "gaia backlog skip test/g1")
-            try await expect("g1", "discarded", "It blocks its group 'order', with 2 jobs behind it")
+            try await expect("g1", "discarded", "it blocks its group 'order', with 2 jobs behind it")
 
             for key in ["d1", "d2"] { try await store.seedBacklog(key, group: "save", debounce: "1 hour") }
             try await expect("d1", "replaced", "replaced by test/d2")

@@ -38,7 +38,7 @@ struct StepCommandTests {
             try await gaia("job steps unsure --step load", saying: large)
             try await gaia("job steps unsure --step none", status: 66)
             try await gaia("job explain unsure", saying: "gaia job resolve test/unsure --step charge")
-            try await gaia("job resolve unsure --as retry", status: 65, saying: "--step 'charge'")
+            try await gaia("job resolve unsure --as retry", status: 65, saying: "--step charge")
             try await gaia("job resolve unsure --step charge --as succeeded --output [7]", saying: "the job goes on")
             try await gaia("job steps unsure", saying: "step 'charge' succeeded", ": [7]")
 

@@ -124,8 +124,7 @@ struct ForgetTests {
             """
             select gaia.enqueue('test.work.v1', '{"text": "\(Self.name)"}', 'waiting', '1 day', subject => '\(Self.person)');
             insert into gaia.cron (name, expression, zone, type, payload, subject, next_at)
-            values ('hers', '@yearly', 'UTC', 'test.work.v1', '{}', '\(Self.person)', now() + interval '1 day');
-            insert into gaia.operator_action (actor, verb, target) values ('user:\(Self.person) (API)', 'pause', 'test')
+            values ('hers', '@yearly', 'UTC', 'test.work.v1', '{}', '\(Self.person)', now() + interval '1 day')
             """)
     }
 

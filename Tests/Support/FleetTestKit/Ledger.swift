@@ -147,3 +147,15 @@ extension ClaimAnswer {
         }
     }
 }
+
+/// Tests read the ledger as a command does.
+extension FleetStore {
+    package func job(_ key: String, subsystem: String?) async throws -> [JobRecord] {
+        try await job(key, subsystem: subsystem, for: .trusted)
+    }
+
+    package func log(of identity: JobIdentity, after: Int = 0, first: Int = 10_000) async throws -> [StoredLogLine] {
+        guard let record = try await job(identity.key, subsystem: identity.subsystem).first else { return [] }
+        return try await log(of: record, after: after, first: first)
+    }
+}

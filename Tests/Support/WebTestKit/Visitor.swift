@@ -29,6 +29,7 @@ package struct Visitor: Sendable {
                     for (const name of ["error", "securitypolicyviolation"]) {
                       addEventListener(name, (event) => sessionStorage.problem = event.message ?? event.violatedDirective);
                     }
+                    addEventListener("submit", () => window.isSubmitted = true);
                     var $ = (selector) => document.querySelector(selector);
                     """
                 _ = try await tab.session.call("Page.addScriptToEvaluateOnNewDocument", ["source": source])
@@ -76,9 +77,15 @@ package struct Visitor: Sendable {
     }
 
     /// Also checks that the page is small, fits the window, and has no element that a job has smuggled in.
+    /// After a link with a token, it clicks "Sign in".
     package func open(_ path: String, showing text: String) async throws {
         try await value("window.isLeft = true")
         _ = try await tab.navigate(to: site + path)
+        if path.contains("#token=") {
+            try await wait("!window.isLeft && $('[name=code]')?.value")
+            try await value("window.isLeft = true")
+            try await click("Sign in")
+        }
         try await sees(text)
         let flaws = try await value(
             """

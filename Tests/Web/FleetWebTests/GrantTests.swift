@@ -83,7 +83,8 @@ struct GrantTests {
                     // The query is checked right after the grant. So a request that is let in has no effect.
                     let answer = try await server.send(route, token, query: "?unknown=1")
                     let what: Comment = "\(name) with \(grant?.description ?? "no grant"): \(answer)"
-                    if let grant, grant == .all || needed.contains(grant.kind) {
+                    let usable = token.hasPrefix("eyJ") ? needed.filter { Self.kinds.isForUsers(Grant($0)) } : needed
+                    if let grant, grant == .all ? !usable.isEmpty : usable.contains(grant.kind) {
                         #expect(answer.isProblem(400, "'unknown'"), what)
                     } else {
                         #expect(answer.isProblem(403, needed[0]), what)

@@ -35,8 +35,8 @@ struct HTTPAPIContractTests {
                 ("/v1/bulk-actions/{id}/start", "post", ["200", "404", "409", "415", "422", "500"]),
                 ("/v1/schedules", "get", ["200", "500"]),
                 ("/v1/schedules/{name}", "get", ["200", "404", "500"]),
-                ("/v1/schedules/{name}/run", "post", ["200", "202", "404", "409", "415", "422", "500"]),
-                ("/v1/schedules/{name}", "delete", ["200", "404", "500"]),
+                ("/v1/schedules/{name}/run", "post", ["202", "404", "409", "415", "422", "500"]),
+                ("/v1/schedules/{name}", "delete", ["200", "404", "409", "500"]),
                 ("/healthz", "get", ["200"]), ("/openapi.json", "get", ["200"]),
             ]
             for (path, method, statuses) in described {

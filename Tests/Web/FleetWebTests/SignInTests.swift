@@ -50,7 +50,7 @@ struct SignInTests {
         return try await Program.run("zbarimg", ["--quiet", "--nodbus", path]).output
     }
 
-    @Test("A code signs in one browser for 90 days, and each device can be removed")
+    @Test("A code signs in one browser for 90 days, no link does without a click, and each device can be removed")
     func codes() async throws {
         try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
             let (store, anybody) = (web.fleet.store, browser(web))
@@ -110,10 +110,36 @@ struct SignInTests {
             }
             try await visitor.click("Sign in")
             try await visitor.sees(Self.kim, in: "body > footer")
+
+            // Any site can send the browser to such a link.
+            for path in ["/jobs", "/sign-in"] {
+                _ = try await visitor.tab.navigate(to: "\(web.url)\(path)#token=\(HTTPFleet.token)")
+                try await visitor.wait("$('[name=code]')?.value")
+                #expect(try await visitor.value("window.isSubmitted") == "undefined")
+                try await visitor.open("/jobs", showing: "")
+                try await visitor.sees(Self.kim, in: "body > footer")
+            }
         }
     }
 
-    @Test("An account of a real provider signs in as the token with its address, and no wrong answer does", .long)
+    /// The stranger has begun a sign-in, so only the provider can tell that the codes are junk.
+    private func flood(
+        by stranger: (browser: FormClient, callback: String), during visits: [(browser: FormClient, callback: String)]
+    ) async throws {
+        let (client, junk) = (stranger.browser, stranger.callback.replacing("code=", with: "code=junk"))
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            defer { group.cancelAll() }
+            for _ in 0..<60 {
+                group.addTask { while true { _ = try await client.get(junk) } }
+            }
+            for visit in visits {
+                let answer = try await visit.browser.get(visit.callback)
+                #expect(answer.header("Location") == "/jobs")
+            }
+        }
+    }
+
+    @Test("An account of a real provider signs in after a click, also in a flood, and no wrong answer does", .long)
     func accounts() async throws {
         let provider = try Program.start(
             ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] ?? "python3",
@@ -127,9 +153,13 @@ struct SignInTests {
             "GAIA_OIDC_CLIENT_SECRET": "a+b %&c", "GAIA_PAGES_TIMEOUT_MS": "120000",
         ]
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
+            func begin(from header: (String, String)) async throws -> HTTPAnswer {
+                try await web.http.send(
+                    "GET", web.url + "/sign-in/account?next=/jobs", authorization: nil, headers: [header])
+            }
             func visit(_ claims: String = "{}") async throws -> (browser: FormClient, callback: String) {
                 _ = try await web.http.send("POST", origin + "/claims", body: claims)
-                let start = try await browser(web).get("/sign-in/account?next=/jobs")
+                let start = try await begin(from: ("Referer", web.url + "/sign-in"))
                 let back = try await web.http.send("GET", start.header("Location") ?? "", authorization: nil)
                 return (
                     browser(web, after: start), String(try #require(back.header("Location")).dropFirst(Self.site.count))
@@ -137,6 +167,17 @@ struct SignInTests {
             }
             _ = try await web.addToken(Self.kim, "view")
             #expect(try await browser(web).get("/sign-in").text.contains(Self.site + "/sign-in/account"))
+            let elsewhere = [
+                ("Accept", "*/*"), ("Sec-Fetch-Site", "cross-site"), ("Sec-Fetch-Site", "none"),
+                ("Referer", web.url + "0/sign-in"),
+            ]
+            for header in elsewhere {
+                let answer = try await begin(from: header)
+                #expect(answer.header("Location")?.hasPrefix("/sign-in?") == true && answer.header("Set-Cookie") == nil)
+            }
+            var visits: [(browser: FormClient, callback: String)] = []
+            for _ in 0...10 { visits.append(try await visit()) }
+            try await flood(by: visits[0], during: Array(visits.dropFirst()))
             for claims in ["{}", #"{"email": null}"#] {
                 let (stranger, (own, callback)) = try await (visit().browser, visit(claims))
                 for other in [stranger, browser(web)] { #expect(try await other.get(callback).status == 403) }

@@ -34,8 +34,8 @@ private struct Server: Sendable {
 
     static func use(_ place: Isolated, userRate: Int = 0, _ body: (Server) async throws -> Void) async throws {
         let waiting = ObservedValue(0)
-        let who = Route(.get, "who", needs: .grant(.view)) { .json(.ok, Array($0.caller.principal.utf8)) }
-        let wait = Route(.get, "wait", needs: .grant(.view), query: ["wait"]) { call in
+        let who = Route(.get, "who", needs: .grant(Grant("read", "a"))) { .json(.ok, Array($0.caller.principal.utf8)) }
+        let wait = Route(.get, "wait", needs: .grant(Grant("read", "a")), query: ["wait"]) { call in
             let (over, end) = AsyncStream.makeStream(of: Never.self)
             call.disconnect.whenHappened { end.finish() }
             waiting.update { $0 += 1 }
@@ -94,10 +94,10 @@ struct TokenTests {
     @Test("A token keeps its principal in a rotation. A new token with the name of a removed one has another")
     func commands() async throws {
         try await Server.use { server in
-            let first = try await server.gaia("add", "app", "--role", "viewer", "--expires", "30d", "--rate", "900/s")
+            let first = try await server.gaia("add", "app", "--role", "operator", "--expires", "30d", "--rate", "900/s")
             let principal = try await server.ask(first).text
             #expect(principal.wholeMatch(of: /token:app:[0-9a-f]{8}/) != nil, "\(principal)")
-            try await server.gaia("add", "app", "--grant", "view", status: 65)
+            try await server.gaia("add", "app", "--grant", "read:a", status: 65)
             #expect(try await server.gaia("add", "b", "--grant", "enqueue", status: 64).contains("enqueue:JOBS"))
 
             let second = try await server.gaia("rotate", "app")
@@ -108,16 +108,17 @@ struct TokenTests {
 
             try await server.gaia("set", "app", "--grant", "operate", "--rate", "none")
             let refused = try await server.answer(to: third, becomes: 403)
-            #expect(refused.json["code"] == .string("missing_grant") && refused.json["grant"] == .string("view"))
+            #expect(refused.json["code"] == .string("missing_grant") && refused.json["grant"] == .string("read:a"))
             let stored = try #require(try await server.store.tokens(named: "app").first)
             #expect(stored.rate == nil && stored.expiresAt != nil)
 
             try await server.gaia("remove", "app")
-            let other = try await server.ask(server.store.addTestToken("app", ["view"]))
+            let other = try await server.ask(server.store.addTestToken("app", ["read:a"]))
             #expect(other.status == 200 && other.text != principal)
             #expect(try await server.ask(third).isProblem(401))
 
-            let jwt = try await server.gaia("sign", "ada", "--grant", "view")
+            #expect(try await server.gaia("sign", "ada", "--grant", "view", status: 64).contains("gaia token add"))
+            let jwt = try await server.gaia("sign", "ada", "--grant", "read:a")
             #expect(try await server.ask(jwt).text == "user:ada")
             try await server.gaia("revoke", "--user", "ada")
             try await server.answer(to: jwt, becomes: 401)
@@ -129,7 +130,7 @@ struct TokenTests {
         try await Server.use { server in
             let store = server.store
             func end(_ name: String, _ change: () async throws -> Void) async throws -> String? {
-                try await server.endOfWait(store.addTestToken(name, ["view"]), after: change)
+                try await server.endOfWait(store.addTestToken(name, ["read:a"]), after: change)
             }
             #expect(try await end("a") { try await store.removeToken("a") } == "invalid_token")
             #expect(try await end("b") { try await store.rotateToken("b", secret: "new", keeping: .zero) } != nil)
@@ -137,11 +138,11 @@ struct TokenTests {
             let soon = TokenLimits(lifetime: .seconds(2))
             #expect(try await end("d") { try await store.setToken("d", limits: soon) } == "token_expired")
 
-            let ada = HTTPFleet.jwt("ada", "view")
+            let ada = HTTPFleet.jwt("ada", "read:a")
             #expect(try await server.endOfWait(ada) { try await store.revokeUser("ada") } == "token_revoked")
-            #expect(try await server.ask(HTTPFleet.jwt("bob", "view")).status == 200)
+            #expect(try await server.ask(HTTPFleet.jwt("bob", "read:a")).status == 200)
             try await eventually("a later JWT to work") {
-                try await server.ask(HTTPFleet.jwt("ada", "view")).status == 200
+                try await server.ask(HTTPFleet.jwt("ada", "read:a")).status == 200
             }
             #expect(try await server.ask(ada).isProblem(401))
         }
@@ -154,14 +155,14 @@ struct TokenTests {
         try await Isolated.use { place in
             var limited = ""
             try await Server.use(place, userRate: 1) { server in
-                let hasty = try await server.answer(to: HTTPFleet.jwt("ada", "view"), becomes: 429)
+                let hasty = try await server.answer(to: HTTPFleet.jwt("ada", "read:a"), becomes: 429)
                 #expect(hasty.json["code"] == .string("rate_exceeded"))
-                #expect(try await server.ask(HTTPFleet.jwt("bob", "view")).status == 200)
-                let slow = try await server.store.addTestToken("slow", ["view"], limits: TokenLimits(rate: 1))
+                #expect(try await server.ask(HTTPFleet.jwt("bob", "read:a")).status == 200)
+                let slow = try await server.store.addTestToken("slow", ["read:a"], limits: TokenLimits(rate: 1))
                 let refused = try await server.answer(to: slow, becomes: 429)
                 #expect(refused.json["code"] == .string("rate_exceeded") && refused.header("Retry-After") == "1")
                 try await server.answer(to: slow, becomes: 200)
-                limited = try await server.store.addTestToken("limited", ["view"], limits: TokenLimits(quota: 3))
+                limited = try await server.store.addTestToken("limited", ["read:a"], limits: TokenLimits(quota: 3))
                 for _ in 1...2 { #expect(try await server.ask(limited).status == 200) }
                 try await eventually("the requests to be stored") {
                     try await server.store.tokens(named: "limited").first?.requestsToday == 2
@@ -178,18 +179,18 @@ struct TokenTests {
     @Test("Known tokens work while the ledger cannot be read, and a restore brings back the tokens of its time")
     func outageAndRestore() async throws {
         try await Server.use { server in
-            let old = try await server.store.addTestToken("old", ["view"])
+            let old = try await server.store.addTestToken("old", ["read:a"])
             let tables = ["token", "token_secret", "access_version"]
             try await server.store.pool.script(
                 tables.map { "create table gaia.saved_\($0) as table gaia.\($0)" }.joined(separator: ";"))
             try await server.store.removeToken("old")
-            let new = try await server.store.addTestToken("new", ["view"])
+            let new = try await server.store.addTestToken("new", ["read:a"])
             #expect(try await server.ask(new).status == 200)
             #expect(try await server.ask(old).status == 401)
 
             try await server.store.pool.script("alter table gaia.access_version rename to away")
             #expect(try await server.ask("unknown").isProblem(503))
-            for token in [new, HTTPFleet.jwt("ada", "view")] { #expect(try await server.ask(token).status == 200) }
+            for token in [new, HTTPFleet.jwt("ada", "read:a")] { #expect(try await server.ask(token).status == 200) }
 
             let restore = tables.map {
                 "delete from gaia.\($0); insert into gaia.\($0) overriding system value table gaia.saved_\($0)"
@@ -216,7 +217,7 @@ struct TokenTests {
     @Test("A thousand wrong tokens at once use one connection to the database, and a new token works among them")
     func strangers() async throws {
         try await withAuthenticator { authenticator, store in
-            let secret = try await store.addTestToken("new", ["view"])
+            let secret = try await store.addTestToken("new", ["read:a"])
             await withDiscardingTaskGroup { group in
                 for number in 1...1_000 {
                     group.addTask {
@@ -233,7 +234,7 @@ struct TokenTests {
     func sessions() async throws {
         try await withAuthenticator { authenticator, store in
             func isValid(_ session: String) async -> Bool { (try? await authenticator.caller(session: session)) != nil }
-            let secret = try await store.addTestToken("ada", ["view"])
+            let secret = try await store.addTestToken("ada", ["read:a"])
             let ada = try await authenticator.caller(of: secret)
             var sessions: [String] = []
             for _ in 0...Authenticator.sessionsMax {

@@ -51,6 +51,15 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
 
 @pytest.fixture
 def rig(servers: Servers, tmp_path: Path) -> Iterator[Rig]:
+    yield from use_rig(servers, tmp_path)
+
+
+@pytest.fixture(scope="module")
+def module_rig(servers: Servers, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
+    yield from use_rig(servers, tmp_path_factory.mktemp("module"))
+
+
+def use_rig(servers: Servers, tmp_path: Path) -> Iterator[Rig]:
     rig = Rig(servers, tmp_path)
     yield rig
     rig.processes.kill()

@@ -94,8 +94,8 @@ class Servers:
         assert done.returncode == status, done.stdout + done.stderr
         return done.stdout
 
-    def web(self, processes: Processes, port: int, lease_ms: int = 30_000) -> Process:
-        settings = {"GAIA_HTTP_LISTEN": f"127.0.0.1:{port}", "GAIA_PULL_LEASE_MS": str(lease_ms)}
+    def web(self, processes: Processes, port: int, lease_ms: int = 30_000, **settings: str) -> Process:
+        settings |= {"GAIA_HTTP_LISTEN": f"127.0.0.1:{port}", "GAIA_PULL_LEASE_MS": str(lease_ms)}
         process = processes.start([self.program, "web"], self.environment | settings)
         until(lambda: is_listening(port) or process.poll() is not None)
         assert process.poll() is None, processes.log(process)

@@ -109,7 +109,9 @@ struct LatencyBench: Benchmark {
         return try await timeRounds(rounds ?? 50) { key in
             try await lab.store.enqueueBySQL(NoopParameters(ms: 600_000), key: key)
             try await lab.wait(forJob: key) { $0.state == "running" }
-            guard let first = try await lab.store.job(key, subsystem: "gaia").first, let victim = first.worker else {
+            guard let first = try await lab.store.job(key, subsystem: "gaia", for: .trusted).first,
+                let victim = first.worker
+            else {
                 throw failure("the ledger does not name the worker that runs \(key)")
             }
             try await lab.fleet.killAndWait(victim)
@@ -165,7 +167,7 @@ extension Lab {
         _ isDone: (JobRecord) async throws -> Bool
     ) async throws -> Duration {
         try await wait(for: "the job \(key)", every: pause, within: limit) {
-            guard let record = try await store.job(key, subsystem: "gaia").first else { return false }
+            guard let record = try await store.job(key, subsystem: "gaia", for: .trusted).first else { return false }
             return try await isDone(record)
         }
     }

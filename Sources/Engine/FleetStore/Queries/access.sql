@@ -1,12 +1,29 @@
--- The record of what operators did.
+-- The record of requests that change something, and of what operators did.
+
+-- name: requestFind
+-- $1 principal, $2 id, $3 content
+select content = sha256($3) as is_same, answer from gaia.find_request($1, $2);
+
+-- name: requestBegin
+-- $1 principal, $2 id, $3 content, $4 when it was first sent in ms, $5 scope, $6 parent, $7 effect, $8 subsystem and $9 key of its job
+select gaia.begin_request($1, $2, sha256($3), to_timestamp($4::int8 / 1000.0), sha256($5), sha256($6), sha256($7), $8, $9);
+
+-- name: requestRelease
+-- Lets the next copy of a request begin, after this one has failed. $1 principal, $2 id
+update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender($1) and id = $2;
+
+-- name: requestEnd
+-- $1 principal, $2 id, $3 answer, $4 whether it concerns others, $5 its line under Activity or null, $6 outcome
+with shown as (
+    update gaia.operator_action set outcome = $6 where id = $5 and $4
+), not_shown as (
+    delete from gaia.operator_action where id = $5 and not $4
+)
+update gaia.request set answer = $3, binds_others = $4 where sender = gaia.request_sender($1) and id = $2;
 
 -- name: actionBegin
 -- $1 actor, $2 verb, $3 target
 insert into gaia.operator_action (actor, verb, target) values ($1, $2, $3) returning id;
-
--- name: actionEnd
--- $1 id, $2 outcome
-update gaia.operator_action set outcome = $2 where id = $1;
 
 -- name: actionList
 -- What operators did, the latest first.

@@ -49,11 +49,6 @@ with screened as materialized (
 )
 select count(*) from screened where rest is distinct from payload;
 
--- name: eraseActions
--- Removes a person from the record of what they did.
--- $1 the names under which they can have acted
-update gaia.operator_action set actor = '(erased)' where actor = any ($1::text[]);
-
 -- name: eraseFilters
 -- Removes the filters of bulk actions that name a person. A run is often named after its person. An action that has been counted goes on.
 -- But one whose patch names the person ends, or it would write them into more payloads.

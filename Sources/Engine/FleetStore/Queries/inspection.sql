@@ -25,7 +25,8 @@ limit 20;
 -- The steps of a job that need an operator or that it waits for, and the latest others. Of a long result it reads only the start.
 -- $1 subsystem, $2 key, $3 steps at most, $4 the bytes of a whole result at most
 select number, name, kind, state, is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until, finished_at,
-    case when octet_length(output) <= $4::int8 then output else left(output, 200) end as value, octet_length(output) as bytes, total
+    case when octet_length(output) <= $4::int8 then output else left(output, 200) end as value, octet_length(output) as bytes, total,
+    source.type as child_type, source.subject as child_subject
 from (
     select *, count(*) over () as total
     from (
@@ -34,19 +35,19 @@ from (
     ) s
     order by state = 'started' desc, is_awaited desc, number desc
     limit $3::int8
-) s
+) s, gaia.source_of(child_subsystem, child_key, finished_at) source
 order by number;
 
 -- name: stepPage
 -- Steps of a job with their whole results. `total` counts those of later pages too.
 -- $1 subsystem, $2 key, $3 the only name or null, $4 the number before the first, $5 steps at most, $6 the bytes after which it ends
 select number, name, kind, state, false as is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until,
-    finished_at, output as value, octet_length(output) as bytes, total
+    finished_at, output as value, octet_length(output) as bytes, total, source.type as child_type, source.subject as child_subject
 from (
     select *, count(*) over () as total,
         sum(octet_length(output)) over (order by number rows between unbounded preceding and 1 preceding) as bytes_before
     from gaia.step where key = $2 and subsystem = $1 and name = coalesce($3::text, name) and number > $4::int8
-) s
+) s, gaia.source_of(child_subsystem, child_key, finished_at) source
 where coalesce(bytes_before, 0) < $6::int8
 order by number
 limit $5::int8;

@@ -107,6 +107,17 @@ with now_leading as (
     returning 1
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
+), requests as (
+    -- A sender keeps its latest 100,000 requests, and a user a hundredth of that.
+    delete from gaia.request
+    where ctid = any (array(
+        select old.ctid
+        from (select distinct sender from gaia.request where exists (select from now_leading)) senders, lateral (
+            select ctid from gaia.request where sender = senders.sender and sent_at < now() - interval '1 day'
+            union all
+            (select ctid from gaia.request where sender = senders.sender
+             order by sent_at desc offset case when starts_with(senders.sender, 'user:') then 1000 else 100000 end)
+        ) old))
 ), bulk_actions as (
     delete from gaia.bulk_action
     where not has_rows and created_at < now() - interval '90 days' and exists (select from now_leading)

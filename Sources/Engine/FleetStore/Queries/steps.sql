@@ -21,6 +21,10 @@ select gaia.suspend(subsystem, key, token)::text from unnest($1::text[], $2::tex
 -- $1 job as SUBSYSTEM/KEY, $2 name, $3 payload, $4 key
 select gaia.send_signal($1, $2, $3, $4);
 
+-- name: hasSignal
+-- $1 subsystem, $2 key, $3 the key of the signal
+select 1 from gaia.signal where key = $2 and subsystem = $1 and signal_key = $3;
+
 -- name: awaitedSignals
 -- $1 subsystem, $2 key, $3 at most
 select distinct on (signal) signal, number || '-' || (extract(epoch from started_at) * 1e6)::int8 as wait

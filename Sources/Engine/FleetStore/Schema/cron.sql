@@ -258,6 +258,10 @@ begin
         return;
     end;
     if not is_created then
+        -- Only a producer that uses AMQP or SQL can have taken the key. The work is not done, so the schedule is failing.
+        insert into gaia.cron_result (run, name, state, subsystem, key, code, check_at)
+        values (the_key, c.name, 'failed', split_part(c.type, '.', 1), the_key, 'key-taken', null)
+        on conflict do nothing;
         return query select * from gaia.cron_skip_ticks(c, ticks, 1, 'key-taken', the_job);
         return;
     end if;

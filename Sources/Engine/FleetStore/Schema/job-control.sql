@@ -129,8 +129,8 @@ begin
     if made then
         -- Only a new job is refused: a repeat is a duplicate in any mode. An unknown type gets its own error.
         if (priority <> 0 or group_name is not null) and not gaia.is_fair(the_subsystem) and gaia.takes(type) then
-            raise exception 'a job with a % needs the mode fair; to switch: gaia subsystem set % --mode fair',
-                case when group_name is null then 'priority' else 'group' end, the_subsystem using errcode = 'invalid_parameter_value';
+            raise exception 'a job with a % needs the mode fair; to switch: %', case when group_name is null then 'priority' else 'group' end,
+                gaia.shell_command('gaia subsystem set %s --mode fair', the_subsystem) using errcode = 'invalid_parameter_value';
         end if;
         if delay > '0' and now() + delay >= expires_at then
             raise exception 'the job would expire during its delay; shorten the delay, or let it expire later'
@@ -309,8 +309,8 @@ declare
     job constant text := j.subsystem || '/' || j.key;
     flaw constant text := case
         when the_step is null then case when started <> '{}' and decision <> 'discarded' then format(
-            'the step ''%s'' of %s has begun and has no result; decide about it: gaia job resolve %s --step ''%s'' --as %s',
-            started[1], job, job, started[1], decision) end
+            'the step ''%s'' of %s has begun and has no result; decide about it: %s',
+            started[1], job, gaia.shell_command('gaia job resolve %s --step %s --as %s', job, started[1], decision)) end
         when decision = 'discarded' then format(
             'the step ''%s'' cannot be discarded; to discard the whole job, name no step', left(the_step, 200))
         when the_step <> all (started) then format('%s has no indeterminate step ''%s''; %s', job, left(the_step, 200),
@@ -466,8 +466,9 @@ begin
         perform gaia.wake_job(the_subsystem, the_key);
     else
         raise exception '%/% cannot run now: its step ''%'' waits for %', the_subsystem, the_key, awaited.name, case awaited.kind
-            when 'signal' then format('a signal; send it with: gaia job signal %s/%s ''%s''', the_subsystem, the_key, awaited.signal)
-            else format('another job; see: gaia job explain %s/%s', awaited.child_subsystem, awaited.child_key) end
+            when 'signal' then 'a signal; send it with: '
+                || gaia.shell_command('gaia job signal %s %s', the_subsystem || '/' || the_key, awaited.signal)
+            else 'another job; see: ' || gaia.shell_command('gaia job explain %s', awaited.child_subsystem || '/' || awaited.child_key) end
             using errcode = 'invalid_parameter_value';
     end if;
     return true;

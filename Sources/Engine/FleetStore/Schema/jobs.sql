@@ -45,6 +45,17 @@ begin
     return (select reason from gaia.run_cancellation where hash = gaia.run_hash(the_run) and (includes_cleanup or not is_cleanup));
 end $$;
 
+-- A command that a person can paste into a shell. It puts one quoted word at each %s, as `ShellCommand` does in Swift.
+create or replace function gaia.shell_command(template text, variadic words text[]) returns text
+language sql immutable as $$
+    select string_agg(case
+        when word is null then part
+        when word ~ '^[A-Za-z0-9/._:@][A-Za-z0-9/._:@-]*$' and word not like '%.' then part || word
+        else case when word not like '-%' then part when part ~ ' --[a-z-]+ $' then rtrim(part) || '=' else part || '-- ' end
+            || '''' || replace(word, '''', E'''\\''''') || '''' end, '' order by number)
+    from unnest(string_to_array(template, '%s'), words) with ordinality as piece (part, word, number)
+$$;
+
 -- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', 'expired', 'step' (a step
 -- that must not be repeated has begun), or the job's next state.
 create or replace function gaia.error_of(
@@ -64,8 +75,8 @@ language sql stable as $$
             when 'indeterminate' then
                 'its worker was lost while it ran, and the job must not be repeated; decide with: gaia job resolve'
             when 'step' then (
-                select format('the step ''%1$s'' has begun, has no result, and must not be repeated; '
-                    'decide with: gaia job resolve KEY --step ''%1$s''', min(s.name))
+                select format('the step ''%s'' has begun, has no result, and must not be repeated; decide with: %s',
+                    min(s.name), gaia.shell_command('gaia job resolve KEY --step %s', min(s.name)))
                 from gaia.step s where s.key = the_key and s.subsystem = the_subsystem and s.state = 'started')
             when 'discarded' then
                 'its worker was lost three times, the last time while it ran only this job'
@@ -446,9 +457,8 @@ begin
         when closest is not null then format('Did you mean %s?', closest)
         when is_subsystem_known then
             '''gaia types'' lists the known types; a new type is known once a worker that has its handler has started'
-        else format(
-            'Start a Swift worker that serves it, or add it for workers in other languages: gaia subsystem add %s --pull',
-            the_subsystem) end;
+        else 'Start a Swift worker that serves it, or add it for workers in other languages: '
+            || gaia.shell_command('gaia subsystem add %s --pull', the_subsystem) end;
 end
 $$;
 

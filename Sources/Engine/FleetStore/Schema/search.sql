@@ -12,6 +12,22 @@
 create or replace function gaia.names_job(names text[], type text, subsystem text) returns boolean
 language sql immutable as $$ select '*' = any (names) or type = any (names) or subsystem = any (names) $$;
 
+-- The job from which a result was copied at some time. Its type and its subject decide who can read the copy. If retention has deleted
+-- that job, its subsystem stands for its type.
+create or replace function gaia.source_of(the_subsystem text, the_key text, copied_at timestamptz, out type text, out subject text)
+language plpgsql stable as $$
+begin
+    select j.type, j.subject into type, subject from gaia.job j
+    where j.subsystem = the_subsystem and j.key = the_key and j.created_at <= coalesce(copied_at, 'infinity');
+    type := coalesce(type, the_subsystem);
+end $$;
+
+-- The type of such a job, unless it is among the readable ones.
+create or replace function gaia.unreadable_type(readable text[], the_subsystem text, the_key text, copied_at timestamptz) returns text
+language sql stable as $$
+    select type from gaia.source_of(the_subsystem, the_key, copied_at) where not gaia.names_job(readable, type, the_subsystem)
+$$;
+
 -- A text that sorts after all keys with this start. Null if the database's collation does not keep them together: in Czech, "ch"
 -- comes after "d". The candidates are the last characters in byte order, in ICU and in glibc.
 create or replace function gaia.end_of_keys(start text) returns text
@@ -115,7 +131,8 @@ begin
             ' and subject is not distinct from %L and type <> all (%L)', access ->> 'user',
             array(select jsonb_array_elements_text(access -> 'internalTypes'))) end;
     shows_subject := format(
-        '(%s or not gaia.names_job(%L, type, subsystem))', is_readable, array(select jsonb_array_elements_text(access -> 'hidden')));
+        '((%s or not gaia.names_job(%L, type, subsystem)) and not gaia.names_job(%L, type, subsystem))', is_readable,
+        array(select jsonb_array_elements_text(access -> 'hidden')), array(select jsonb_array_elements_text(access -> 'concealed')));
     select coalesce(string_agg(format(condition, filter ->> name), ' and '), 'true') into test
     from (values
         ('key', case when access ->> 'keyPrefix' is null then 'starts_with(key, %L)'

@@ -260,9 +260,10 @@ declare
     hint text;
 begin
     child_subsystem := split_part(child ->> 'type', '.', 1);
-    child_key := j.subsystem || '/' || j.key || '/' || the_name || case when j.step_round > 0 then '~' || j.step_round else '' end;
+    -- No client can take a key that begins with 'call/': see ReservedNames.swift.
+    child_key := 'call/' || j.subsystem || '/' || j.key || '/' || the_name || case when j.step_round > 0 then '~' || j.step_round else '' end;
     child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
-        else left(the_name, 30) || '~' || encode(sha256(convert_to(child_key, 'UTF8')), 'hex') end);
+        else 'call/' || left(the_name, 30) || '~' || encode(sha256(convert_to(child_key, 'UTF8')), 'hex') end);
     -- A job that exists keeps its own group.
     select case when finished_at is null then group_name end into child_group
     from gaia.job where subsystem = child_subsystem and key = child_key;

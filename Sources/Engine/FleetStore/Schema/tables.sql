@@ -617,6 +617,31 @@ create table gaia.operator_action (
 create index operator_action_target on gaia.operator_action (target, id);
 create index operator_action_age on gaia.operator_action (at);
 
+-- The requests of the last day that have changed something, with their answers: see requests.sql.
+create table gaia.request (
+    sender text not null,
+    id text not null,
+    -- These are SHA-256 hashes: of what the request says, of what it changes, and of what contains that. Requests with the same effect
+    -- cannot undo each other.
+    content bytea not null,
+    scope bytea,
+    parent bytea,
+    effect bytea not null,
+    -- When its first copy was sent, by the sender's clock; and the same, but not later than its arrival.
+    claimed_at timestamptz not null,
+    sent_at timestamptz not null,
+    begun_at timestamptz not null default now(),
+    -- Whether it makes the earlier requests of other senders late.
+    binds_others boolean not null default true,
+    -- JSON. Null while a change that is not atomic is in progress, or if it was interrupted.
+    answer text,
+    primary key (sender, id)
+);
+
+create index request_scope on gaia.request (scope, claimed_at) where scope is not null;
+create index request_parent on gaia.request (parent, claimed_at) where parent is not null;
+create index request_age on gaia.request (sender, sent_at);
+
 -- Replays, cancels or drops the jobs that match a filter: see bulk.sql.
 create table gaia.bulk_action (
     -- Random, so that an old form names no other action after a restore.

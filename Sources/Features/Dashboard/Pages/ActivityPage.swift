@@ -39,7 +39,7 @@ extension DashboardPages {
                 "<b>\($0.verb, max: 40)</b>",
                 target(of: $0),
                 "\($0.outcome ?? "Not known: it may have happened.", max: 300)",
-                !isOperator && $0.actor.hasPrefix("user:") ? "a user" : "\($0.actor, max: 100)", .time($0.at),
+                "\($0.actor, max: 100)", .time($0.at),
             ]
         }
     }

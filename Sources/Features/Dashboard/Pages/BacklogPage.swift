@@ -42,7 +42,7 @@ extension DashboardPages {
             row in
             let id = "\(row.subsystem)/\(row.group.key)"
             let replay = button("Replay", "replay", ["id": id, "token": String(row.group.token)])
-            let name: HTML? = settings.hides(row.subsystem) ? nil : row.group.group.map { "<b>\($0, max: 200)</b>" }
+            let name: HTML? = access.hides(row.subsystem) ? nil : row.group.group.map { "<b>\($0, max: 200)</b>" }
             return [
                 name ?? .concealed,
                 "<a href='\(address("/job", ["id": id]))'>\(id, max: 250)</a> \(HTML.state(row.group.state))",
@@ -54,14 +54,14 @@ extension DashboardPages {
 
     private func lastError(of group: BlockedGroup, in subsystem: String) async throws -> HTML {
         if group.group == nil { return .concealed }
-        guard let job = try await store.job(group.key, subsystem: subsystem).first else { return "" }
+        guard let job = try await store.job(group.key, subsystem: subsystem, for: access).first else { return "" }
         let message = RawJSON(unchecked: job.errors).elements?.last?["message"]?.string
         return content(message ?? "", of: job.type, max: 160)
     }
 
     private func subjects(_ views: [BacklogView]) -> HTML {
         func size(_ jobs: SubjectBacklog) -> Int { jobs.waiting + jobs.running }
-        let rows = views.filter { !settings.hides($0.subsystem) }.flatMap { view in
+        let rows = views.filter { !access.hides($0.subsystem) }.flatMap { view in
             (view.subjects ?? []).map { (subsystem: view.subsystem, jobs: $0) }
         }.sorted { size($0.jobs) > size($1.jobs) }
         return .table(

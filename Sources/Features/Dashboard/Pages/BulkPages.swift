@@ -49,7 +49,7 @@ extension DashboardPages {
 
     /// False if a link or a new count would show a subject that the action hides.
     private func canShow(_ filter: JobFilter, of action: BulkView) -> Bool {
-        filter.subject.isEmpty || !action.types.contains(where: settings.hides)
+        filter.subject.isEmpty || !action.types.contains(where: access.hides)
     }
 
     /// The script shows it in a dialog.

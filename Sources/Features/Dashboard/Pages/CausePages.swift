@@ -110,7 +110,7 @@ extension DashboardPages {
     }
 
     func origin(_ group: DiscardedGroup) -> HTML {
-        "\(group.type, max: 120)\(if: !group.host.isEmpty && !settings.hides(group.type), " · \(group.host, max: 100)")"
+        "\(group.type, max: 120)\(if: !group.host.isEmpty && !access.hides(group.type), " · \(group.host, max: 100)")"
     }
 
     private func message(_ group: DiscardedGroup, max: Int) -> HTML {

@@ -10,9 +10,9 @@ extension DashboardPages {
     private static let logPartsMax = 20
 
     func log(of record: JobRecord) async throws -> HTML {
-        if settings.hides(record.type) { return .section("Log", .concealed) }
+        if record.level < .masked { return .section("Log", .concealed) }
         if record.areDetailsRemoved { return .section("Log", "<p class='hint'>Removed by retention.</p>") }
-        let lines = try await store.log(of: record.identity, first: Self.logStart.lines, last: Self.logEnd.lines)
+        let lines = try await store.log(of: record, first: Self.logStart.lines, last: Self.logEnd.lines)
         if lines.isEmpty { return .section("Log", "<p class='hint'>No lines.</p>") }
         let start = rows(lines.prefix(Self.logStart.lines), bytes: Self.logStart.bytes)
         let end = rows(lines.dropFirst(start.count).reversed(), bytes: Self.logEnd.bytes).reversed()
@@ -50,11 +50,11 @@ extension DashboardPages {
 
     func wholeLog() async throws -> PageResponse {
         let record = try await record()
-        if settings.hides(record.type) {
+        if record.level < .masked {
             throw PageError("This type is hidden for you, and so are its logs.", status: 403)
         }
         if record.areDetailsRemoved { throw PageError("Retention has removed this log.", status: 410) }
-        let lines = try await store.log(of: record.identity)
+        let lines = try await store.log(of: record)
         return PageResponse(lines.map { $0.printable.description + "\n" }.joined(), type: "text/plain")
     }
 }

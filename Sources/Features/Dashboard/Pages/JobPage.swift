@@ -22,14 +22,16 @@ extension DashboardPages {
 
     func record() async throws -> JobRecord {
         let job = try identity()
-        guard let record = try await store.job(job.key, subsystem: job.subsystem).first else { throw missing }
-        return operations.shown(record)
+        guard let record = try await store.job(job.key, subsystem: job.subsystem, for: access).first else {
+            throw missing
+        }
+        return record
     }
 
     func jobPage() async throws -> WebPage {
         let record = try await record()
         guard let job = try await store.diagnostics(of: record.identity) else { throw missing }
-        let isHidden = settings.hides(record.type)
+        let isHidden = record.level < .masked
         var explainer = JobExplainer(
             store: store, parts: dashboard.setup.status, hidesMessages: isHidden
         ) { name in
@@ -71,12 +73,13 @@ extension DashboardPages {
 
     func jobDocument() async throws -> PageResponse {
         let record = try await record()
-        if settings.hides(record.type) {
+        if record.level < .masked {
             throw PageError("This type is hidden for you.", status: 403)
         }
         if let name = fields["step"] {
             let steps =
-                StepLimit.flaw(inName: name) == nil ? try await operations.steps(of: record, named: name).steps : []
+                StepLimit.flaw(inName: name) == nil
+                ? try await store.steps(of: record, for: access, named: name).steps : []
             guard let step = steps.first else { throw PageError("The job has no such step.", status: 404) }
             return PageResponse(step.document, type: "application/json")
         }
@@ -98,20 +101,19 @@ extension DashboardPages {
         let subject: HTML? = record.subject.map {
             "<a href='\(address("/jobs", ["subject": $0, "exact": "true"]))'>\($0, max: 400)</a>"
         }
-        func personal(_ value: HTML?) -> HTML? { value.map { settings.hides(record.type) ? .concealed : $0 } }
         let replacement: HTML? = record.replacedBy.map {
             "<a href='\(address("/job", ["id": record.identity.subsystem + "/" + $0]))'>\($0, max: 400)</a>"
         }
         let facts: [(name: String, value: HTML?)] = [
-            ("Type", "\(HTML.link(toType: record.type))"), ("Subject", personal(subject)),
+            ("Type", "\(HTML.link(toType: record.type))"), ("Subject", record.level < .masked ? .concealed : subject),
             ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
             ("Worker", text(record.worker)),
             ("Priority", text(record.priority == 0 ? nil : String(record.priority))),
-            ("Group", personal(text(record.group?.name))), ("Replaced by", replacement),
+            ("Group", text(record.group?.name)), ("Replaced by", replacement),
             ("Run", record.run.map { HTML.link(toRun: $0) }),
             ("Backoff", text(record.backoff)),
-            ("Producer", personal(text(record.producer))), ("Reply to", personal(text(record.replyTo))),
-            ("Correlation id", personal(text(record.correlationID))),
+            ("Producer", text(record.producer)), ("Reply to", text(record.replyTo)),
+            ("Correlation id", text(record.correlationID)),
             ("Fencing token", text(String(record.token))), ("Trace", trace(record)),
         ]
         return
@@ -185,7 +187,7 @@ extension DashboardPages {
 
     func cancel() throws -> Action {
         Action(
-            CancelJob(try identity(), reason: "cancelled by \(user.user == nil ? user.name : "an operator")"),
+            CancelJob(try identity(), reason: "cancelled by \(user.name)"),
             in: operations,
             question: "Cancel this job? It cannot run again under this key.")
     }
@@ -211,7 +213,7 @@ extension DashboardPages {
         }
         if let payload {
             // A changed address could send the rest of the payload anywhere.
-            if settings.hides(record.type) {
+            if record.level < .masked {
                 throw PageError("This payload is hidden for you, so you cannot change it.", status: 403)
             }
             question += " The old payload is not kept. \(try await check(payload, type: record.type))"

@@ -13,14 +13,14 @@ extension DashboardPages {
         var steps = record.summary.steps
         var next: Int? = record.summary.stepCount > Self.stepsPerPage ? 0 : nil
         if let after = Int(self["steps"]) {
-            (steps, next) = try await operations.steps(of: record, after: after, atMost: Self.stepsPerPage)
+            (steps, next) = try await store.steps(of: record, for: access, after: after, atMost: Self.stepsPerPage)
         }
         let table = HTML.table(
             ["Name", "Kind", "State", "#Started", "#Ended", "Result"], steps, empty: "No more steps.", bytesMax: 30_000
         ) { step in
             [
                 "\(step.name, max: 200)", "\(step.kind.rawValue) \(target(of: step))", .state(step.state),
-                .time(step.startedAt), end(of: step), result(of: step, record),
+                .time(step.startedAt), end(of: step), result(of: step),
             ]
         }
         let link: HTML? = next.map { after in
@@ -41,9 +41,8 @@ extension DashboardPages {
         return step.signal == step.name ? "" : "\(step.signal ?? "", max: 200)"
     }
 
-    private func result(of step: StepRecord, _ record: JobRecord) -> HTML {
-        guard let output = step.output else { return "" }
-        if settings.hides(record.type) { return .concealed }
+    private func result(of step: StepRecord) -> HTML {
+        guard let output = step.output else { return step.isOutputHidden ? .concealed : "" }
         let whole = address("/job.json", ["id": self["id"], "step": step.name])
         return
             "<code>\(output.text, max: 120)</code>\(if: output.bytes > 80, " <a href='\(whole)'>\(output.bytes) bytes</a>")"
@@ -55,7 +54,7 @@ extension DashboardPages {
         let table = HTML.table(["Key", "Name", "#Sent", "Payload"], summary.signals, bytesMax: 8_000) { signal in
             [
                 "\(signal.key, max: 200)", "\(signal.name, max: 200)", .time(signal.sentAt),
-                settings.hides(record.type) ? .concealed : "<code>\(signal.payload?.text ?? "", max: 120)</code>",
+                record.level < .masked ? .concealed : "<code>\(signal.payload?.text ?? "", max: 120)</code>",
             ]
         }
         return .section("Unread signals", aside: "\(summary.signals.count) of \(summary.signalCount)", table)

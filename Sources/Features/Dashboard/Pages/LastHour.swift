@@ -55,7 +55,7 @@ extension DashboardPages {
             ["Cause", "#Jobs", "#Last"], Array(causes.prefix(LastHour.rowsMax)),
             empty: "No job of the last hour is discarded now."
         ) { cause in
-            let isHidden = settings.hides(cause.type)
+            let isHidden = access.hides(cause.type)
             return [
                 """
                 <a href='\(address("/failure", ["group": cause.name]))'>\(Self.code(cause))</a> \

@@ -8,7 +8,7 @@ extension DashboardPages {
         let locks = try await store.locks()
         // A job makes the name of a lock from its payload. Operators need the name to release it.
         func isHidden(_ holder: String) -> Bool {
-            !isOperator && JobIdentity(holder).map { settings.hides($0.subsystem) } == true
+            !isOperator && JobIdentity(holder).map { access.hides($0.subsystem) } == true
         }
         let table = HTML.table(
             ["Lock", "Holder", "#Waiting", "#Acquired", "#Lease ends", ""],

@@ -20,7 +20,7 @@ extension DashboardPages {
         ) { group in
             let first = group.members[0]
             // A message without a valid type, such as an enqueue request, can contain jobs of any type.
-            let isHidden = settings.hides(first.type) || first.identity == nil && !settings.hiddenTypes.isEmpty
+            let isHidden = access.hides(first.identity == nil ? "*" : first.type)
             let body = CredentialHeaders.masking(String(decoding: first.delivery.body.prefix(400), as: UTF8.self))
             let values = ["messages": group.name, "count": String(group.members.count)]
             let canReplay = group.members.contains { $0.original != nil }
@@ -78,12 +78,14 @@ extension DashboardPages {
         guard DiscardedGroup.name(in: group, after: "m-") != nil,
             let count = try number("count", 1...2 * Self.messagesMax)
         else { throw PageError("The form names no messages. Reload the page.") }
-        return Action(target: group, question: question(Self.messages(count)), destination: "/messages") {
+        var action = Action(target: group, question: question(Self.messages(count)), destination: "/messages") {
             try await withMessages { found, broker -> String? in
                 let members = found.messages.filter { $0.group == group }.prefix(count).map(\.message)
                 return members.isEmpty ? nil : try await perform(members, broker)
             }
         }
+        action.change.isAtomic = false
+        return action
     }
 
     private func withMessages<Value: Sendable>(

@@ -39,7 +39,7 @@ extension DashboardPages {
             .notice(
                 Tone(rawValue: alarm.level.rawValue) ?? .note,
                 """
-                <b>\(alarm.text(hiding: settings.hides), max: 600)</b> \(if: !alarm.advice.isEmpty, "<span>→ \(alarm.advice, max: 300)</span>")\
+                <b>\(alarm.text(hiding: access.hides), max: 600)</b> \(if: !alarm.advice.isEmpty, "<span>→ \(alarm.advice, max: 300)</span>")\
                 <a href='\(address(alarm.link.path, alarm.link.query))'>\(alarm.link.title)</a>
                 """)
         }

@@ -114,7 +114,7 @@ extension DashboardPages {
     func cancelRun() -> Action {
         let all = self["all"] == "yes"
         return Action(
-            CancelRun(self["run"], reason: "cancelled by \(user.user == nil ? user.name : "an operator")", all: all),
+            CancelRun(self["run"], reason: "cancelled by \(user.name)", all: all),
             in: operations,
             question: all
                 ? "Cancel the clean-up jobs of this run too?"

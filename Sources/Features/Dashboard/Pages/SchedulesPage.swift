@@ -57,7 +57,7 @@ extension DashboardPages {
         let latest = try await store.latestRuns(ofSchedules: [name])[ExactText(name)] ?? []
         let view = ScheduleView(schedule, runs: latest, in: operations)
         let runs: HTML = "<a class='button' href='\(Self.runsAddress(name))'>Show runs</a>"
-        let personal = settings.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []
+        let personal = access.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []
         let shown = view.facts.filter { !personal.contains($0.0) }
         let facts: HTML = """
             <dl class='facts'>\(for: shown, { "<dt>\($0.0)</dt><dd>\($0.1, max: 300)</dd>" })\
@@ -95,10 +95,11 @@ extension DashboardPages {
             let name: HTML = "\(String(run.run.split(separator: "/").last ?? ""), max: 100)"
             let code: HTML = "\(run.code ?? "", max: 100)"
             let job = run.hasJobs ? run.job : nil
+            let note: HTML = run.code == "key-taken" ? "It created no job." : "Its jobs were deleted."
             return [
                 run.hasJobs
                     ? "<a href='\(address("/run", ["name": run.run]))'>\(name)</a>"
-                    : "\(name)<small>Its jobs were deleted.</small>",
+                    : "\(name)<small>\(note)</small>",
                 .state(run.state.rawValue),
                 job.map { "<a href='\(address("/job", ["id": $0.description]))'>\(code)</a>" }
                     ?? (run.code == nil ? "" : code),
@@ -121,9 +122,7 @@ extension DashboardPages {
     }
 
     private func runButton(_ schedule: CronRecord, isPrimary: Bool = false) -> HTML {
-        // The id changes with each job, so a form that is sent twice creates one job.
-        let id = "dashboard-\((schedule.lastAt ?? schedule.createdAt).filter(\.isNumber))"
-        return button("Run now", "run schedule", ["schedule": schedule.name, "run": id], isPrimary: isPrimary)
+        button("Run now", "run schedule", ["schedule": schedule.name], isPrimary: isPrimary)
     }
 
     private static func next(of schedule: CronRecord) -> HTML {
@@ -155,7 +154,7 @@ extension DashboardPages {
 
     func runSchedule() -> Action {
         Action(
-            RunSchedule(self["schedule"], id: self["run"]), in: operations,
+            RunSchedule(self["schedule"]), in: operations,
             question: "Create a job of this schedule now? Its next tick stays.")
     }
 

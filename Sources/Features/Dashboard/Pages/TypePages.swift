@@ -88,7 +88,7 @@ extension DashboardPages {
     func pause() -> Action {
         // The id of a user stays out of the ledger.
         Action(
-            Pause(self["scope"], reason: user.user == nil ? "by \(user.name)" : nil), in: operations,
+            Pause(self["scope"], reason: "by \(user.name)"), in: operations,
             question: self["scope"] == Pauses.fleet ? "Pause everything? No job starts until you resume." : nil)
     }
 

@@ -53,7 +53,7 @@ extension DashboardPages {
     private func work(of row: FleetFrame.WorkerRow, _ isBrief: Bool) -> HTML {
         let busy = row.record.load.filter { $0.busy > 0 }.map { "\($0.busy) × \($0.name)" }
         // A notice can name a host.
-        let notices = row.notices.filter { !settings.hides(String($0.prefix { $0 != ":" })) }
+        let notices = row.notices.filter { !access.hides(String($0.prefix { $0 != ":" })) }
         let notes = isBrief ? [] : ["serves " + row.record.subsystems.joined(separator: ", ")] + notices
         return """
             \(busy.isEmpty ? "idle" : busy.joined(separator: ", "), max: 200)\

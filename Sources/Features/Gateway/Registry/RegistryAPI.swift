@@ -51,10 +51,10 @@ final class RegistryAPI: Sendable {
         let all = [
             Route(.get, needs: reads, about: .listServices) { try await self.show(nil, $0) },
             Route(.get, "{service}", needs: reads, about: .showService) { try await self.show(Self.service($0), $0) },
-            Route(.put, "{service}/{instance}", needs: writes, about: .putInstance) {
+            Route(.put, "{service}/{instance}", needs: writes, about: .putInstance.changing) {
                 try await self.put(Self.service($0), Self.name($0), $0)
             },
-            Route(.delete, "{service}/{instance}", needs: writes, about: .removeInstance) {
+            Route(.delete, "{service}/{instance}", needs: writes, about: .removeInstance.changing) {
                 try await self.remove(Self.service($0), Self.name($0), $0)
             },
         ]
@@ -83,7 +83,7 @@ final class RegistryAPI: Sendable {
                 known: APISchema.serviceInstance.memberNames)
             let ttl = try fields.integer("ttl_ms", Self.ttlRange) ?? Self.ttlDefault
             let instance = try instance(service, name, fields)
-            let isStored = try await retryingOnce {
+            let isStored = try await call.once(Change("put instance", on: "\(service)/\(name)"), in: store) {
                 try await store.putInstance(
                     instance, ttl: .milliseconds(ttl), owner: call.caller.principal,
                     serviceMax: settings.serviceInstancesMax,
@@ -127,18 +127,15 @@ final class RegistryAPI: Sendable {
 
     private func remove(_ service: String, _ name: String, _ call: HTTPCall) async throws -> Response {
         try checkAccess(to: service, call)
-        _ = try await retryingOnce { try await store.removeInstance(service: service, name: name) }
+        _ = try await call.once(Change("remove instance", on: "\(service)/\(name)"), in: store) {
+            try await store.removeInstance(service: service, name: name)
+        }
         return Response(status: .noContent)
     }
 
     private func checkAccess(to service: String, _ call: HTTPCall) throws(Problem) {
         if service.hasPrefix(ServiceInstance.reservedPrefix) { throw Problem(.forbidden, ServiceInstance.reservedRule) }
         try call.caller.require(Grant("service", service))
-        // An instance must end with its token, and the ledger does not know JWTs.
-        guard call.caller.user == nil else {
-            throw Problem(
-                .forbidden, "a JWT cannot change instances; use: gaia token add NAME --grant service:\(service)")
-        }
     }
 
     // MARK: Reading

@@ -298,6 +298,9 @@ begin
         output = case when output is not null then '{"deleted":true}' end
     -- An erased job is empty already, and its repeats need the payload that its hash stands for.
     where subsystem = 'memory' and key = any (keys) and not erased and not details_removed;
+    -- The jobs that have called them have copies.
+    update gaia.step set output = case state when 'succeeded' then '{"deleted":true}' else gaia.erased_output(state, output) end
+    where child_key = any (keys) and child_subsystem = 'memory' and output is not null;
 
     if the_id is null then
         delete from gaia.memory_user where id = u.id;

@@ -51,6 +51,7 @@ final class ContextAPI: Sendable {
         let owner: WorkerEpoch
         let claim: ClaimID
         let job: JobContext
+        let parent: Job
 
         var wait: Duration { call.wait ?? LimitBound.waitShort }
     }
@@ -62,16 +63,19 @@ final class ContextAPI: Sendable {
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
         let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: Int32(epoch)))
         let claim = try body.claim()
-        guard let job = try await retryingOnce({ try await web.store.context(of: claim, caller) }) else {
-            throw Self.stale(claim)
-        }
-        let request = Request(call: call, body: body, owner: caller.owner, claim: claim, job: job)
+        let (job, parent) = try await claimed(claim, by: caller)
+        let request = Request(call: call, body: body, owner: caller.owner, claim: claim, job: job, parent: parent)
         do {
             let answer =
                 switch verb {
-                case .upstream: try await upstream(request)
+                case .upstream: try await upstream(request, credential)
                 case .enqueue: try await enqueue(request)
-                case .spend: try await spend(request)
+                case .spend:
+                    try await call.once(
+                        Change("spend", on: "") { ($0.scope, $0.isAtomic) = (nil, false) }, in: web.store
+                    ) {
+                        try await spend(request)
+                    }
                 case .lock, .permit: try await take(hold(request, isPermit: verb == .permit), request)
                 case .unlock, .returnPermit: try await release(hold(request, isPermit: verb == .returnPermit))
                 }
@@ -85,6 +89,13 @@ final class ContextAPI: Sendable {
         }
     }
 
+    func claimed(_ claim: ClaimID, by caller: PullCaller) async throws -> (context: JobContext, job: Job) {
+        guard let found = try await retryingOnce({ try await web.store.context(of: claim, caller) }) else {
+            throw Self.stale(claim)
+        }
+        return found
+    }
+
     static func stale(_ claim: ClaimID) -> PullRefusal {
         PullRefusal(
             .staleToken, "this worker does not own \(claim.identity) with token \(claim.token); stop working on it")
@@ -92,7 +103,7 @@ final class ContextAPI: Sendable {
 
     // MARK: Workflows
 
-    private func upstream(_ request: Request) async throws -> String {
+    private func upstream(_ request: Request, _ credential: PullCredential) async throws -> String {
         let (one, from) = try (request.body.identity("job"), request.body.identity("from"))
         guard one == nil || from == nil else { throw InvalidJobDocument("give 'job' or 'from', not both") }
         guard let isFailed = Bool(request.body.json("failed")?.text ?? "false"), !isFailed || (one ?? from) == nil
@@ -116,7 +127,10 @@ final class ContextAPI: Sendable {
                 next = page.dropFirst(Self.resultsPerRead).first?.job
             } while next != nil && results.count < Self.resultsMax && bytes < Self.resultBytesMax
         }
-        let documents = results.map { result in
+        let unreadable = try await web.store.unreadableTypes(of: results.map(\.job), for: job, credential)
+        let documents = try zip(results, unreadable).map { result, hiddenType in
+            // A job that cleans up after failures needs no messages, but a handler cannot do without an output.
+            if let hiddenType, result.output != nil { throw request.call.caller.missing(["read:\(hiddenType)"]) }
             return JSONWriter.object { json in
                 json.member("id", result.job.description)
                 if let state = result.state { json.member("state", state.rawValue) }
@@ -125,7 +139,8 @@ final class ContextAPI: Sendable {
                 if let error = result.error {
                     let inner = JSONWriter.object { inner in
                         inner.member("code", error.code)
-                        inner.member("message", error.message)
+                        inner.member(
+                            "message", hiddenType.map { "(hidden: it needs the grant read:\($0))" } ?? error.message)
                     }
                     json.member("error", json: inner.text)
                 }
@@ -155,11 +170,9 @@ final class ContextAPI: Sendable {
                 "'on_failure' must be true or false, needs 'before', and cannot be combined with 'always'; "
                     + #"in 'after', write {"job": "SUBSYSTEM/KEY", "on_failure": true}"#)
         }
-        let wanted = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
+        let after = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
         try web.unfinished.requireRoom(for: caller)
-        let children = try given.map { try child($0, after: wanted, of: request.claim, caller) }
-        // With a user's token, the keys in it have got the user's prefix.
-        let after = children.first?.after ?? []
+        let children = try given.map { try child($0, after: after, of: request.parent, caller) }
         if let flaw = after.flaw(for: children.map(\.job)) { throw InvalidJobDocument("no job was enqueued: \(flaw)") }
         let refusals = try await retryingOnce { try await web.enqueuer.refusals(of: children) }
         for case (let child, let refusal?) in zip(children, refusals) {
@@ -178,7 +191,7 @@ final class ContextAPI: Sendable {
     }
 
     /// Reads a child, and checks the caller's grants as for any job. Only a child in the job's own subsystem needs none.
-    func child(_ json: RawJSON, after: [Upstream], of parent: ClaimID, _ caller: Caller) throws -> JobDocument {
+    func child(_ json: RawJSON, after: [Upstream], of parent: Job, _ caller: Caller) throws -> JobDocument {
         let document = try JobDocument(compact: json.text[...].utf8)
         if let member = ["delay_ms", "cron", "after"].first(where: { json[$0] != nil }) {
             throw InvalidJobDocument(
@@ -193,7 +206,7 @@ final class ContextAPI: Sendable {
         let isGranted = subsystem == parent.identity.subsystem && !isBuiltIn(subsystem)
         return try web.settings.features.admit(
             JobDocument(job: document.job, payload: document.payload, delay: nil, after: after),
-            from: caller, isGranted: isGranted)
+            from: caller, isGranted: isGranted, parent: parent)
     }
 
     /// Whether a feature brings the subsystem. Its workers do not run the application's own handlers, so they are trusted less.
@@ -220,7 +233,7 @@ final class ContextAPI: Sendable {
     }
 
     private func requireNames(of caller: Caller, in subsystem: String) throws {
-        if isBuiltIn(subsystem) || caller.user != nil { try caller.require(.operate) }
+        if isBuiltIn(subsystem) { try caller.require(.operate) }
     }
 
     private func require(limit name: String, of caller: Caller) throws {

@@ -34,15 +34,20 @@ extension WorkerEpoch {
 }
 
 extension FleetStore {
-    /// The context that a Swift handler would have for this claim. Nil if the worker does not own the job with this token.
+    /// The context that a Swift handler would have for this claim, and the job without its payload. Nil if the worker does not own
+    /// the job with this token.
     ///
     /// - Throws: ``PullRefusal`` unless the credential can act as the worker, and its epoch has not ended.
-    func context(of claim: ClaimID, _ caller: PullCaller) async throws -> JobContext? {
+    func context(of claim: ClaimID, _ caller: PullCaller) async throws -> (context: JobContext, job: Job)? {
         try await refusable([caller.check(), (SQL.contextOfClaim, caller.owner.values(claim))])[1].first.map { row in
-            try JobContext(
+            let context = try JobContext(
                 type: JobType(validating: row.get(0)), key: claim.identity.key,
                 attempt: Int(row.get(1, as: Int32.self)),
                 token: claim.token, subject: row.get(2), traceparent: row.get(3))
+            let (group, run) = (try row.get(4, as: String?.self), try row.get(5, as: String?.self))
+            let job = Job(
+                type: context.type, key: context.key, payload: [], group: group.map { JobGroup($0) }, run: run)
+            return (context: context, job: job)
         }
     }
 

@@ -88,7 +88,10 @@ extension ContextAPI {
             let job = try body.required("job", body.json)
             return Self.response(try await self.call(job, step: name, of: claim, caller, call.caller), name, claim)
         }
-        return Self.response(try await send(write, step: name, of: claim, caller), name, claim)
+        if action != .forget { try web.unfinished.requireRoom(for: call.caller, toCancel: true) }
+        let answer = try await send(write, step: name, of: claim, caller)
+        web.unfinished.add(written: answer.step.utf8.count, to: claim.identity, for: call.caller)
+        return Self.response(answer, name, claim)
     }
 
     /// - Returns: the state of the step, and the step as JSON.
@@ -117,16 +120,17 @@ extension ContextAPI {
         func refused(_ reason: String) -> Problem { Self.invalid("the step '\(name)' cannot call its job: \(reason)") }
         // The ledger makes the key of a child that has none. The checks need one before that.
         let hasKey = job["key"] != nil
+        let parent = try await claimed(claim, by: worker).job
         let document: JobDocument
         do {
-            document = try child(hasKey ? job : job.setting(key: #""call""#), after: [], of: claim, caller)
+            document = try child(hasKey ? job : job.setting(key: #""call""#), after: [], of: parent, caller)
         } catch let error as InvalidJobDocument {
             throw refused(error.description)
         }
         let type = document.job.type
-        // The caller gets the result. A user's keys reach only that user's jobs, and the ledger refuses the job's own key.
+        // The caller gets the result. The ledger refuses the job's own key.
         let isOwn = type.subsystem == claim.identity.subsystem && !isBuiltIn(type.subsystem)
-        let mayBeForeign = hasKey && caller.user == nil && document.job.identity != claim.identity
+        let mayBeForeign = hasKey && document.job.identity != claim.identity
         if !isOwn || mayBeForeign { try caller.require(Grant("read", type.name)) }
         try web.unfinished.requireRoom(for: caller)
         if let reason = try await retryingOnce({ try await web.enqueuer.refusals(of: [document]) })[0] {
@@ -135,7 +139,16 @@ extension ContextAPI {
         let line = hasKey ? document.line : RawJSON(unchecked: document.line).setting(key: nil).text
         do {
             let answer = try await send(.call(document: line), step: name, of: claim, worker)
+            web.unfinished.add(written: answer.step.utf8.count, to: claim.identity, for: caller)
             if let child = RawJSON(unchecked: answer.step)["job"]?.string.flatMap({ JobIdentity($0) }) {
+                // An earlier request can have called another job in this step.
+                if answer.state != "waiting",
+                    let type = try await web.store.unreadableTypes(
+                        of: [child], for: claim.identity, step: name, worker.credential)[
+                            0]
+                {
+                    throw caller.missing(["read:\(type)"])
+                }
                 web.unfinished.add(document.with { $0.key = child.key }, for: caller)
             }
             return answer

@@ -17,7 +17,8 @@ select * from gaia.claim_pulled($1, $2, $3, $4, $5, $6, $7, $8);
 -- The jobs that requests have claimed, as `ClaimedJob` in openapi.json. Without a request: all jobs of the worker, except for claims
 -- that may have ended in a lost commit or have begun a step that must not be repeated. So no token starts a job or such a step twice.
 -- A renewal lists those claims, and the worker releases them.
--- $1 workers, $2 epochs, $3 requests
+-- It leaves out the calls whose children the worker cannot read. If the worker makes such a call again, the error names the grant.
+-- $1 workers, $2 epochs, $3 requests, $4 what each can read, separated by spaces
 select coalesce((
     select array_agg(json_build_object(
         'id', c.subsystem || '/' || c.key, 'token', c.token, 'type', c.type, 'key', c.key, 'payload', c.payload::json,
@@ -27,16 +28,18 @@ select coalesce((
         'traceparent', c.traceparent, 'progress', c.progress - 'at', 'run', c.run,
         'steps', coalesce(case when c.steps > 0 then (
             select json_object_agg(t.name, gaia.pulled_step(t) order by t.number) from gaia.step t
-            where t.key = c.key and t.subsystem = c.subsystem and t.finished_at is not null) end, '{}'),
+            where t.key = c.key and t.subsystem = c.subsystem and t.finished_at is not null
+              and (t.child_key is null or gaia.unreadable_type(
+                string_to_array(r.readable, ' ') || c.subsystem, t.child_subsystem, t.child_key, t.finished_at) is null)) end, '{}'),
         'notes', case when c.subsystem = any (s.choosing)
             then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes', '[]') else '[]' end,
-        'briefing', case when c.subsystem = any (s.choosing) then gaia.pull_briefing(c.key) end
+        'briefing', case when c.subsystem = any (s.choosing) then gaia.pull_briefing(c.key, string_to_array(r.readable, ' ') || c.subsystem) end
     )::text order by c.taken_at, c.priority desc, c.turn)
     from gaia.pull_claim c
     where c.worker = r.worker and c.epoch = r.epoch
       and case when r.request is null then c.steps_started = 0 and not gaia.may_have_ended(c.token)
         else c.request = r.request end), '{}')
-from unnest($1::int8[], $2::int4[], $3::text[]) with ordinality as r (worker, epoch, request, number), (
+from unnest($1::int8[], $2::int4[], $3::text[], $4::text[]) with ordinality as r (worker, epoch, request, readable, number), (
     select jsonb_object_agg(name, claim_limit_ms) as claim_limits, array_agg(name) filter (where has_own_choice) as choosing
     from gaia.pull_subsystem join gaia.subsystem using (name)
 ) s

@@ -2,8 +2,14 @@
 
 -- name: contextOfClaim
 -- A row if this worker owns the job with this token. $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token
-select type, attempt, subject, traceparent from gaia.job
+select type, attempt, subject, traceparent, group_name, run from gaia.job
 where subsystem = $3 and key = $4 and (state, token, worker, epoch) = ('running', $5::int8, $1::int8, $2::int4);
+
+-- name: unreadableTypes
+-- $1 what the worker can read, $2 subsystems, $3 keys; $4 subsystem, $5 key and $6 name of the step that has the copy, or null
+select gaia.unreadable_type($1, n.subsystem, n.key, (select finished_at from gaia.step where subsystem = $4 and key = $5 and name = $6))
+from unnest($2::text[], $3::text[]) with ordinality as n (subsystem, key, number)
+order by number;
 
 -- name: limitOfName
 -- The limit that applies to a name, and for how many ms the name is closed. $1 name

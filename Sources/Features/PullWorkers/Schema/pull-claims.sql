@@ -11,10 +11,10 @@ begin
 end $$;
 
 -- A statement cannot name gaia.own_briefing, which does not exist without such a feature.
-create or replace function gaia.pull_briefing(the_key text) returns json
+create or replace function gaia.pull_briefing(the_key text, readable text[]) returns json
 language plpgsql stable as $$
 begin
-    return gaia.own_briefing(the_key);
+    return gaia.own_briefing(the_key, readable);
 end $$;
 
 -- Whether the claim limit of a job is suspended, because its worker waits for a person. A cancelled job needs no answer.

@@ -11,8 +11,8 @@ begin
     lock table gaia.pull_subsystem in share mode;
     select s.name into pulled from gaia.subsystem s where s.name = any (new.subsystems) and s.is_remote;
     if found then
-        raise exception 'pull workers serve the subsystem %; to switch it to Swift workers: gaia subsystem set % --swift', pulled, pulled
-            using errcode = 'GA007';
+        raise exception 'pull workers serve the subsystem %; to switch it to Swift workers: %', pulled,
+            gaia.shell_command('gaia subsystem set %s --swift', pulled) using errcode = 'GA007';
     end if;
     return new;
 end $$;
@@ -140,11 +140,11 @@ begin
     where not exists (select from gaia.subsystem where name = s and is_remote);
     if found and not exists (select from gaia.subsystem where name = pushed)
         and not exists (select from gaia.worker where pushed = any (subsystems)) then
-        raise exception 'the subsystem % is not set up for pull workers; to add it: gaia subsystem add % --pull', pushed, pushed
-            using errcode = 'GA007';
+        raise exception 'the subsystem % is not set up for pull workers; to add it: %', pushed,
+            gaia.shell_command('gaia subsystem add %s --pull', pushed) using errcode = 'GA007';
     elsif found then
-        raise exception 'Swift workers serve the subsystem %; to switch it: gaia subsystem set % --pull', pushed, pushed
-            using errcode = 'GA007';
+        raise exception 'Swift workers serve the subsystem %; to switch it: %', pushed,
+            gaia.shell_command('gaia subsystem set %s --pull', pushed) using errcode = 'GA007';
     end if;
     if the_types <> '{}' and exists (select from gaia.subsystem where name = any (wanted.subsystems) and has_own_choice) then
         raise exception 'the fleet itself defines the types of one of these subsystems; register without ''types''' using errcode = 'GA006';
@@ -252,8 +252,8 @@ begin
     select t into refused from unnest(check_pull_types.repeatable) t
     where exists (select from gaia.pull_subsystem p where p.name = split_part(t, '.', 1) and not p.repeatable);
     if found then
-        raise exception '% cannot be repeatable, because its subsystem is not; to change that: gaia subsystem set % --repeatable',
-            refused, split_part(refused, '.', 1) using errcode = 'GA006';
+        raise exception '% cannot be repeatable, because its subsystem is not; to change that: %', refused,
+            gaia.shell_command('gaia subsystem set %s --repeatable', split_part(refused, '.', 1)) using errcode = 'GA006';
     end if;
     select s into crowded from unnest(subsystems) s
     where (select count(*) from gaia.job_type where starts_with(name, s || '.')) > types_max;

@@ -95,20 +95,33 @@ extension FleetStore {
         }
         // In a second transaction, so that a process that stops reading a large answer does not keep the backlog locked.
         let lucky = requests.filter { served.contains($0.caller.owner.worker) }
-        for (request, jobs) in zip(lucky, try await claimedJobs(lucky.map { ($0.caller.owner, $0.id) })) {
+        for (request, jobs) in zip(lucky, try await claimedJobs(lucky.map { ($0.caller, $0.id) })) {
             answers[request.caller.owner.worker]?.jobs = jobs
         }
         return requests.map { answers[$0.caller.owner.worker] }
     }
 
     /// The jobs of each request as JSON. Without a request, all jobs of the worker.
-    func claimedJobs(_ requests: [(owner: WorkerEpoch, id: String?)]) async throws -> [[String]] {
+    func claimedJobs(_ requests: [(caller: PullCaller, id: String?)]) async throws -> [[String]] {
         if requests.isEmpty { return [] }
         let values: [PostgresValue] = [
-            .int64Array(requests.map(\.owner.worker)), .int32Array(requests.map(\.owner.epoch)),
+            .int64Array(requests.map(\.caller.owner.worker)), .int32Array(requests.map(\.caller.owner.epoch)),
             .textArray(requests.map(\.id)),
+            .textArray(requests.map { $0.caller.credential.readable.joined(separator: " ") }),
         ]
         return try await pool.execute(SQL.pullJobs, values).map { try $0.get(0, as: [String].self) }
+    }
+
+    /// For each of these jobs: its type, if the worker that runs `job` must not get its output or its error message.
+    func unreadableTypes(
+        of others: [JobIdentity], for job: JobIdentity, step: String? = nil, _ credential: PullCredential
+    ) async throws
+        -> [String?]
+    {
+        let lists = [credential.readable + [job.subsystem], others.map(\.subsystem), others.map(\.key)]
+        let values: [PostgresValue] =
+            lists.map { .textArray($0) } + [.text(job.subsystem), .text(job.key), step.map { .text($0) } ?? .null]
+        return try await retryingOnce { try await pool.execute(SQL.unreadableTypes, values).map { try $0.get(0) } }
     }
 
     /// Chooses the waiting workers whose claim would probably succeed now: about one for each job.

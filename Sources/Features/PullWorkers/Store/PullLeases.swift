@@ -74,13 +74,16 @@ package struct PullCredential: Sendable {
     package let principal: String
     /// Those of its grants `work:`, such as `video`, `video@gpu-1` or `*`.
     package let scopes: [String]
+    /// The jobs whose results it can read: those of its grants `read:`, and the subsystems that its grants `work:` name.
+    let readable: [String]
 
     /// A principal can be the id of a person, so the ledger gets only its hash.
     fileprivate let hash: String
 
-    package init(principal: String, scopes: [String]) {
+    package init(principal: String, scopes: [String], readable: [String] = []) {
         // No worker has a line break in its name, and statements for many requests take one scope per line.
         (self.principal, self.scopes) = (principal, scopes.filter { !$0.utf8.contains(0x0A) })
+        self.readable = readable + scopes.filter { $0 != "*" }.map { String($0.prefix { $0 != "@" }) }
         hash = Digest.sha256(principal)
     }
 
@@ -195,7 +198,7 @@ extension FleetStore {
         }
         let row = try await refusable(statements)[0].only()
         let owner = try WorkerEpoch(worker: row.get(0), epoch: row.get(1))
-        return (owner, try await claimedJobs([(owner, nil)])[0])
+        return (owner, try await claimedJobs([(PullCaller(credential, owner: owner), nil)])[0])
     }
 
     /// Renews a lease. That does not extend the worker's claims.

@@ -192,7 +192,7 @@ extension CodingSession {
             }
             return """
                 No answer yet. Ask the same question again to keep waiting, or do other work: the answer comes with a later \
-                result. Your claim does not expire meanwhile. A person can answer with: gaia session answer '\(await self.name)' TEXT
+                result. Your claim does not expire meanwhile. A person can answer with: \(shell: "gaia session answer \(await self.name) TEXT")
                 """
         }
     }

@@ -326,7 +326,7 @@ exception when data_exception or program_limit_exceeded then
 end $$;
 
 -- `Briefing` in openapi.json. It is bounded, so that it does not fill a model's context.
-create or replace function gaia.own_briefing(the_key text) returns json
+create or replace function gaia.own_briefing(the_key text, readable text[]) returns json
 language plpgsql stable as $$
 begin
     return json_build_object(
@@ -343,7 +343,8 @@ begin
                 order by upstream_subsystem, upstream_key limit 50
             ) d
             left join lateral (
-                select state, case when state <> 'succeeded' then errors -> -1 ->> 'message'
+                select state, case when not gaia.names_job(readable, type, subsystem) then '(hidden: it needs the grant read:' || type || ')'
+                    when state <> 'succeeded' then errors -> -1 ->> 'message'
                     when details_removed then '(retention has removed its output)' else gaia.summary_of(output) end as summary
                 from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
             ) u on true),

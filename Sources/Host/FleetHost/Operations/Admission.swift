@@ -1,4 +1,3 @@
-import Digests
 import FleetBroker
 import FleetDispatcher
 import FleetModel
@@ -9,12 +8,16 @@ import HTTPTypes
 extension Features {
     /// Decides whether a caller can send a job. Every job that comes with a token passes here, by whichever route.
     ///
-    /// - Parameter isGranted: whether a grant of the route replaces `enqueue:TYPE`. It does not in a shared subsystem.
+    /// - Parameters:
+    ///   - isGranted: whether a grant of the route replaces `enqueue:TYPE`. It does not in a shared subsystem.
+    ///   - parent: the running job that sends this one. Only its type, key, group and run are read.
     /// - Returns: the job to enqueue. A user's job has the user as its subject, and keys and groups of the user's own.
-    package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false) throws -> JobDocument {
+    package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false, parent: Job? = nil) throws
+        -> JobDocument
+    {
         let type = document.job.type
         try refuseInternal(type)
-        if caller.confinedUser != nil, isShared(type.subsystem) {
+        if caller.user != nil, isShared(type.subsystem) {
             throw Problem(
                 .forbidden, code: "not_for_users",
                 "\(type.subsystem) does not keep users apart; let your application send \(type) with its own token")
@@ -45,12 +48,7 @@ extension Features {
                 try caller.require(Grant("read", subsystem))
             }
         }
-        let names = [document.job.key, document.job.group?.name].compactMap(\.self)
-        guard names.allSatisfy({ !Caller.isOwnKey($0) || caller.ownKey($0) == $0 }) else {
-            throw Problem(
-                .forbidden, code: "reserved_key",
-                "a key or a group that begins with u-HASH- belongs to one principal; choose another")
-        }
+        try caller.requireNames(of: document.job, parent: parent)
         for feature in on { try feature.admit(document.job, from: caller) }
         return document
     }
@@ -82,7 +80,7 @@ extension Features {
         }
         job.subject = user
         // Shares apply only within a priority, so one user could take all slots.
-        if caller.confinedUser != nil, job.priority > 0 {
+        if job.priority > 0 {
             throw Problem(
                 .forbidden, code: "not_for_users",
                 "a user's jobs cannot go before those of others; use a 'priority' of at most 0")
@@ -114,22 +112,6 @@ extension Features {
     }
 }
 
-extension Caller {
-    /// The key with a prefix that only this principal has, so that it cannot take or probe the keys of others. A key that has the
-    /// prefix stays as it is.
-    package func ownKey(_ key: String) -> String {
-        let prefix = "u-\(Digest.sha256(principal).prefix(32))-"
-        return key.utf8.starts(with: prefix.utf8) ? key : prefix + key
-    }
-
-    /// Whether a key has the prefix of some principal.
-    fileprivate static func isOwnKey(_ key: String) -> Bool {
-        let bytes = key.utf8
-        return bytes.starts(with: "u-".utf8) && bytes.dropFirst(34).first == UInt8(ascii: "-")
-            && bytes.dropFirst(2).prefix(32).allSatisfy { "0123456789abcdef".utf8.contains($0) }
-    }
-}
-
 extension OperationContext {
     /// - Returns: false if only a worker can check the payload.
     @discardableResult
@@ -152,6 +134,7 @@ extension EnqueueResult {
         var problem: Problem =
             switch status {
             case .conflict: Problem(.conflict, "\(reason); choose another key")
+            case .invalid where ownCode != nil: Problem(.conflict, reason)
             case .failed: .unavailable("the job was not enqueued; send the same request again: \(reason)")
             case .unknown: .unavailable(reason)
             case .invalid, .queued, .scheduled, .duplicate: Problem(.unprocessableContent, reason)

@@ -5,7 +5,7 @@ import FleetWeb
 import HTTPTypes
 
 /// Sets where the new jobs of a subsystem wait.
-package struct SetMode: FleetOperation {
+package struct SetMode: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let subsystem, mode: String
         /// False if it had this mode already.
@@ -22,7 +22,7 @@ package struct SetMode: FleetOperation {
         (self.subsystem, self.mode) = (subsystem, mode.rawValue)
     }
 
-    package var change: Change? { Change("set mode", on: subsystem) }
+    package var change: Change { Change("set mode", on: subsystem) }
 
     package func run(in context: OperationContext) async throws -> Answer {
         guard let wanted = SubsystemMode(rawValue: mode) else {
@@ -34,7 +34,7 @@ package struct SetMode: FleetOperation {
             throw Problem(
                 .conflict,
                 "the workers of \(subsystem) pull its jobs over HTTP, which needs the mode fair; "
-                    + "to give it to Swift workers: gaia subsystem set \(subsystem) --swift --mode fifo")
+                    + "to give it to Swift workers: \(shell: "gaia subsystem set \(subsystem) --swift --mode fifo")")
         }
         return Answer(subsystem: subsystem, mode: mode, changed: current.mode != wanted)
     }
@@ -44,20 +44,25 @@ package struct SetMode: FleetOperation {
             throw Problem(
                 .conflict,
                 "the schedule \(schedule) has a priority or a group, which needs the mode fair; "
-                    + "change it, or remove it: gaia cron remove \(schedule)")
+                    + "change it, or remove it: \(shell: "gaia cron remove \(schedule)")")
         }
         if try await store.weights(in: subsystem, atMost: 1).isEmpty { return }
         throw Problem(
             .conflict,
             "subjects of \(subsystem) have weights, which need the mode fair; set them to 1 first. "
-                + "To see them: gaia backlog list \(subsystem)")
+                + "To see them: \(shell: "gaia backlog list \(subsystem)")")
     }
 
     package func outcome(of answer: Answer) -> String? { answer.changed ? "Set the mode to \(mode)." : nil }
 }
 
-/// Sets the share of a subject. The answer is the request.
-package struct SetWeight: FleetOperation {
+/// Sets the share of a subject.
+package struct SetWeight: ChangingOperation {
+    package struct Answer: Codable, Sendable {
+        let subsystem: String
+        let weight: Double
+    }
+
     package static let endpoint = Endpoint(
         .post, "/v1/backlogs/{subsystem}/weights", needs: .grant(.operate), .control,
         "Set the weight of a subject. Every subject starts with the weight 1.",
@@ -74,7 +79,7 @@ package struct SetWeight: FleetOperation {
     }
 
     /// Without the subject, because erasing a person does not reach it there.
-    package var change: Change? { Change("set weight", on: subsystem) }
+    package var change: Change { Change("set weight", on: subsystem) { $0.scope = "weight \(subsystem) \(subject)" } }
 
     package func check(in _: OperationContext) throws {
         try checkSubject(subject)
@@ -85,7 +90,7 @@ package struct SetWeight: FleetOperation {
         )
     }
 
-    package func run(in context: OperationContext) async throws -> SetWeight {
+    package func run(in context: OperationContext) async throws -> Answer {
         let record = try await context.subsystem(subsystem)
         if record.hasOwnChoice, weight != 1 {
             throw Problem(
@@ -93,20 +98,23 @@ package struct SetWeight: FleetOperation {
         }
         if record.mode == .fifo, weight != 1 {
             throw Problem(
-                .conflict, "a weight needs the mode fair; to switch: gaia subsystem set \(subsystem) --mode fair")
+                .conflict,
+                "a weight needs the mode fair; to switch: \(shell: "gaia subsystem set \(subsystem) --mode fair")")
         }
-        if try await context.store.setWeight(weight, of: subject, in: subsystem) { return self }
+        if try await context.store.setWeight(weight, of: subject, in: subsystem) {
+            return Answer(subsystem: subsystem, weight: weight)
+        }
         throw Problem(
             .conflict,
             "\(Format.count(FleetStore.weightsMax)) subjects of \(subsystem) have a weight already; set some to 1 first"
         )
     }
 
-    package func outcome(of _: SetWeight) -> String? { "Set the weight of a subject to \(Format.weight(weight))." }
+    package func outcome(of _: Answer) -> String? { "Set the weight of a subject to \(Format.weight(weight))." }
 }
 
 /// Lets a group go on without the discarded job that blocks it. The answer is the request.
-package struct SkipJob: FleetOperation {
+package struct SkipJob: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/skip", needs: .grant(.operate), .control,
         "Let a group go on without the discarded job that blocks it. The job stays among the discarded jobs.",
@@ -115,7 +123,8 @@ package struct SkipJob: FleetOperation {
 
     package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
 
-    package var change: Change? { Change("skip", on: "\(subsystem)/\(key)") }
+    package var change: Change { Change("skip", on: "\(subsystem)/\(key)") }
+    package var changedJob: JobIdentity? { JobIdentity(subsystem: subsystem, key: key) }
 
     package func run(in context: OperationContext) async throws -> SkipJob {
         let remedy = "to see the jobs that block groups: gaia backlog list"
@@ -191,7 +200,7 @@ package struct BacklogView: Codable, Sendable {
         (subsystem, mode, oldestSeconds) = (name, record.subsystem.mode.rawValue, record.oldestSeconds)
         (waiting, ready, running) = (record.waiting, record.ready, record.running)
         (workers, blockedGroups) = (record.workers, record.blockedGroups)
-        let isHidden = context.hides(name) || context.confinedUser != nil
+        let isHidden = context.access.hides(name)
         subjects = isHidden ? nil : try await store.subjects(in: name, only: subject, atMost: rowsMax)
         blocked = try await store.blockedGroups(in: name, atMost: rowsMax).map { group in
             var group = group

@@ -30,7 +30,8 @@ package struct BulkView: Codable, Sendable {
         case failedJob = "failed_job"
     }
 
-    package init(_ action: BulkAction, in context: OperationContext) {
+    /// - Parameter isStored: whether it is the answer to a change. Erasing a person does not reach those.
+    package init(_ action: BulkAction, in context: OperationContext, isStored: Bool = false) {
         (id, actor, createdAt, verb, state) = (action.id, action.actor, action.createdAt, action.verb, action.state)
         (types, states, leftAlone, isCut) = (action.types, action.states, action.leftAlone, action.isCut)
         (jobs, changed, skipped, failures) = (action.jobs, action.changed, action.skipped, action.failures)
@@ -41,7 +42,9 @@ package struct BulkView: Codable, Sendable {
         let wave = action.state == .running ? action.wave : []
         (waiting, waitsFor) = (wave.count, wave.first)
         var shown = action.filter
-        if shown?.subject.isEmpty == false, action.types.contains(where: context.hides) { shown?.subject = "(hidden)" }
+        if shown?.subject.isEmpty == false, isStored || action.types.contains(where: context.access.hides) {
+            shown?.subject = "(hidden)"
+        }
         filter = shown?.description ?? "(erased)"
     }
 
@@ -99,18 +102,15 @@ package struct BulkView: Codable, Sendable {
 }
 
 extension OperationContext {
-    fileprivate func bulkAction(_ id: String) async throws -> BulkView {
+    fileprivate func bulkAction(_ id: String, isStored: Bool = false) async throws -> BulkView {
         guard id.utf8.count <= 100, !id.utf8.contains(0), let action = try await store.bulkAction(id) else {
             throw Problem(
                 .notFound,
                 "there is no bulk action '\(id.prefix(100))'; only your latest \(BulkAction.runningMax) counts are kept, "
                     + "for an hour, so count the jobs again")
         }
-        return BulkView(action, in: self)
+        return BulkView(action, in: self, isStored: isStored)
     }
-
-    /// Erasing a person does not reach the actors of bulk actions. Activity has the user.
-    fileprivate var bulkActor: String { caller?.user == nil ? actor : "a user" }
 }
 
 /// Counts the jobs for a new bulk action. It changes no job: ``StartBulkAction`` does.
@@ -170,7 +170,7 @@ package struct CountBulkAction: FleetOperation {
         // As for a single job, an operator needs no grant to read it.
         filter.access.seesAll = true
         let id = try await context.store.addBulkAction(
-            verb, on: filter, by: context.bulkActor, includesCleanup: all ?? false, patch: patch, from: from)
+            verb, on: filter, by: context.actor, includesCleanup: all ?? false, patch: patch, from: from)
         return try await context.bulkAction(id)
     }
 }
@@ -203,11 +203,11 @@ package struct ListBulkActions: FleetOperation {
     }
 }
 
-/// Hands a counted action to the leading dispatcher. A repeat changes nothing.
-package struct StartBulkAction: FleetOperation {
+/// Hands a counted action to the leading dispatcher.
+package struct StartBulkAction: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/bulk-actions/{id}/start", needs: .grant(.operate), .bulk,
-        "Act on the jobs that were counted. A cancel also needs `cancel:TYPE` for each type. A repeat changes nothing, and gets 409.",
+        "Act on the jobs that were counted. A cancel also needs `cancel:TYPE` for each type.",
         members: [
             "id": .string(length: 1...Int.max), "limit": .integer("The most jobs to act on.", in: 1...1_000_000_000),
             "past_failures": "Whether a replay goes on if jobs fail again.", "reason": .reason,
@@ -226,7 +226,7 @@ package struct StartBulkAction: FleetOperation {
         (self.id, self.limit, self.pastFailures, self.reason) = (id, limit, pastFailures, reason)
     }
 
-    package var change: Change? { Change("start bulk action", on: id) }
+    package var change: Change { Change("start bulk action", on: id) }
 
     package func check(in context: OperationContext) async throws {
         guard limit ?? 1 > 0 else { throw Problem(.unprocessableContent, "'limit' must be at least 1") }
@@ -246,8 +246,8 @@ package struct StartBulkAction: FleetOperation {
 
     package func run(in context: OperationContext) async throws -> BulkView {
         let isStarted = try await context.store.startBulkAction(
-            id, by: context.bulkActor, atMost: limit, continues: pastFailures ?? false, reason: reason)
-        let action = try await context.bulkAction(id)
+            id, by: context.actor, atMost: limit, continues: pastFailures ?? false, reason: reason)
+        let action = try await context.bulkAction(id, isStored: true)
         if isStarted { return action }
         if action.state != .ready { throw Problem.wrongState("the bulk action \(id) has already been started") }
         throw Problem(
@@ -262,7 +262,7 @@ package struct StartBulkAction: FleetOperation {
 }
 
 /// Lets a replay that has stopped at a failure go on, also past further failures.
-package struct ContinueBulkAction: FleetOperation {
+package struct ContinueBulkAction: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/bulk-actions/{id}/continue", needs: .grant(.operate), .bulk,
         "Go on with a failed replay. It then goes past further failures too.",
@@ -271,14 +271,14 @@ package struct ContinueBulkAction: FleetOperation {
 
     package init(_ id: String) { self.id = id }
 
-    package var change: Change? { Change("continue bulk action", on: id) }
+    package var change: Change { Change("continue bulk action", on: id) }
 
     package func check(in context: OperationContext) async throws { _ = try await context.bulkAction(id) }
 
     package func run(in context: OperationContext) async throws -> BulkView {
         let isStarted = try await context.store.startBulkAction(
-            id, from: .failed, by: context.bulkActor, continues: true)
-        let action = try await context.bulkAction(id)
+            id, from: .failed, by: context.actor, continues: true)
+        let action = try await context.bulkAction(id, isStored: true)
         if isStarted { return action }
         guard action.state == .failed else {
             throw Problem.wrongState("the bulk action \(id) is \(action.state), and only a failed replay can continue")
@@ -289,7 +289,7 @@ package struct ContinueBulkAction: FleetOperation {
     package func outcome(of _: BulkView) -> String? { "The replay continues past failures." }
 }
 
-package struct StopBulkAction: FleetOperation {
+package struct StopBulkAction: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/bulk-actions/{id}/stop", needs: .grant(.operate), .bulk,
         "Stop an action for good. Jobs that it has replayed still run.", members: ["id": .string(length: 1...Int.max)],
@@ -298,7 +298,7 @@ package struct StopBulkAction: FleetOperation {
 
     package init(_ id: String) { self.id = id }
 
-    package var change: Change? { Change("stop bulk action", on: id) }
+    package var change: Change { Change("stop bulk action", on: id) }
 
     package func check(in context: OperationContext) async throws { _ = try await context.bulkAction(id) }
 
@@ -306,7 +306,7 @@ package struct StopBulkAction: FleetOperation {
         guard try await context.store.stopBulkAction(id) else {
             throw Problem.wrongState("the bulk action \(id) has ended, or was never started")
         }
-        return try await context.bulkAction(id)
+        return try await context.bulkAction(id, isStored: true)
     }
 
     package func outcome(of action: BulkView) -> String? { "Stopped. \(action.progress)" }

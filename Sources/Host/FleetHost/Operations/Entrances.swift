@@ -10,9 +10,9 @@ import Hummingbird
 // MARK: HTTP
 
 extension WebContext {
-    package func operations(for call: HTTPCall) -> OperationContext {
+    package func operations(for call: HTTPCall) throws -> OperationContext {
         var context = OperationContext(settings: settings, store: store, caller: call.caller, amqp: configuration.amqp)
-        context.unfinished = unfinished
+        (context.unfinished, context.requestID) = (unfinished, try call.headers.requestID())
         return context
     }
 
@@ -27,7 +27,7 @@ extension WebContext {
         let route = Route(endpoint.method, needs: endpoint.needs, about: Request.about) { call in
             let request = try Request(call, members: members, numbers: numbers)
             do {
-                return try request.response(await retryingOnce { try await request.perform(in: operations(for: call)) })
+                return try request.response(await request.perform(in: operations(for: call)))
             } catch {
                 throw Problem(refusal: error) ?? error
             }
@@ -52,13 +52,14 @@ extension FleetOperation {
                 optional.entries.append(member)
             }
         }
-        return RouteDescription(
+        let about = RouteDescription(
             endpoint.id ?? name.prefix(1).lowercased() + String(name.dropFirst()), endpoint.tag, endpoint.text,
             path: path,
             query: endpoint.hasBody ? [:] : required.adding(optional), required: required.names,
             body: endpoint.hasBody ? .body(required: required, optional: optional) : nil,
             returns: endpoint.returns ?? .of(Answer.self, endpoint.notes), answerHeaders: endpoint.answerHeaders,
             statuses: endpoint.statuses, errors: endpoint.errors)
+        return Self.self is any ChangingOperation.Type ? about.changing : about
     }
 
     /// - Parameters:
@@ -105,17 +106,18 @@ extension FleetConfiguration {
 extension Action {
     /// The page asks the question, and records the change.
     package init(
-        _ request: some FleetOperation, in context: OperationContext, question: String?, destination: String? = nil
+        _ request: some ChangingOperation, in context: OperationContext, question: String?, destination: String? = nil
     ) {
-        self.init(target: request.change?.target ?? "", question: question, destination: destination) {
-            do {
-                try await request.check(in: context)
-                return request.outcome(of: try await request.run(in: context))
-            } catch {
+        self.init(target: request.change.target, question: question, destination: destination) {
+            do { return request.outcome(of: try await request.run(in: context)) } catch {
                 guard let problem = Problem(refusal: error) else { throw error }
                 if problem.code == Problem.wrongStateCode { return nil }
                 throw problem
             }
+        }
+        change = request.change
+        check = { change in
+            do { try await request.prepare(&change, in: context) } catch { throw Problem(refusal: error) ?? error }
         }
     }
 }

@@ -79,7 +79,8 @@ private struct JobFinder {
         var found: [JobExplanation] = []
         for record in records {
             guard let diagnostics = try await context.store.diagnostics(of: record.identity) else { continue }
-            found.append(try await explainer(hidesMessages: context.hides(record.type)).explain(record, diagnostics))
+            found.append(
+                try await explainer(hidesMessages: context.access.hides(record.type)).explain(record, diagnostics))
         }
         found += try await parked(in: records.filter { $0.state == JobState.queued.rawValue }.map(\.identity.subsystem))
         answer.explanations = found + answer.explanations
@@ -117,13 +118,11 @@ private struct JobFinder {
         let explanations = messages.map { message in
             let name = message.identity.map { "\($0)" } ?? message.key ?? key
             // A message without a valid type, such as an enqueue request, can contain jobs of any type.
-            let isHidden =
-                message.identity == nil
-                ? context.confinedUser != nil || !context.has(Grant("read", "*")) : context.hides(message.type)
+            let isHidden = context.access.hides(message.identity == nil ? "*" : message.type)
             return JobExplanation(
                 job: name, cause: message.reason,
                 sentence: "A message with this key was dead-lettered (\(message.reason))"
-                    + "\(isHidden ? "" : ": \(message.explanation)"). To see it: gaia dead show \(name)",
+                    + "\(isHidden ? "" : ": \(message.explanation)"). To see it: \(shell: "gaia dead show \(name)")",
                 timeline: [])
         }
         return ExplainJob.Answer(explanations: explanations, notes: found.gaps)

@@ -11,7 +11,7 @@ import Hummingbird
 ///
 /// ```
 ///  command ── perform ─┬─ GAIA_URL and GAIA_TOKEN ──▶ route ─┐
-///                      └─────────────────────────────────────┼─▶ check ─▶ Activity ─▶ run ─▶ Answer
+///                      └─────────────────────────────────────┼─▶ check ─▶ run ─▶ Answer
 ///  page ───── Action ────────────────────────────────────────┘
 /// ```
 ///
@@ -20,38 +20,70 @@ package protocol FleetOperation: Codable, Sendable {
     associatedtype Answer: Codable & Sendable
 
     static var endpoint: Endpoint { get }
-    /// Its line under Activity. Nil if it only reads.
-    var change: Change? { get }
     /// Refuses a request before it is recorded, for example because a grant for its target is missing.
     func check(in context: OperationContext) async throws
-    /// It must be safe to repeat.
     func run(in context: OperationContext) async throws -> Answer
-    /// What has happened, in a sentence. Nil if nothing was changed.
-    func outcome(of answer: Answer) -> String?
+    /// Checks the request and runs it. Do not implement this.
+    func perform(in context: OperationContext) async throws -> Answer
     /// The default is 200 with the answer as JSON.
     func response(_ answer: Answer) throws -> Response
 }
 
+/// An operation that changes something. It runs once for each request id, in one transaction with its line under Activity: see
+/// `FleetStore.once`. Its answer is stored for repeats, so it must have no content of a job and no personal data.
+package protocol ChangingOperation: FleetOperation {
+    var change: Change { get }
+    /// The job that it changes, as the caller has named it. Then changes to the job and to its run keep their order.
+    var changedJob: JobIdentity? { get }
+    /// What has happened, in a sentence. Nil if nothing was changed.
+    func outcome(of answer: Answer) -> String?
+}
+
 extension FleetOperation {
-    package var change: Change? { nil }
     package func check(in _: OperationContext) async throws {}
-    package func outcome(of _: Answer) -> String? { "Done." }
     package func response(_ answer: Answer) throws -> Response { .json(.ok, try Self.json(answer)) }
 
     package static func json(_ answer: Answer) throws -> [UInt8] {
         Array(try ((answer as? RawJSON)?.text ?? PayloadCoding.encode(answer)).utf8)
     }
 
-    /// Checks the request, records a change, and runs it.
-    package func perform(in context: OperationContext) async throws -> Answer {
-        try await check(in: context)
-        // What users do with their own jobs is the traffic of an application, and would put their ids on record.
-        guard let change, context.confinedUser == nil, !change.isTraffic || context.has(.operate) else {
+    package func perform(in context: OperationContext) async throws -> Answer { try await checkAndRun(in: context) }
+
+    fileprivate func checkAndRun(in context: OperationContext) async throws -> Answer {
+        try await retryingOnce {
+            try await check(in: context)
             return try await run(in: context)
         }
-        return try await context.store.record(change, by: context.actorAndEntrance, outcome: outcome) {
-            try await run(in: context)
+    }
+}
+
+extension ChangingOperation {
+    package var changedJob: JobIdentity? { nil }
+    package func outcome(of _: Answer) -> String? { "Done." }
+
+    package func perform(in context: OperationContext) async throws -> Answer {
+        var request = context.request(content: try PayloadCoding.encode(self))
+        request.isFromOperator = context.has(.operate)
+        if change.isTraffic, !request.isFromOperator {
+            if context.requestID == nil { return try await checkAndRun(in: context) }
+            request.actor = nil
         }
+        func attempt() async throws -> Answer {
+            try await context.store.perform(
+                change, for: request, check: { try await prepare(&$0, in: context) }, problem: { Problem(refusal: $0) },
+                outcome: outcome
+            ) { _ in try await run(in: context) }
+        }
+        // The store repeats only atomic changes. A second try starts from the beginning, because it can be late by now.
+        return try await change.isAtomic ? attempt() : retryingOnce(attempt)
+    }
+
+    /// Checks the request, and completes the scope of its change.
+    func prepare(_ change: inout Change, in context: OperationContext) async throws {
+        try await check(in: context)
+        guard let changedJob else { return }
+        let (identity, record) = try await context.job(changedJob.subsystem, changedJob.key)
+        (change.job, change.scope, change.parent) = (identity, identity.description, record?.run.map { "run \($0)" })
     }
 }
 
@@ -103,74 +135,59 @@ package struct OperationContext: Sendable {
     private let broker: AMQPConfiguration?
     /// Only for requests to the API.
     var unfinished: UnfinishedJobs?
-    /// Only for pages. They hide their hidden types also from callers who can read them.
-    package var pages: PageSettings?
+    /// Only for requests to the API that have one.
+    var requestID: ChangeID?
+    package var access = JobAccess.trusted
 
     package init(settings: FleetConfiguration, store: FleetStore, caller: Caller?, amqp: AMQPConfiguration? = nil) {
         (self.settings, self.store, self.caller, broker) = (settings, store, caller, amqp)
+        if let caller { access = settings.access(of: caller) }
     }
 
     /// Who asks, for people.
-    package var actor: String { caller.map { $0.user == nil ? $0.name : $0.principal } ?? FleetStore.commandActor }
-
-    fileprivate var actorAndEntrance: String { caller == nil ? actor : "\(actor) (API)" }
-
-    /// Shows a change under Activity that has already happened.
-    package func record(_ change: Change, outcome: String) async throws {
-        try await store.record(change, by: actorAndEntrance, outcome: { _ in outcome }) {}
-    }
-
-    package var confinedUser: String? { caller?.confinedUser }
+    package var actor: String { caller?.name ?? ChangeRequest.command }
+    package var user: String? { caller?.user }
 
     package func amqp() throws -> AMQPConfiguration { try broker ?? settings.amqp("gaia") }
-
     package func has(_ grant: Grant) -> Bool { caller?.has(grant) ?? true }
     package func require(_ grant: Grant) throws { try caller?.require(grant) }
 
-    /// Whether the caller must not see the payloads, outputs and error messages of others' jobs of a type or a subsystem.
-    package func hides(_ type: String) -> Bool {
-        if let pages { return pages.hides(type) }
-        guard let caller, confinedUser != nil || !caller.has(Grant("read", type)) else { return false }
-        // The process has checked these settings when it started.
-        guard let pages = try? settings.settings(PageSettings.self) else { return true }
-        return pages.hiding(settings.features.all.flatMap(\.privateTypes), from: caller).hides(type)
+    package func request(content: String) -> ChangeRequest {
+        // What users do with their own jobs is the traffic of an application, and would put their ids on record.
+        let actor = user != nil ? nil : caller == nil ? actor : "\(actor) (API)"
+        return ChangeRequest(
+            requestID ?? .untimed(), from: caller?.principal ?? ChangeRequest.command, actor: actor, content: content)
     }
 }
 
-/// A line under Activity.
-package struct Change: Sendable {
-    let verb, target: String
-    let isTraffic: Bool
-
-    /// - Parameter isTraffic: whether applications do this all the time. Then it is recorded only for operators.
-    package init(_ verb: String, on target: String, isTraffic: Bool = false) {
-        (self.verb, self.target, self.isTraffic) = (verb, target, isTraffic)
+extension FleetConfiguration {
+    /// What a caller can see of jobs, over HTTP and in events.
+    package func access(of caller: Caller, isPage: Bool = false) -> JobAccess {
+        var pages = PageSettings()
+        // The process has checked these settings when it started.
+        do { pages = try settings(PageSettings.self) } catch { pages.hiddenTypes = ["all"] }
+        var access = pages.access(of: caller, privateTypes: features.all.flatMap(\.privateTypes), isPage: isPage)
+        access.internalTypes = features.all.flatMap(\.internalTypes)
+        access.keyPrefix = caller.user.map { _ in caller.ownKey("") }
+        return access
     }
 }
 
 extension FleetStore {
-    static let commandActor = "command"
-
-    /// Shows under Activity what a command does that is not a ``FleetOperation``.
+    /// Shows under Activity what a command does that is not a ``FleetOperation``. A request that was sent earlier cannot undo it.
     @discardableResult
     package func recordCommand<Value>(
         _ verb: String, on target: String, _ body: () async throws -> Value
     ) async throws -> Value {
-        try await record(Change(verb, on: target), by: Self.commandActor, outcome: { _ in "Done." }, body)
-    }
-
-    /// The line is written first, so no change is missing if the process dies. Its outcome then stays unknown.
-    fileprivate func record<Value>(
-        _ change: Change, by actor: String, outcome: (Value) -> String?, _ body: () async throws -> Value
-    ) async throws -> Value {
-        let target = String(String.UnicodeScalarView(change.target.unicodeScalars.prefix(300).filter { $0 != "\0" }))
-        let id = try await beginAction(change.verb, on: target, by: actor)
-        let value: Value
-        do { value = try await body() } catch {
-            if Problem(refusal: error)?.status.kind == .clientError { try await endAction(id, outcome: "Refused.") }
-            throw error
+        var value: Value?
+        let request = ChangeRequest(.untimed(), from: ChangeRequest.command, actor: ChangeRequest.command, content: "")
+        _ = try await perform(
+            Change(verb, on: target) { $0.isAtomic = false }, for: request, problem: { Problem(refusal: $0) }
+        ) { _ in
+            value = .some(try await body())
+            return true
         }
-        try await endAction(id, outcome: outcome(value) ?? "Nothing was changed.")
+        guard let value else { preconditionFailure("a new request id has no earlier answer") }
         return value
     }
 }

@@ -7,7 +7,7 @@ import HTTPTypes
 import Hummingbird
 
 /// Erases a person everywhere: see docs/how-to/erasing.md. The id is in the body, because proxies log paths.
-package struct ForgetPerson: FleetOperation {
+package struct ForgetPerson: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let complete: Bool
         package let stores: [Erasure]
@@ -17,7 +17,7 @@ package struct ForgetPerson: FleetOperation {
         }
     }
 
-    package static let grant = GrantKind("forget", help: "Erase a person's data.", roles: [.operator])
+    package static let grant = GrantKind("forget", help: "Erase a person's data.", roles: [.operator], isForUsers: true)
     package static let endpoint = Endpoint(
         .post, "/v1/forget", needs: .grant(grant.whole), .people,
         "Erase a person's data, and cancel their jobs from now on.", id: "forget",
@@ -35,9 +35,11 @@ package struct ForgetPerson: FleetOperation {
 
     package init(_ person: String) { self.person = person }
 
-    package var change: Change? { Change("forget", on: "a person") }
+    package var change: Change {
+        Change("forget", on: "a person") { ($0.scope, $0.isAtomic) = ("person \(person)", false) }
+    }
 
-    package func check(in _: OperationContext) throws { try requirePerson(person) }
+    package func check(in context: OperationContext) throws { try context.require(person: person) }
 
     package func run(in context: OperationContext) async throws -> Answer {
         let store = context.store
@@ -80,12 +82,10 @@ package struct ForgetPerson: FleetOperation {
     private func eraseLedger(_ store: FleetStore) async throws -> [Erasure] {
         let schedules = try await store.eraseSchedules()
         let jobs = try await store.eraseJobs(of: person, patience: Self.patience)
-        let actions = try await store.eraseActions(by: ["user:\(person)", "user:\(person) (API)"])
         let locked = Erasure("ledger", .stays, "jobs that another transaction keeps locked (\(jobs.locked))")
         return [
             Erasure("ledger", .removed, "contents of jobs, or the person's entries in them", count: jobs.erased),
             Erasure("ledger", .removed, "schedules, or the person's entries in them", count: schedules),
-            Erasure("ledger", .removed, "names under Activity", count: actions),
         ] + (jobs.locked > 0 ? [locked] : [])
     }
 
@@ -125,7 +125,7 @@ package struct ForgetPerson: FleetOperation {
 }
 
 /// Accepts data about an erased person again.
-package struct LiftErasure: FleetOperation {
+package struct LiftErasure: ChangingOperation {
     package struct Answer: Codable, Sendable {
         /// False if the person was not erased.
         package let lifted: Bool
@@ -140,9 +140,9 @@ package struct LiftErasure: FleetOperation {
 
     package init(_ person: String) { self.person = person }
 
-    package var change: Change? { Change("lift erasure", on: "a person") }
+    package var change: Change { Change("lift erasure", on: "a person") { $0.scope = "person \(person)" } }
 
-    package func check(in _: OperationContext) throws { try requirePerson(person) }
+    package func check(in context: OperationContext) throws { try context.require(person: person) }
 
     package func run(in context: OperationContext) async throws -> Answer {
         Answer(lifted: try await context.store.liftErasure(of: person))
@@ -151,8 +151,11 @@ package struct LiftErasure: FleetOperation {
     package func outcome(of answer: Answer) -> String? { answer.lifted ? "Done." : nil }
 }
 
-private func requirePerson(_ id: String) throws {
-    if id.isEmpty || Job.flaw(inShortText: id) != nil {
-        throw ProcessFailure(.usage, "the id of a person must have 1 to 255 bytes, and no NUL")
+extension OperationContext {
+    fileprivate func require(person id: String) throws {
+        if id.isEmpty || Job.flaw(inShortText: id) != nil {
+            throw ProcessFailure(.usage, "the id of a person must have 1 to 255 bytes, and no NUL")
+        }
+        try caller?.require(person: id)
     }
 }

@@ -10,15 +10,14 @@ import PostgresClient
 extension OperationContext {
     /// Finds the job that the caller means. A user's key names that user's own job first, and else a job with the user as its subject.
     ///
-    /// - Parameter toChange: the grant `view` shows a user the jobs of others, as the pages do, but not for a change.
     /// - Returns: no record if there is none, or if the caller cannot reach it. The caller cannot tell which.
-    package func job(_ subsystem: String, _ key: String, toChange: Bool = false) async throws -> (
+    package func job(_ subsystem: String, _ key: String) async throws -> (
         identity: JobIdentity, record: JobRecord?
     ) {
         try Self.check(subsystem: subsystem)
         if let flaw = Job.flaw(inKey: key) { throw Problem.badRequest(flaw) }
-        let record = try await jobs(key, in: subsystem).first { !toChange || owns($0) }
-        let absent = JobIdentity(subsystem: subsystem, key: confinedUser == nil ? key : ownKey(key) ?? key)
+        let record = try await jobs(key, in: subsystem).first
+        let absent = JobIdentity(subsystem: subsystem, key: ownKey(key) ?? key)
         return (record?.identity ?? absent, record)
     }
 
@@ -31,43 +30,31 @@ extension OperationContext {
 
     private func jobs(_ key: String, in subsystem: String?) async throws -> [JobRecord] {
         for key in [ownKey(key), key].compactMap(\.self) where !key.utf8.contains(0) {
-            let found = try await store.job(key, subsystem: subsystem).filter { has(.view) || owns($0) }
-            if !found.isEmpty { return found.map(shown) }
+            let found = try await store.job(key, subsystem: subsystem, for: access)
+            if !found.isEmpty { return found }
         }
         return []
-    }
-
-    /// Whether the caller's grants `read:`, `cancel:` and `signal:` hold for this job.
-    private func owns(_ job: JobRecord) -> Bool {
-        guard let user = confinedUser else { return true }
-        return job.subject.map { ExactText($0) } == ExactText(user) && !settings.features.isInternal(job.type)
     }
 
     /// The jobs with a key that the caller can see. `SUBSYSTEM/KEY` works too, as status and logs print it.
     func jobs(named key: String, in subsystem: String?) async throws -> [JobRecord] {
         if let subsystem { try Self.check(subsystem: subsystem) }
-        func visible(_ records: [JobRecord]) -> [JobRecord] {
-            records.filter { has(.view) || has(Grant("read", $0.type)) }
+        var (key, subsystem) = (key, subsystem)
+        // This reading comes first. Otherwise a job with the key `shop/order-7` would get the commands that are meant for that job.
+        if subsystem == nil, let job = JobIdentity(key), JobType.isSubsystem(job.subsystem) {
+            let known = try await store.knownTypes().subsystems
+            if try await known.contains(job.subsystem) ? true : jobs(key, in: nil).isEmpty {
+                (key, subsystem) = (job.key, job.subsystem)
+            }
         }
-        let found = visible(try await jobs(key, in: subsystem))
-        guard found.isEmpty, subsystem == nil, let job = JobIdentity(key) else { return found }
-        return visible(try await jobs(job.key, in: job.subsystem))
+        return try await jobs(key, in: subsystem).filter { $0.level > .nothing }
     }
 
     /// The filter with these ``JobFilter/fields``. It matches only jobs that the caller can read one by one.
     package func filter(_ fields: [String: String]) throws -> JobFilter {
         var filter: JobFilter
         do { filter = try JobFilter(fields: fields) } catch { throw Problem.badRequest(error.description) }
-        guard let caller else { return filter }
-        let hidden =
-            try pages?.hiddenTypes
-            ?? settings.settings(PageSettings.self).hiddenTypes + settings.features.all.flatMap(\.privateTypes)
-        filter.access.readable = pages == nil ? caller.scopes(of: "read") : []
-        filter.access.user = confinedUser
-        filter.access.keyPrefix = confinedUser == nil ? nil : ownKey("")
-        filter.access.internalTypes = settings.features.all.flatMap(\.internalTypes)
-        filter.access.seesAll = has(.view)
-        filter.access.hidden = hidden.map { $0 == "all" ? "*" : $0 }
+        filter.access = access
         return filter
     }
 
@@ -77,50 +64,43 @@ extension OperationContext {
         try require(Grant(kind, JobType.isSubsystem(subsystem) ? subsystem : "*"))
     }
 
-    /// Whether the caller has the grant `read` for this job. Others are viewers, who do not see its credential headers.
-    private func reads(_ record: JobRecord) -> Bool { owns(record) && has(Grant("read", record.type)) }
-
-    /// The record as the caller sees it. Only callers with `read` can change a payload, so a mask is never stored.
-    package func shown(_ record: JobRecord) -> JobRecord { reads(record) ? record : record.masked }
-
-    /// One page of a job's steps, without credential headers for viewers.
-    package func steps(of record: JobRecord, named name: String? = nil, after: Int = 0, atMost count: Int = 500)
-        async throws
-        -> (steps: [StepRecord], next: Int?)
-    {
-        let page = try await store.steps(of: record.identity, named: name, after: after, atMost: count)
-        return reads(record) ? page : (page.steps.map { $0.changingOutput(\.masked) }, page.next)
-    }
-
-    /// Whether the caller can see the job's payload, its results and its error messages.
-    func showsContent(of record: JobRecord) -> Bool { reads(record) || !hides(record.type) }
-
-    /// ``JobRecord/document``, without what the caller must not see.
-    func document(of record: JobRecord) -> RawJSON {
-        var record = record
-        let isShown = showsContent(of: record)
-        if !isShown { record.summary.changeValues { _ in nil } }
-        let whole = RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))
-        if isShown { return whole }
-        let hidden = [
-            "payload", "output", "errors", "progress", "subject", "group", "producer", "reply_to", "correlation_id",
-        ]
-        let json = JSONWriter.object { json in
-            for (name, value) in whole.members ?? [] where !hidden.contains(name) {
-                json.member(named: name, json: value.text)
-            }
-        }
-        return RawJSON(unchecked: json.text)
+    /// Requires the grant `read` for a job, unless the caller sees this much of it anyway.
+    package func require(_ level: JobAccess.Level, of record: JobRecord) throws {
+        if record.level < level, let caller { throw caller.missing([Grant("read", record.type).description]) }
     }
 }
 
+/// The state of a job after a change.
+package struct ChangedJob: Codable, Sendable {
+    package let subsystem, key, state: String
+    /// Its first step that is `started`, and so must be resolved next.
+    package let step: String?
+
+    /// - Parameter record: the job before the change.
+    init(_ record: JobRecord, in context: OperationContext) async throws {
+        let job = try await context.job(record.identity.subsystem, record.identity.key).record ?? record
+        (subsystem, key, state) = (job.identity.subsystem, job.identity.key, job.state)
+        step = job.summary.steps.first(where: \.isStarted)?.name
+    }
+}
+
+extension APISchema {
+    static let changedJob = APISchema.of(
+        ChangedJob.self,
+        ["state": .jobState, "step": "The first step that is `started`, and so must be resolved next."]
+    ).named("ChangedJob")
+}
+
 extension JobRecord {
+    fileprivate var json: RawJSON { RawJSON(unchecked: String(decoding: document, as: UTF8.self)) }
+
     /// An empty list would say that the job had no steps, or has logged nothing.
     func requireDetails() throws {
         guard areDetailsRemoved else { return }
         throw Problem(
             .gone, code: "details_removed",
-            "retention has removed the steps and the log of \(identity); for its outcome: gaia job show \(identity)")
+            "retention has removed the steps and the log of \(identity); for its outcome: \(shell: "gaia job show \(identity)")"
+        )
     }
 }
 
@@ -144,8 +124,8 @@ package struct ShowJob: FleetOperation {
                 .notFound,
                 "no job has this key yet; a job that was just enqueued is unknown until a worker gets it: use 'wait'")
         }
-        if !context.has(.view) { try context.require(Grant("read", record.type)) }
-        return context.document(of: record)
+        try context.require(.outline, of: record)
+        return record.json
     }
 }
 
@@ -166,11 +146,11 @@ package struct FindJobs: FleetOperation {
     package init(_ key: String, in subsystem: String?) { (self.key, self.subsystem) = (key, subsystem) }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        Answer(jobs: try await context.jobs(named: key, in: subsystem).map(context.document))
+        Answer(jobs: try await context.jobs(named: key, in: subsystem).map(\.json))
     }
 }
 
-package struct CancelJob: FleetOperation {
+package struct CancelJob: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let subsystem, key: String
         /// A ``CancelAnswer``, but never `finished`.
@@ -195,17 +175,18 @@ package struct CancelJob: FleetOperation {
         (subsystem, key, self.reason) = (job.subsystem, job.key, reason)
     }
 
-    package var change: Change? { Change("cancel", on: "\(subsystem)/\(key)") }
+    package var change: Change { Change("cancel", on: "\(subsystem)/\(key)") }
+    package var changedJob: JobIdentity? { JobIdentity(subsystem: subsystem, key: key) }
 
     package func check(in context: OperationContext) async throws {
         try context.require("cancel", within: subsystem)
         if let reason, reason.unicodeScalars.count > Self.reasonMax || reason.utf8.contains(0) {
             throw Problem.badRequest("a reason can have at most \(Self.reasonMax) characters, and no NUL")
         }
-        let record = try await context.job(subsystem, key, toChange: true).record
+        let record = try await context.job(subsystem, key).record
         if let record { return try context.require(Grant("cancel", record.type)) }
         // The ledger keeps the request for a week, and applies it to a job of any type. Users are too many for that.
-        guard context.confinedUser == nil else {
+        guard context.user == nil else {
             throw Problem(.notFound, "you have no job with this key yet; if you have just enqueued it, try again soon")
         }
         try context.require(Grant("cancel", subsystem))
@@ -218,10 +199,10 @@ package struct CancelJob: FleetOperation {
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        let job = try await context.job(subsystem, key, toChange: true).identity
+        let job = try await context.job(subsystem, key).identity
         let answer = try await context.store.cancel(job, reason: reason ?? "cancelled over HTTP")
         guard answer != .finished else {
-            throw Problem.wrongState("\(job) has already finished; to see its result: gaia job show \(job)")
+            throw Problem.wrongState("\(job) has already finished; to see its result: \(shell: "gaia job show \(job)")")
         }
         if answer == .noted, let caller = context.caller { context.unfinished?.add(job, for: caller) }
         return Answer(subsystem: job.subsystem, key: job.key, outcome: answer.rawValue)
@@ -237,8 +218,8 @@ package struct CancelJob: FleetOperation {
     }
 }
 
-/// Runs a discarded job again. The answer is its record.
-package struct ReplayJob: FleetOperation {
+/// Runs a discarded job again.
+package struct ReplayJob: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate), .jobs,
         "Run a discarded job again. It keeps its key, its errors and its steps, and starts at attempt 1. With a changed payload and without `from`, all steps run again. To change the payload, you also need `enqueue:TYPE` and `read:TYPE`.",
@@ -249,7 +230,7 @@ package struct ReplayJob: FleetOperation {
             "from": "This step and all later ones run again. If the job does not have it, the answer is 409.",
             "token": .integer(
                 "The `token` of the record. If the job has run since, the answer is 409.", in: 0...(1 << 53) - 1),
-        ], returns: .jobRecord, errors: [404, 409])
+        ], returns: .changedJob, errors: [404, 409])
     let subsystem, key: String
     let payload, patch: RawJSON?
     let from: String?
@@ -266,9 +247,10 @@ package struct ReplayJob: FleetOperation {
         (subsystem, key, self.payload, self.patch, self.token) = (job.subsystem, job.key, payload, patch, token)
     }
 
-    package var change: Change? { Change("replay", on: "\(subsystem)/\(key)") }
+    package var change: Change { Change("replay", on: "\(subsystem)/\(key)") }
+    package var changedJob: JobIdentity? { JobIdentity(subsystem: subsystem, key: key) }
 
-    package func run(in context: OperationContext) async throws -> RawJSON {
+    package func run(in context: OperationContext) async throws -> ChangedJob {
         guard let record = try await context.job(subsystem, key).record else {
             throw Problem(
                 .notFound,
@@ -283,9 +265,10 @@ package struct ReplayJob: FleetOperation {
             let cause =
                 record.state == JobState.discarded.rawValue
                 ? "has run again since" : "is \(record.state), and only a discarded job can be replayed"
-            throw Problem.wrongState("\(record.identity) \(cause); see: gaia job explain \(record.identity)")
+            throw Problem.wrongState(
+                "\(record.identity) \(cause); see: \(shell: "gaia job explain \(record.identity)")")
         }
-        return context.document(of: try await context.job(subsystem, key).record ?? record)
+        return try await ChangedJob(record, in: context)
     }
 
     private func changedPayload(of record: JobRecord, _ context: OperationContext) async throws -> String? {
@@ -296,7 +279,7 @@ package struct ReplayJob: FleetOperation {
         // Another payload makes it another job.
         let type = try JobType(validating: record.type)
         try context.require(Grant("enqueue", type.name))
-        try context.require(Grant("read", type.name))
+        try context.require(.whole, of: record)
         try context.settings.features.refuseInternal(type)
         let json: RawJSON
         do { json = try payload.map { try RawJSON($0.text) } ?? RawJSON(record.payload).setting(given) } catch {
@@ -314,7 +297,7 @@ package struct ReplayJob: FleetOperation {
         return json.text
     }
 
-    package func outcome(of _: RawJSON) -> String? {
+    package func outcome(of _: ChangedJob) -> String? {
         payload ?? patch == nil ? "The job was replayed." : "The job was replayed with a new payload."
     }
 }
@@ -377,8 +360,6 @@ package struct ListFailures: FleetOperation {
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        // Messages can be about the jobs of other users.
-        if context.confinedUser != nil { try context.require(.operate) }
         let (offset, limit) = (offset ?? 0, limit ?? 50)
         guard (0...Self.offsetMax).contains(offset), (1...Self.limitMax).contains(limit) else {
             throw Problem(
@@ -399,7 +380,7 @@ package struct ListFailures: FleetOperation {
             groups[0].subgroups = try await context.store.discardedGroups(of: groups[0].name, atMost: limit)
         }
         return Answer(
-            groups: groups.prefix(limit).map { Group($0, isHidden: context.hides($0.type)) },
+            groups: groups.prefix(limit).map { Group($0, isHidden: context.access.hides($0.type)) },
             next: groups.count > limit ? offset + limit : nil)
     }
 }

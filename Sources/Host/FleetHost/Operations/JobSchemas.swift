@@ -216,6 +216,8 @@ extension APISchema {
                 "`started`: it must not be repeated, and has no result."), "started_at": .string(),
         ],
         optional: [
+            "output_hidden": .boolean(
+                "It has an output that you cannot see. That of a call also needs the right to see the child."),
             "signal": .string(), "child": .string("The job that it calls, as SUBSYSTEM/KEY."), "until": .string(),
             "finished_at": .string(),
             "output": .any("The result, the payload of the signal, or the output or the error of the child."),

@@ -60,7 +60,7 @@ package struct ListLimits: FleetOperation {
 }
 
 /// Adds or changes a limit. A nil keeps that part, and 0 removes it. The answer is the limit as it is then.
-package struct SetLimit: FleetOperation {
+package struct SetLimit: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let name: String
         package let rate, burst: Double?
@@ -84,7 +84,7 @@ package struct SetLimit: FleetOperation {
         (self.name, self.rate, self.burst, self.concurrency) = (name, rate, burst, concurrency)
     }
 
-    package var change: Change? { Change("set limit", on: name) }
+    package var change: Change { Change("set limit", on: name) }
 
     package func check(in _: OperationContext) throws {
         try checkLimit(name)
@@ -116,7 +116,7 @@ package struct SetLimit: FleetOperation {
     }
 }
 
-package struct RemoveLimit: FleetOperation {
+package struct RemoveLimit: ChangingOperation {
     package static let endpoint = Endpoint(
         .delete, "/v1/limits/{name}", needs: .grant(.operate), .control, "Remove a limit.",
         members: ["name": .limitName], returns: .changed, errors: [404])
@@ -124,7 +124,7 @@ package struct RemoveLimit: FleetOperation {
 
     package init(_ name: String) { self.name = name }
 
-    package var change: Change? { Change("remove limit", on: name) }
+    package var change: Change { Change("remove limit", on: name) }
     package func check(in _: OperationContext) throws { try checkLimit(name) }
 
     package func run(in context: OperationContext) async throws -> Changed {
@@ -136,7 +136,7 @@ package struct RemoveLimit: FleetOperation {
 }
 
 /// Stops all use of a name for a while.
-package struct CloseLimit: FleetOperation {
+package struct CloseLimit: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let name: String
         /// Nil if the time is already over.
@@ -160,7 +160,7 @@ package struct CloseLimit: FleetOperation {
         (self.name, milliseconds, self.reason) = (name, length.milliseconds, reason)
     }
 
-    package var change: Change? { Change("close limit", on: name) }
+    package var change: Change { Change("close limit", on: name) }
 
     package func check(in _: OperationContext) throws {
         try checkLimit(name)
@@ -180,7 +180,7 @@ package struct CloseLimit: FleetOperation {
     package func outcome(of _: Answer) -> String? { "Closed it for \(Duration.milliseconds(milliseconds).text)." }
 }
 
-package struct OpenLimit: FleetOperation {
+package struct OpenLimit: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/limits/{name}/open", needs: .grant(.operate), .control, "Open a closed name again.",
         members: ["name": .limitName], returns: .changed, errors: [404])
@@ -188,7 +188,7 @@ package struct OpenLimit: FleetOperation {
 
     package init(_ name: String) { self.name = name }
 
-    package var change: Change? { Change("open limit", on: name) }
+    package var change: Change { Change("open limit", on: name) }
     package func check(in _: OperationContext) throws { try checkLimit(name) }
 
     package func run(in context: OperationContext) async throws -> Changed {

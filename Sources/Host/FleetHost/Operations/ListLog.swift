@@ -40,14 +40,9 @@ package struct ListLog: FleetOperation {
         guard after ?? 0 >= 0 else { throw Problem.badRequest("'after' must be the 'next' of the last answer") }
         // The job first: if it has ended, its last lines are stored.
         let record = try await context.existingJob(subsystem, key)
-        if !context.has(.view) { try context.require(Grant("read", record.type)) }
-        guard context.showsContent(of: record) else {
-            try context.require(Grant("read", record.type))
-            throw Problem(
-                .forbidden, "this job is not yours, and its type is hidden; use a token that can read its payload")
-        }
+        try context.require(.masked, of: record)
         try record.requireDetails()
-        let found = try await context.store.log(of: record.identity, after: after ?? 0, first: Self.linesMax + 1)
+        let found = try await context.store.log(of: record, after: after ?? 0, first: Self.linesMax + 1)
         let lines = Array(found.prefix(Self.linesMax))
         return Answer(
             lines: lines, next: lines.last?.number ?? after ?? 0, more: found.count > lines.count,

@@ -4,7 +4,7 @@ import FleetWeb
 import HTTPTypes
 
 /// Pauses a type, a subsystem or the fleet.
-package struct Pause: FleetOperation {
+package struct Pause: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let scope: String
         /// False if it was already paused.
@@ -24,7 +24,7 @@ package struct Pause: FleetOperation {
     /// - Parameter scope: a type, a subsystem, or `all` or `*` for the fleet.
     package init(_ scope: String, reason: String?) { (self.scope, self.reason) = (scope, reason) }
 
-    package var change: Change? { Change("pause", on: Pauses.text(Pauses.stored(scope))) }
+    package var change: Change { Change("pause", on: Pauses.text(Pauses.stored(scope))) }
 
     package func check(in _: OperationContext) throws {
         try Pauses.check(scope)
@@ -47,7 +47,7 @@ package struct Pause: FleetOperation {
 }
 
 /// Ends a pause. The answer has those that remain.
-package struct Resume: FleetOperation {
+package struct Resume: ChangingOperation {
     package static let endpoint = Endpoint(
         .delete, "/v1/pauses/{scope}", needs: .grant(.operate), .control, "Resume a type, a subsystem or the fleet.",
         members: ["scope": .pauseScope], returns: .pauses, errors: [404])
@@ -57,7 +57,7 @@ package struct Resume: FleetOperation {
 
     /// The scope as people read it.
     package var name: String { Pauses.text(Pauses.stored(scope)) }
-    package var change: Change? { Change("resume", on: name) }
+    package var change: Change { Change("resume", on: name) }
 
     package func check(in _: OperationContext) throws { try Pauses.check(scope) }
 
@@ -69,7 +69,7 @@ package struct Resume: FleetOperation {
             }
             throw Problem(
                 .notFound,
-                "\(name) is not paused by itself, but with \(Pauses.text(wider)); to end that: gaia resume \(wider == Pauses.fleet ? "all" : wider)"
+                "\(name) is not paused by itself, but with \(Pauses.text(wider)); to end that: \(shell: "gaia resume \(wider == Pauses.fleet ? "all" : wider)")"
             )
         }
         return try await ListPauses().run(in: context)

@@ -1,6 +1,7 @@
 import CurlClient
 import FleetConfiguration
 import FleetModel
+import FleetStore
 import FleetWeb
 import Foundation
 import HTTPTypes
@@ -11,6 +12,8 @@ package struct RemoteFleet: Sendable {
 
     /// How long an ordinary request can take.
     package static let timeout: Duration = .seconds(60)
+    /// How long it repeats a request that only a proxy has answered, or whose answer was lost.
+    private static let patience: Duration = .seconds(10)
     private static let answerBytesMax = 256 << 20
 
     /// Nil unless `GAIA_URL` and `GAIA_TOKEN` are both set.
@@ -58,25 +61,15 @@ package struct RemoteFleet: Sendable {
         request.body = body.map { Array($0.utf8) }
         (request.timeout, request.maxResponseBytes) = (min(limit, CurlRequest.maxTimeout), Self.answerBytesMax)
         request.followRedirects = 0
-        let curl = CurlMulti()
-        let response: CurlResponse
-        do { response = try await curl.perform(request) } catch {
-            await curl.close()
-            throw ProcessFailure(.unavailable, "gaia web did not answer: \(error); check GAIA_URL")
+        let sentAt = WallClock.milliseconds
+        var (response, json) = try await answer(to: request, id: ChangeID(sentAt: sentAt))
+        // If our clock is wrong, the request may only seem late.
+        if json["code"]?.string == RequestRefusal.late.rawValue, let now = response.fleetTime {
+            (response, json) = try await answer(
+                to: request, id: ChangeID(sentAt: sentAt + now - WallClock.milliseconds))
         }
-        await curl.close()
-        // Not normalised, so that outputs stay as their handlers wrote them.
-        let isJSON = response.header("Content-Type")?.hasSuffix("json") == true
-        let json = RawJSON(unchecked: isJSON ? String(decoding: response.body, as: UTF8.self) : "null")
-        if isJSON, response.status < 300 { return json }
-        guard let detail = json["detail"]?.string, (400...599).contains(response.status) else {
-            throw ProcessFailure(
-                .unavailable, "\(url) answered \(response.status), but not as gaia web does; check GAIA_URL")
-        }
-        if json["code"]?.string == "no_route" {
-            throw ProcessFailure(
-                .configuration, "\(url) is a proxy without a route for this; set GAIA_URL to the address of gaia web")
-        }
+        if response.status < 300 { return json }
+        let detail = json["detail"]?.string ?? "\(url) answered \(response.status)"
         let advice = response.status == 401 ? "; check GAIA_TOKEN" : ""
         var problem = Problem(.init(code: response.status), code: json["code"]?.string ?? "", detail + advice)
         for name: StaticString in ["job", "jobs", "stores"] {
@@ -84,6 +77,43 @@ package struct RemoteFleet: Sendable {
         }
         throw problem
     }
+
+    /// Repeats a request until the fleet itself answers.
+    private func answer(to request: CurlRequest, id: ChangeID) async throws -> (CurlResponse, RawJSON) {
+        var request = request
+        request.headers.append((ChangeID.header, id.description))
+        let curl = CurlMulti()
+        do {
+            let response = try await RetryLoop(limit: Self.patience)(isHopeless: Self.isHopeless) {
+                let response = try await curl.perform(request)
+                if response.isFromFleet { return response }
+                throw ProcessFailure(
+                    .unavailable, "\(url) answered \(response.status), but not as gaia web does; check GAIA_URL")
+            }
+            await curl.close()
+            // Not normalised, so that outputs stay as their handlers wrote them.
+            return (
+                response,
+                RawJSON(unchecked: response.body.isEmpty ? "null" : String(decoding: response.body, as: UTF8.self))
+            )
+        } catch {
+            await curl.close()
+            throw error as? ProcessFailure
+                ?? ProcessFailure(.unavailable, "gaia web did not answer: \(error); check GAIA_URL")
+        }
+    }
+
+    /// If nothing listens at the address, the person should know at once.
+    private static func isHopeless(_ error: any Error) -> Bool {
+        (error as? CurlError).map { ![.interrupted, .badAnswer].contains($0.kind) } ?? false
+    }
+}
+
+extension CurlResponse {
+    fileprivate var fleetTime: Int64? { header(HTTPField.Name.fleet.rawName).flatMap { Int64($0) } }
+
+    /// False if a proxy has answered. That says nothing about the request, whatever the status is.
+    package var isFromFleet: Bool { fleetTime != nil }
 }
 
 extension String {

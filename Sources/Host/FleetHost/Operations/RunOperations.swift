@@ -7,6 +7,9 @@ import HTTPTypes
 // A run can hold jobs of any type and subject, and whoever can enqueue can add one. So having a job in a run gives no right to it:
 // these operations need grants that cover all jobs.
 
+/// Each request can read or change thousands of jobs.
+private let runRequests = Share("requests for runs", total: 32, perPrincipal: 4, setting: "docs/security.md")
+
 /// A ``RunSummary`` for commands and clients.
 package struct RunView: Codable, Sendable {
     package struct Cancellation: Codable, Sendable {
@@ -72,6 +75,8 @@ package struct ListRuns: FleetOperation {
         guard ![prefix, after].contains(where: { $0?.utf8.contains(0) == true }) else {
             throw Problem.badRequest("a filter cannot contain a NUL character")
         }
+        let portion = try context.caller.map { try runRequests.take(for: $0) }
+        defer { portion?.giveBack() }
         do {
             let list = try await context.store.runs(prefix: prefix ?? "", after: after)
             return Answer(runs: list.runs.map(RunView.init), next: list.next)
@@ -119,6 +124,8 @@ package struct ShowRun: FleetOperation {
     package func check(in _: OperationContext) throws { try checkRun(name) }
 
     package func run(in context: OperationContext) async throws -> Answer {
+        let portion = try context.caller.map { try runRequests.take(for: $0) }
+        defer { portion?.giveBack() }
         guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
         let failures = details.failures.map { job in
             let message = job.errorMessage.map {
@@ -126,23 +133,23 @@ package struct ShowRun: FleetOperation {
             }
             return FailedJob(
                 job: job.identity.description, type: job.type, state: job.state, code: job.errorCode,
-                message: context.hides(job.type) ? nil : message, remedy: remedy(for: job))
+                message: context.access.hides(job.type) ? nil : message, remedy: remedy(for: job))
         }
         let tree = RunTree(details.jobs, total: details.summary.jobs)
         return Answer(run: RunView(details.summary), failures: failures, tree: tree.lines)
     }
 
     private func remedy(for job: RunJob) -> String {
-        let identity = shellWord(job.identity.description)
         if job.state == JobState.indeterminate.rawValue {
-            return "find out whether it took effect, and resolve it; to see how: gaia job explain \(identity)"
+            return
+                "find out whether it took effect, and resolve it; to see how: \(shell: "gaia job explain \(job.identity)")"
         }
-        if job.errorCode == "step.undecodable" { return "gaia job replay \(identity) --from STEP" }
-        return "fix the cause, then: gaia run retry \(shellWord(name))"
+        if job.errorCode == "step.undecodable" { return "\(shell: "gaia job replay \(job.identity) --from STEP")" }
+        return "fix the cause, then: \(shell: "gaia run retry \(name)")"
     }
 }
 
-package struct CancelRun: FleetOperation {
+package struct CancelRun: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let name: String
         /// False if the ledger has no job of the run yet.
@@ -167,7 +174,7 @@ package struct CancelRun: FleetOperation {
     private static let everyJob = Grant("cancel", "*")
     package static let endpoint = Endpoint(
         .post, "/v1/runs/{name}/cancel", needs: .grant(everyJob), .runs,
-        "Cancel the jobs of a run. It also reaches jobs that are still in a queue or are added later. A user's token also needs `operate`.",
+        "Cancel the jobs of a run. It also reaches jobs that are still in a queue or are added later. A user's JWT cannot do this.",
         members: [
             "name": .runName,
             "reason": .reason, "all": "Whether to cancel clean-up jobs too.",
@@ -184,19 +191,26 @@ package struct CancelRun: FleetOperation {
     /// - Parameter all: whether to cancel clean-up jobs too.
     package init(_ name: String, reason: String, all: Bool) { (self.name, self.reason, self.all) = (name, reason, all) }
 
-    package var change: Change? { Change("cancel run", on: name) }
+    package var change: Change { Change("cancel run", on: name) }
 
     package func check(in context: OperationContext) throws {
         try context.require(Self.everyJob)
-        // A user's `cancel:*` holds only for that user's jobs.
-        if context.confinedUser != nil { try context.require(.operate) }
+        if context.user != nil {
+            throw Problem(
+                .forbidden, code: "not_for_users",
+                "a run can have the jobs of several users; cancel your jobs one by one")
+        }
         try checkRun(name)
         try checkReason(reason)
+        if let caller = context.caller { try context.unfinished?.requireRoom(for: caller, toCancel: true) }
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
+        let portion = try context.caller.map { try runRequests.take(for: $0) }
+        defer { portion?.giveBack() }
         let answer = try await context.store.cancelRun(
             name, reason: reason ?? "cancelled over HTTP", includesCleanup: all ?? false)
+        if !answer.isKnown, let caller = context.caller { context.unfinished?.add(cancelledRun: name, for: caller) }
         return Answer(
             name: name, known: answer.isKnown, cancelled: answer.cancelled, requested: answer.requested,
             spared: answer.spared, complete: answer.isComplete)
@@ -206,7 +220,7 @@ package struct CancelRun: FleetOperation {
 }
 
 /// Runs the failed and the cancelled jobs of a run again.
-package struct RetryRun: FleetOperation {
+package struct RetryRun: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let name: String
         /// Jobs that run again; jobs that must be resolved; and jobs that stay as they are: see docs/how-to/runs.md.
@@ -242,11 +256,13 @@ package struct RetryRun: FleetOperation {
 
     package init(_ name: String) { self.name = name }
 
-    package var change: Change? { Change("retry run", on: name) }
+    package var change: Change { Change("retry run", on: name) }
 
     package func check(in _: OperationContext) throws { try checkRun(name) }
 
     package func run(in context: OperationContext) async throws -> Answer {
+        let portion = try context.caller.map { try runRequests.take(for: $0) }
+        defer { portion?.giveBack() }
         guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
         let stopped = (details.failures + details.jobs).filter { ["discarded", "cancelled"].contains($0.state) }
         try context.settings.features.require(subsystems: Set(stopped.map(\.identity.subsystem)).sorted())
@@ -261,7 +277,7 @@ package struct RetryRun: FleetOperation {
         guard answer.retried > 0 || answer.wasCancelled else {
             let advice = answer.indeterminate > 0 ? "resolve its indeterminate jobs; " : ""
             throw Problem(
-                .conflict, "the run has no job that can be retried; \(advice)see: gaia run show \(shellWord(name))")
+                .conflict, "the run has no job that can be retried; \(advice)see: \(shell: "gaia run show \(name)")")
         }
         return Answer(
             name: name, retried: answer.retried, indeterminate: answer.indeterminate, leftOut: answer.leftOut,
@@ -280,15 +296,6 @@ private func unknownRun(_ name: String) -> Problem {
         .notFound,
         "the ledger has no run '\(name)'; its jobs may still be in a queue, or retention has deleted them: gaia run list"
     )
-}
-
-/// For commands that people copy. Whoever enqueues a job chooses its key and its run.
-private func shellWord(_ text: String) -> String {
-    let isPlain = text.unicodeScalars.allSatisfy {
-        $0.isASCII && ($0.properties.isAlphabetic || "0123456789/._:-".unicodeScalars.contains($0))
-    }
-    let escaped = text.unicodeScalars.map { $0 == "'" ? #"'\''"# : String($0) }.joined()
-    return (text.hasPrefix("-") ? "-- " : "") + (isPlain ? text : "'\(escaped)'")
 }
 
 extension APISchema {

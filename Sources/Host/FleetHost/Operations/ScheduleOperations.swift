@@ -64,9 +64,11 @@ package struct ScheduleView: Codable, Sendable {
         (deadline, backoff, attemptsMax) = (record.deadline?.milliseconds, record.backoff, record.attemptsMax)
         (fault, waitsFor, lastAt) = (record.fault, record.waitsFor, record.lastAt)
         (paused, skipped) = (record.paused, record.skipped)
-        let readable = context.hides(record.type) ? nil : record
-        let isViewer = context.confinedUser != nil || !context.has(Grant("read", record.type))
-        payload = readable.map { RawJSON(unchecked: isViewer ? CredentialHeaders.masking($0.payload) : $0.payload) }
+        let level = context.access.level(of: record.type)
+        let readable = level < .masked ? nil : record
+        payload = readable.map {
+            RawJSON(unchecked: level == .whole ? $0.payload : CredentialHeaders.masking($0.payload))
+        }
         (replyTo, correlationID, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
         (priority, group, groupFailure) = (record.priority, readable?.group?.name, record.group?.onFailure.rawValue)
         expiresIn = record.expiresIn?.milliseconds
@@ -172,7 +174,7 @@ package struct ShowSchedule: FleetOperation, NamesSchedule {
 
 /// Adds or changes a schedule. That is a job with `cron`, so the `Enqueuer` does it at every entrance, and the route for all
 /// jobs serves it.
-package struct SetSchedule: FleetOperation, NamesSchedule {
+package struct SetSchedule: ChangingOperation, NamesSchedule {
     /// The members of an `EnqueueResult` that matter here.
     package struct Answer: Codable, Sendable {
         package let status: String
@@ -205,7 +207,7 @@ package struct SetSchedule: FleetOperation, NamesSchedule {
     }
 
     var name: String { schedule.job.key }
-    package var change: Change? { Change("set schedule", on: name) }
+    package var change: Change { Change("set schedule", on: name) }
 
     package func check(in context: OperationContext) throws {
         try checkName()
@@ -228,7 +230,7 @@ package struct SetSchedule: FleetOperation, NamesSchedule {
 }
 
 /// Creates a job of a schedule now.
-package struct RunSchedule: FleetOperation, NamesSchedule {
+package struct RunSchedule: ChangingOperation, NamesSchedule {
     /// As for an enqueued job.
     package struct Answer: Codable, Sendable {
         package let type, key, status: String
@@ -241,34 +243,30 @@ package struct RunSchedule: FleetOperation, NamesSchedule {
         "Create a job of a schedule now. This also works for a paused schedule, and does not move its next tick. The key of the job is `cron/NAME/run-ID`. It also needs the grant `enqueue:TYPE`.",
         members: [
             "name": .scheduleName,
-            "id": .string(
-                "Names the run, so that a repeated request creates no second job. The default is random.",
-                pattern: "^[A-Za-z0-9_.-]{1,64}$"),
+            "id": .string("Names the run. The default is random.", pattern: "^[A-Za-z0-9_.-]{1,64}$"),
             "force":
                 "Whether to create the job even if the schedule allows no overlap and an earlier job has not ended.",
         ], returns: .enqueueResult, answerHeaders: ["Location": .location],
         statuses: [
-            200: "A run with this `id` exists.", 202: "The job is in the ledger.",
+            202: "The job is in the ledger.",
             409:
-                "An earlier job has not ended and the schedule allows no overlap, or another producer has used the key.",
+                "`overlap`: an earlier job has not ended, and the schedule allows no overlap. `key_conflict`: the `id` is in use.",
         ], errors: [404])
     let name: String
     let id: String?
     let force: Bool?
-    /// Chosen once, so that repeating the request after a lost connection creates no second job.
-    private let randomID = UUID().uuidString.lowercased()
 
-    private enum CodingKeys: CodingKey { case name, id, force }
-
-    package init(_ name: String, id: String?, force: Bool = false) {
+    package init(_ name: String, id: String? = nil, force: Bool = false) {
         (self.name, self.id, self.force) = (name, id, force)
     }
 
-    package var change: Change? { Change("run schedule", on: name) }
+    package var change: Change { Change("run schedule", on: name) { $0.scope = nil } }
 
     package func check(in _: OperationContext) throws {
         try checkName()
-        guard CronRunAnswer.isID(id ?? randomID) else { throw Problem(.unprocessableContent, CronRunAnswer.idRule) }
+        if let id, id.wholeMatch(of: #/[A-Za-z0-9_.-]{1,64}/#) == nil {
+            throw Problem(.unprocessableContent, "the id of a run must be 1 to 64 letters, digits, '_', '.' or '-'")
+        }
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
@@ -279,37 +277,36 @@ package struct RunSchedule: FleetOperation, NamesSchedule {
             try context.settings.features.refuseInternal(JobType(validating: type))
             try context.unfinished?.requireRoom(for: caller)
         }
-        guard let run = try await context.store.runSchedule(name, id: id ?? randomID, ignoresOverlap: force == true)
+        guard
+            let run = try await context.store.runSchedule(
+                name, id: id ?? UUID().uuidString.lowercased(), ignoresOverlap: force == true)
         else { throw notFound }
-        if run.outcome == .scheduled, let caller = context.caller {
-            context.unfinished?.add(run.job, bytes: schedule.payload.utf8.count, for: caller)
+        if run.outcome == .duplicate || run.outcome == .conflict {
+            throw Problem(.conflict, code: "key_conflict", "the job \(run.job) exists already; choose another id")
         }
-        switch run.outcome {
-        case .scheduled, .duplicate: return Answer(type: type, key: run.job.key, status: run.outcome.rawValue)
-        case .conflict:
-            throw Problem(
-                .conflict, code: "key_conflict", "another producer has used the key \(run.job); choose another id")
-        case .overlap:
+        guard run.outcome == .scheduled else {
             throw Problem(
                 .conflict, code: "overlap",
                 "\(run.job) has not ended, and the schedule allows no overlap; wait for it, cancel it, or force the run"
             )
         }
+        if let caller = context.caller {
+            context.unfinished?.add(run.job, bytes: schedule.payload.utf8.count, for: caller)
+        }
+        return Answer(type: type, key: run.job.key, status: run.outcome.rawValue)
     }
 
-    package func outcome(of answer: Answer) -> String? {
-        answer.status == "scheduled" ? "The job \(answer.job) was created." : nil
-    }
+    package func outcome(of answer: Answer) -> String? { "The job \(answer.job) was created." }
 
     package func response(_ answer: Answer) throws -> Response {
         .json(
-            answer.status == "scheduled" ? .accepted : .ok, try Self.json(answer),
+            .accepted, try Self.json(answer),
             [.location: "/v1/jobs/\(answer.job.subsystem)/\(answer.key.percentEncoded)"])
     }
 }
 
 /// Pauses or resumes a schedule.
-package struct PauseSchedule: FleetOperation, NamesSchedule {
+package struct PauseSchedule: ChangingOperation, NamesSchedule {
     package static let endpoint = Endpoint(
         .patch, "/v1/schedules/{name}", needs: .grant(.operate), .schedules, "Pause or resume a schedule.",
         members: ["name": .scheduleName, "paused": .boolean()], returns: .changed, errors: [404])
@@ -318,7 +315,7 @@ package struct PauseSchedule: FleetOperation, NamesSchedule {
 
     package init(_ name: String, _ paused: Bool) { (self.name, self.paused) = (name, paused) }
 
-    package var change: Change? { Change(paused ? "pause schedule" : "resume schedule", on: name) }
+    package var change: Change { Change(paused ? "pause schedule" : "resume schedule", on: name) }
     package func check(in _: OperationContext) throws { try checkName() }
 
     package func run(in context: OperationContext) async throws -> Changed {
@@ -329,7 +326,7 @@ package struct PauseSchedule: FleetOperation, NamesSchedule {
     package func outcome(of answer: Changed) -> String? { "The schedule was \(answer.outcome)." }
 }
 
-package struct RemoveSchedule: FleetOperation, NamesSchedule {
+package struct RemoveSchedule: ChangingOperation, NamesSchedule {
     package static let endpoint = Endpoint(
         .delete, "/v1/schedules/{name}", needs: .grant(.operate), .schedules,
         "Remove a schedule; its existing jobs stay.",
@@ -338,7 +335,7 @@ package struct RemoveSchedule: FleetOperation, NamesSchedule {
 
     package init(_ name: String) { self.name = name }
 
-    package var change: Change? { Change("remove schedule", on: name) }
+    package var change: Change { Change("remove schedule", on: name) }
     package func check(in _: OperationContext) throws { try checkName() }
 
     package func run(in context: OperationContext) async throws -> Changed {

@@ -156,7 +156,7 @@ package struct StatusView: Codable {
                 load: $0.load.reduce(into: [:]) {
                     $0[$1.name] = Worker.Load(
                         busy: $1.busy, slots: $1.slots, waiting: $1.waiting,
-                        notices: context.hides($1.name) ? [] : $1.notices, holdings: $1.holdings)
+                        notices: context.access.hides($1.name) ? [] : $1.notices, holdings: $1.holdings)
                 }, mode: $0.mode, id: $0.id, name: $0.name, host: $0.host, state: $0.state, version: $0.version,
                 processID: $0.processID, subsystems: $0.subsystems, busy: $0.busy, slots: $0.slots, epoch: $0.epoch,
                 leaseMilliseconds: $0.leaseMilliseconds)
@@ -181,7 +181,7 @@ package struct StatusView: Codable {
                 queues: queues.map { .init(name: $0.name, ready: $0.messages, consumers: $0.consumers) }, alarm: alarm),
             at: 0)
         alarms = FleetFrame(snapshot, History(), now: 0, interval: 1).alarms.map {
-            Warning(level: $0.level.rawValue, text: $0.text(hiding: context.hides), remedy: $0.remedy)
+            Warning(level: $0.level.rawValue, text: $0.text(hiding: context.access.hides), remedy: $0.remedy)
         }
     }
 

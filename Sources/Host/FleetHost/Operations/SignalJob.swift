@@ -5,7 +5,7 @@ import HTTPTypes
 import Hummingbird
 
 /// Sends a signal to a job, which need not exist yet.
-package struct SignalJob: FleetOperation {
+package struct SignalJob: ChangingOperation {
     package struct Answer: Codable, Sendable {
         package let job, name, key: String
         package let status: SignalAnswer
@@ -37,32 +37,40 @@ package struct SignalJob: FleetOperation {
         (payload, key) = (signal.payload, signal.key)
     }
 
-    package var change: Change? { Change("signal", on: "\(subsystem)/\(job)", isTraffic: true) }
+    package var change: Change {
+        // Its own key makes a repeat harmless, and it must hold no connection while it waits for a lock.
+        Change("signal", on: "\(subsystem)/\(job)") { ($0.scope, $0.isTraffic, $0.isAtomic) = (nil, true, false) }
+    }
 
     package func check(in context: OperationContext) async throws {
         try context.require("signal", within: subsystem)
-        let record = try await context.job(subsystem, job, toChange: true).record
+        let record = try await context.job(subsystem, job).record
         if let record { return try context.require(Grant("signal", record.type)) }
         // The ledger keeps the signal for a week, and gives it to a job of any type and any user.
-        guard context.confinedUser == nil, context.has(Grant("signal", subsystem)) else {
-            let other = context.confinedUser == nil ? ", or use a token with the grant signal:\(subsystem)" : ""
+        guard context.user == nil, context.has(Grant("signal", subsystem)) else {
+            let other = context.user == nil ? ", or use a token with the grant signal:\(subsystem)" : ""
             throw Problem(
                 .notFound, "you have no job with this key yet; if you have just enqueued it, try again soon\(other)")
         }
-        if let caller = context.caller { try context.unfinished?.requireRoom(for: caller, toCancel: true) }
         guard try await context.store.knownTypes().subsystems.contains(subsystem) else {
             throw Problem(.notFound, "there is no subsystem '\(subsystem)'; name the job as SUBSYSTEM/KEY")
         }
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        let (identity, record) = try await context.job(subsystem, job, toChange: true)
+        let identity = try await context.job(subsystem, job).identity
         let signal = JobSignal(name, to: identity, payload: payload, key: key)
+        do {
+            if let caller = context.caller { try context.unfinished?.requireRoom(for: caller, toCancel: true) }
+        } catch {
+            // A repeat stores nothing, so it gets its answer also at the bound.
+            guard try await context.store.has(signal) else { throw error }
+        }
         let status: SignalAnswer
         do { status = try await context.store.signal(signal) } catch let refusal as SignalRefusal {
             throw Problem(refusal)
         }
-        if record == nil, status == .sent, let caller = context.caller {
+        if status == .sent, let caller = context.caller {
             context.unfinished?.add(identity, bytes: signal.payload.text.utf8.count, for: caller)
         }
         return Answer(job: identity.description, name: name, key: signal.key, status: status)

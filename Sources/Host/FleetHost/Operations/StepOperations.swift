@@ -52,20 +52,20 @@ package struct ListSteps: FleetOperation {
         if let flaw = name.flatMap({ StepLimit.flaw(inName: $0) }) { throw Problem.badRequest(flaw) }
         guard after ?? 0 >= 0 else { throw Problem.badRequest("'after' must be the 'next' of the last page") }
         let record = try await context.existingJob(subsystem, key)
-        if !context.has(.view) { try context.require(Grant("read", record.type)) }
+        try context.require(.outline, of: record)
         try record.requireDetails()
-        let page = try await context.steps(of: record, named: name, after: after ?? 0)
+        let page = try await context.store.steps(of: record, for: context.access, named: name, after: after ?? 0)
         if let name, page.steps.isEmpty {
             throw Problem(
-                .notFound, "\(record.identity) has no step '\(name)'; to see all: gaia job steps \(record.identity)")
+                .notFound,
+                "\(record.identity) has no step '\(name)'; to see all: \(shell: "gaia job steps \(record.identity)")")
         }
-        let steps = context.showsContent(of: record) ? page.steps : page.steps.map { $0.changingOutput { _ in nil } }
-        return Answer(steps: steps.map { RawJSON(unchecked: $0.document) }, next: page.next)
+        return Answer(steps: page.steps.map { RawJSON(unchecked: $0.document) }, next: page.next)
     }
 }
 
-/// An operator's decision about an indeterminate job, or about one of its steps. The answer is the job's record.
-package struct ResolveJob: FleetOperation {
+/// An operator's decision about an indeterminate job, or about one of its steps.
+package struct ResolveJob: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/resolve", needs: .grant(.operate), .control,
         "Decide about an indeterminate job or step. While a step is `started`, name it, or discard the job. The job goes on when no such step is left.",
@@ -76,7 +76,7 @@ package struct ResolveJob: FleetOperation {
             "reason": "How you found out. It is kept with the job's errors.",
             "token": .integer(
                 "The `token` of the record. If the job has run since, the answer is 409.", in: 0...(1 << 53) - 1),
-        ], returns: .jobRecord, errors: [404, 409])
+        ], returns: .changedJob, errors: [404, 409])
     let subsystem, key, decision: String
     let step, reason: String?
     let output: RawJSON?
@@ -92,13 +92,13 @@ package struct ResolveJob: FleetOperation {
         (self.output, self.reason, self.token) = (output, reason, token)
     }
 
-    package var change: Change? { Change("resolve", on: "\(subsystem)/\(key)") }
+    package var change: Change { Change("resolve", on: "\(subsystem)/\(key)") }
+    package var changedJob: JobIdentity? { JobIdentity(subsystem: subsystem, key: key) }
 
-    package func run(in context: OperationContext) async throws -> RawJSON {
+    package func run(in context: OperationContext) async throws -> ChangedJob {
         let resolution = try self.resolution()
         let record = try await context.existingJob(subsystem, key)
         let state = try await explainingRefusal(ofStep: step) {
-            // Always with a token, so that a late copy of the statement does not decide about a later attempt.
             try await context.store.resolve(
                 record.identity, as: resolution, reason: reason ?? "", step: step, token: token ?? record.token)
         }
@@ -106,7 +106,7 @@ package struct ResolveJob: FleetOperation {
             let what = state == "changed" ? "has run again since" : "is \(state), not indeterminate"
             throw Problem.wrongState("\(record.identity) \(what); nothing was changed")
         }
-        return context.document(of: try await context.job(subsystem, key).record ?? record)
+        return try await ChangedJob(record, in: context)
     }
 
     private func resolution() throws -> Resolution {
@@ -124,31 +124,32 @@ package struct ResolveJob: FleetOperation {
         }
     }
 
-    package func outcome(of _: RawJSON) -> String? {
+    package func outcome(of _: ChangedJob) -> String? {
         "\(step == nil ? "The job" : "A step") was resolved: \(decision)."
     }
 }
 
-/// Ends the wait of a delayed job or a retry, or the sleep of a job. The answer is the job's record.
-package struct RunJobNow: FleetOperation {
+/// Ends the wait of a delayed job or a retry, or the sleep of a job.
+package struct RunJobNow: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/run-now", needs: .grant(.operate), .control,
         "End the wait of a delayed job or a retry, or the sleep of a job. For a job that waits only for signals, calls or other jobs, the answer is 409.",
-        id: "runNow", returns: .jobRecord, errors: [404, 409])
+        id: "runNow", returns: .changedJob, errors: [404, 409])
     let subsystem, key: String
 
     package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
 
-    package var change: Change? { Change("run now", on: "\(subsystem)/\(key)") }
+    package var change: Change { Change("run now", on: "\(subsystem)/\(key)") }
+    package var changedJob: JobIdentity? { JobIdentity(subsystem: subsystem, key: key) }
 
-    package func run(in context: OperationContext) async throws -> RawJSON {
+    package func run(in context: OperationContext) async throws -> ChangedJob {
         let record = try await context.existingJob(subsystem, key)
         guard try await explainingRefusal(ofStep: nil, { try await context.store.runNow(record.identity) }) else {
             throw Problem.wrongState(
-                "\(record.identity) does not wait for a time; see: gaia job explain \(record.identity)")
+                "\(record.identity) does not wait for a time; see: \(shell: "gaia job explain \(record.identity)")")
         }
-        return context.document(of: try await context.job(subsystem, key).record ?? record)
+        return try await ChangedJob(record, in: context)
     }
 
-    package func outcome(of _: RawJSON) -> String? { "The job was made due." }
+    package func outcome(of _: ChangedJob) -> String? { "The job was made due." }
 }

@@ -59,6 +59,7 @@ async function load() {
   // A page that does not refresh still shows whether the server is there.
   const refreshes = main.dataset.refresh > 0;
   const response = await fetch(refreshes ? location.href : "/healthz", {signal: request.signal});
+  isFromFleet(response);
   // The dialog can have the new secret of the token whose sign-in has just ended.
   if (response.redirected) return void ($("#secret") || location.assign(response.url));
   const next = mainOf(await response.text());
@@ -157,11 +158,35 @@ function problem(text) {
   return prompt;
 }
 
+// How far the fleet's clock is ahead of the browser's, in milliseconds.
+let clockOffset = 0;
+
+// An answer without this header is from a proxy. The header has the fleet's time.
+function isFromFleet(response) {
+  const time = response.headers.get("X-Gaia-Fleet");
+  if (time) clockOffset = time - Date.now();
+  return Boolean(time);
+}
+
+// A UUID of version 7, which begins with the time.
+function requestId() {
+  const random = [...crypto.getRandomValues(new Uint8Array(18))].map((byte) => (byte & 15).toString(16)).join("");
+  const time = (Date.now() + clockOffset).toString(16).padStart(12, "0");
+  return `${time.slice(0, 8)}-${time.slice(8)}-7${random.slice(0, 3)}-8${random.slice(3, 6)}-${random.slice(6)}`;
+}
+
+// The ids of forms that got no answer, by their fields. If such a form is sent again, its action happens only once.
+const unanswered = new Map();
+
 async function send(form, button) {
   await extensionLoaded;
   const body = new URLSearchParams(new FormData(form));
   if (button?.name) body.append(button.name, button.value);
-  const response = await fetch(button?.getAttribute("formaction") ?? form.action, {method: "POST", body});
+  if (!unanswered.has(`${body}`)) unanswered.set(`${body}`, requestId());
+  const headers = {"Idempotency-Key": unanswered.get(`${body}`)};
+  const response = await fetch(button?.getAttribute("formaction") ?? form.action, {method: "POST", body, headers});
+  if (!isFromFleet(response)) throw new Error(`a proxy has answered ${response.status}`);
+  if (response.status < 500) unanswered.delete(`${body}`);
   if (extension && new URL(response.url).searchParams.has("answered") && response.ok) {
     extension.answered(form, parse(await response.text()));
     return void sending.delete(form);
@@ -183,7 +208,7 @@ addEventListener("submit", async (event) => {
   if (sending.has(form)) return;
   sending.add(form);
   const prompt = await send(form, clicked?.form === form ? clicked : undefined)
-    .catch(() => problem("The server did not answer. Check whether the action happened before you repeat it."));
+    .catch(() => problem("The server did not answer. If you try again on this page, the action happens only once."));
   if (!prompt) return;
   sending.delete(form);
   dialog.close();
@@ -240,13 +265,11 @@ here.hash = "";
 history.replaceState(null, "", here);
 
 // A fragment never reaches a server or its log.
-if (fragment.startsWith("#token=") && $("#sign-in")) {
-  $("[name=token]").value = decodeURIComponent(fragment.slice("#token=".length));
-  $("button", $("[name=token]").form).click();
-} else if (fragment.startsWith("#code=") && $("#sign-in")) {
-  // The person must tap the button. Otherwise the preview in a mail or camera app would spend the code.
-  $("[name=code]").value = fragment.slice("#code=".length);
-} else if (fragment.startsWith("#token=")) {
+const [, linkKind, linkSecret] = fragment.match(/^#(token|code)=(.*)/) ?? [];
+if (linkKind && $("#sign-in")) {
+  // The person must click. Otherwise any site could sign the browser in with its own token, and a preview would spend a code.
+  Object.assign($("[name=code]"), {type: linkKind === "token" ? "password" : "text", value: decodeURIComponent(linkSecret)});
+} else if (linkKind) {
   // After a redirect, this is the start page of the previous user.
   const next = performance.getEntriesByType("navigation")[0]?.redirectCount ? "/" : here.pathname + here.search;
   location.replace(`/sign-in?${new URLSearchParams({next})}${fragment}`);

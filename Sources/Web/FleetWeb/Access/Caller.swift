@@ -4,7 +4,7 @@ package struct Caller: Sendable {
     package let principal: String
     /// For people: the token's name, or the user.
     package let name: String
-    /// The claim `sub` of a JWT.
+    /// The claim `sub` of a JWT. Such a caller acts only for this user, whatever its grants.
     package let user: String?
     package let grants: [Grant]
     let kinds: GrantKinds
@@ -23,11 +23,17 @@ package struct Caller: Sendable {
     package init(
         principal: String, name: String, user: String? = nil, grants: [Grant], kinds: GrantKinds = GrantKinds()
     ) {
-        (self.principal, self.name, self.user, self.grants, self.kinds) = (principal, name, user, grants, kinds)
+        (self.principal, self.name, self.user, self.kinds) = (principal, name, user, kinds)
+        self.grants =
+            user == nil ? grants : (grants.contains(.all) ? kinds.all.map(\.whole) : grants).filter(kinds.isForUsers)
     }
 
-    /// The user whose grants for jobs, such as `read:`, hold only for that user's own jobs. Nil for operators and stored tokens.
-    package var confinedUser: String? { has(.operate) ? nil : user }
+    /// Refuses a user who names somebody else.
+    package func require(person: String) throws(Problem) {
+        guard let user, !user.utf8.elementsEqual(person.utf8) else { return }
+        throw Problem(
+            .forbidden, code: "other_user", "a user's token acts only for that user; name \(user), the claim 'sub'")
+    }
 
     package func has(_ grant: Grant) -> Bool { grants.contains { kinds.covers($0, grant) } }
 
@@ -42,7 +48,10 @@ package struct Caller: Sendable {
 
     /// The answer if it has none of these grants.
     package func missing(_ grants: [String]) -> Problem {
-        let advice = user == nil ? "an operator can add it: gaia token set" : "add it to the claim 'scope'"
+        let isPossible = grants.contains { kinds.isForUsers(Grant(String($0.prefix { $0 != ":" }))) }
+        let forUser =
+            isPossible ? "add it to the claim 'scope'" : "a user's JWT cannot have it; use a token from: gaia token add"
+        let advice = user == nil ? "an operator can add it: gaia token set" : forUser
         var problem = Problem(
             .forbidden, code: "missing_grant",
             "this token lacks the grant \(grants.map { String($0.prefix(300)) }.joined(separator: " or ")); \(advice)")

@@ -47,23 +47,26 @@ package struct GrantKind: Sendable {
     /// The scope that covers all others.
     package let widest: String
     let roles: [TokenRole]
+    let isForUsers: Bool
     let covers: @Sendable (_ held: String, _ needed: String) -> Bool
     let flaw: @Sendable (String) -> String?
     let check: @Sendable (String, FleetStore) async throws -> Void
 
     /// - Parameters:
     ///   - roles: those that have the widest scope. An admin has everything anyway.
+    ///   - isForUsers: whether it holds in a user's JWT. All that needs such a grant must then act only for that user.
     ///   - covers: whether a held scope covers a different one. It is not asked about the widest.
     ///   - flaw: why a scope is not valid; nil if it is. It is not asked about the widest.
     ///   - check: runs before a token with this scope is stored. Throw an error to tell the operator why it would not work.
     package init(
         _ name: String, scope: String? = nil, help: String, widest: String = "*", roles: [TokenRole] = [],
+        isForUsers: Bool = false,
         covers: @escaping @Sendable (_ held: String, _ needed: String) -> Bool = { _, _ in false },
         flaw: @escaping @Sendable (String) -> String? = { _ in nil },
         check: @escaping @Sendable (String, FleetStore) async throws -> Void = { _, _ in }
     ) {
         (self.name, self.scope, self.help, self.widest, self.roles) = (name, scope, help, widest, roles)
-        (self.covers, self.flaw, self.check) = (covers, flaw, check)
+        (self.isForUsers, self.covers, self.flaw, self.check) = (isForUsers, covers, flaw, check)
     }
 
     /// Such as `enqueue:JOBS`.
@@ -73,7 +76,7 @@ package struct GrantKind: Sendable {
 
     fileprivate static func jobs(_ name: String, _ help: String) -> GrantKind {
         GrantKind(
-            name, scope: "JOBS", help: help, roles: [.operator],
+            name, scope: "JOBS", help: help, roles: [.operator], isForUsers: true,
             covers: { held, needed in JobType.isSubsystem(held) && needed.utf8.starts(with: "\(held).".utf8) },
             flaw: { scope in
                 JobType.isSubsystem(scope) || (try? JobType(validating: scope)) != nil
@@ -125,6 +128,9 @@ package final class GrantKinds: Sendable {
         guard let kind = self[grant.kind], let scope = grant.scope, scope != kind.widest else { return }
         try await kind.check(scope, store)
     }
+
+    /// Whether a grant has an effect in a user's JWT. There, `*` stands for all such grants.
+    package func isForUsers(_ grant: Grant) -> Bool { self[grant.kind]?.isForUsers == true }
 
     func covers(_ held: Grant, _ needed: Grant) -> Bool {
         if held == .all { return true }

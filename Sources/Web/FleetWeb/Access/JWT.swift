@@ -50,7 +50,7 @@ package enum JWT {
         init(_ token: String) throws(Problem) {
             let bytes = Array(token.utf8)
             let parts = bytes.split(separator: dot, omittingEmptySubsequences: false)
-            guard bytes.count <= bytesMax, parts.count == 3,
+            guard bytes.count <= bytesMax, parts.count == 3, !bytes.contains(where: { "+/=".utf8.contains($0) }),
                 let header = Base64URL.decoded(parts[0]).flatMap({ try? RawJSON($0) }),
                 let algorithm = header["alg"]?.string, header["crit"] == nil,
                 let claims = Base64URL.decoded(parts[1]), let signature = Base64URL.decoded(parts[2]),

@@ -4,6 +4,7 @@ import FleetConfiguration
 import FleetModel
 import FoundationEssentials
 import Synchronization
+import SystemThreads
 
 /// The settings `oidc.…`.
 package struct OpenIDSettings: SettingGroup {
@@ -43,7 +44,7 @@ package final class OpenIDProvider: Sendable {
     }
 
     package static let callbackPath = "/sign-in/callback"
-    private static let requestsMax = 32
+    private static let turnTimeout: Duration = .seconds(60)
     private static let discoveryLifetime: Duration = .seconds(300)
 
     /// `pages.url`.
@@ -51,7 +52,8 @@ package final class OpenIDProvider: Sendable {
     private let issuer, clientID, clientSecret: String
     private let claim: String?
     private let curl: CurlMulti
-    private let requests = Mutex(0)
+    /// Anybody can begin a sign-in and come back with a junk code, and only the provider can tell. So all wait, and nobody overtakes.
+    private let turns = AsyncSemaphore(permits: 32, waitingMax: 4_000)
     private let discovered = Mutex<(document: RawJSON, until: ContinuousClock.Instant)?>(nil)
 
     /// Nil without the settings `oidc.…`.
@@ -132,8 +134,8 @@ package final class OpenIDProvider: Sendable {
             let pair = "\(FormEncoding.encoded(clientID)):\(FormEncoding.encoded(clientSecret))"
             authorization = "Basic " + Data(pair.utf8).base64EncodedString()
         }
-        return try await RawJSON(
-            send(Self.endpoint("token_endpoint", in: provider), authorization: authorization, form: form).body)
+        return try await sendInTurn(
+            Self.endpoint("token_endpoint", in: provider), authorization: authorization, form: form)
     }
 
     /// The claims of an ID token (section 3.1.3.7). Sign-ins are rare, so each reads the current keys.
@@ -165,7 +167,7 @@ package final class OpenIDProvider: Sendable {
     private func discovery() async throws -> RawJSON {
         if let known = discovered.withLock({ $0 }), known.until > .now { return known.document }
         let url = issuer + (issuer.hasSuffix("/") ? "" : "/") + ".well-known/openid-configuration"
-        let document = try await RawJSON(send(url).body)
+        let document = try await sendInTurn(url)
         let named = document["issuer"]?.string ?? ""
         guard named == issuer else {
             throw Refusal("the provider calls itself '\(named.prefix(200))'; check oidc.issuer")
@@ -174,17 +176,19 @@ package final class OpenIDProvider: Sendable {
         return document
     }
 
+    /// For the requests that a stranger can cause. Cancellation ends only the wait: the provider would still work on the request.
+    private func sendInTurn(_ url: String, authorization: String? = nil, form: [String: String]? = nil) async throws
+        -> RawJSON
+    {
+        let response = try await turns.withPermit(within: Self.turnTimeout) {
+            try await Task { try await self.send(url, authorization: authorization, form: form) }.value
+        }
+        return try RawJSON(response.body)
+    }
+
     private func send(_ url: String, authorization: String? = nil, form: [String: String]? = nil) async throws
         -> CurlResponse
     {
-        let count = requests.withLock {
-            $0 += 1
-            return $0
-        }
-        defer { requests.withLock { $0 -= 1 } }
-        guard count <= Self.requestsMax else {
-            throw Refusal("\(Self.requestsMax) requests already wait for the provider")
-        }
         var request = CurlRequest(url: url, maxResponseBytes: JWTKeys.documentBytesMax)
         if let authorization { request.headers.append(("Authorization", authorization)) }
         if let form {

@@ -11,14 +11,15 @@ on conflict do nothing;
 -- A job that the ledger does not have is in a queue or in gaia.dead, or was purged. Nothing tells which, so it counts for a day.
 -- $1 the last id so far, $2 how many rows
 with step as (
-    select id, subsystem, key, at from gaia.unfinished_job where id > $1::int8 order by id limit $2::int8
+    select id, subsystem, key, weight, at from gaia.unfinished_job where id > $1::int8 order by id limit $2::int8
 ), ended as (
     select id from step s
     where not case when s.subsystem = '' then (select count(*) > 0 from gaia.cron where name = s.key)
+        when s.subsystem = '(run)' then (select count(*) > 0 from gaia.run_cancellation where hash = gaia.run_hash(s.key))
         else coalesce(
             (select j.state in ('scheduled', 'queued', 'running', 'retrying') from gaia.job j
                 where j.subsystem = s.subsystem and j.key = s.key),
-            s.at > now() - interval '1 day'
+            s.weight > 0 and s.at > now() - interval '1 day'
                 or (select count(*) > 0 from gaia.cancellation c where c.subsystem = s.subsystem and c.key = s.key)
                 or exists (select from gaia.signal g where g.key = s.key and g.subsystem = s.subsystem offset 0)) end
 ), deleted as (
@@ -29,4 +30,10 @@ with step as (
 select max(id) from step having count(*) = $2::int8;
 
 -- name: unfinishedWeights
-select owner, sum(weight)::int8 as weight from gaia.unfinished_job group by owner;
+-- Each 10 KiB of a job's steps and log count as one more job. A row counts as 200 bytes beside its text.
+select owner, sum(noted.weight + coalesce((
+    select (j.step_bytes + 200 * j.steps + (
+        select coalesce(sum(200 + octet_length(l.text)), 0) from gaia.job_log l where l.key = j.key and l.subsystem = j.subsystem)) / 10240
+    from gaia.job j where j.subsystem = noted.subsystem and j.key = noted.key), 0))::int8 as weight
+from (select owner, subsystem, key, sum(weight) as weight from gaia.unfinished_job group by owner, subsystem, key) noted
+group by owner;

@@ -44,18 +44,20 @@ create table gaia.token_usage (
     requests bigint not null
 );
 
--- One row for each job, schedule or cancellation that came over HTTP and may not have ended. A key can be in a queue many times.
+-- One row for each job, schedule, signal or cancellation that came over HTTP and may not have ended. A key can be in a queue many times.
 create table gaia.unfinished_job (
     id bigint generated always as identity primary key,
     -- SHA-256 of the principal, in hexadecimal.
     owner text not null,
-    -- Empty for a schedule, whose name is the key.
+    -- Empty for a schedule, and '(run)' for a cancelled run. Their name is the key.
     subsystem text not null,
     key text not null,
+    -- Without the job's steps and log. So it is 0 for a worker that has only written those.
     weight bigint not null,
     at timestamptz not null default now()
 );
 create unique index unfinished_job_schedule on gaia.unfinished_job (key) where subsystem = '';
+create unique index unfinished_job_worker on gaia.unfinished_job (key, subsystem, owner) where weight = 0;
 
 -- JWTs of this user are refused, unless they were issued later.
 create table gaia.revoked_user (

@@ -328,11 +328,11 @@ def encoded(data):
     return base64.urlsafe_b64encode(data).rstrip(b"=")
 
 
-def token(algorithm="HS256", secret=SECRET, header={}, **claims):
-    """A claim that is None is left out."""
+def token(algorithm="HS256", secret=SECRET, header={}, edit=lambda part: part, **claims):
+    """A claim that is None is left out. `edit` changes the JSON of the header and of the claims."""
     usual = {"sub": f"u{next(users)}", "exp": time.time() + 3600, "aud": "gaia", "iss": ISSUER, "scope": "view route:/chat route:/ws"}
     parts = ({"alg": algorithm, **header}, {name: value for name, value in {**usual, **claims}.items() if value is not None})
-    text = b".".join(encoded(json.dumps(part).encode()) for part in parts)
+    text = b".".join(encoded(edit(json.dumps(part)).encode()) for part in parts)
     signature = hmac.digest(secret, text, "sha256") if algorithm == "HS256" else b""
     if algorithm in ("RS256", "ES256"):
         signature = run("openssl", "dgst", "-sha256", "-sign", algorithm, input=text)
@@ -368,14 +368,22 @@ def verdicts():
     forged = [text[:-4] for text in signed] + [text[: text.rindex(".") + 1] for text in signed]
     forged += [text.replace(text.split(".")[1], token().split(".")[1]) for text in signed]
     forged += [signed[0] + "=", signed[0][:-1] + chr(ord(signed[0][-1]) + 1)]
+    padded = base64.urlsafe_b64encode(b'{"alg": "HS256"}') + b"." + signed[0].split(".")[1].encode()
+    forged.append((padded + b"." + encoded(hmac.digest(SECRET, padded, "sha256"))).decode())
     good = [
         {"secret": PREVIOUS}, {"aud": ["x"] * 7 + ["gaia"]}, {"nbf": now, "iat": now}, {"nbf": False}, {"sub": "a|b:c@d+e"},
         {"scope": "*"}, {"scope": "openid route:* view"}, {"algorithm": "RS256", "header": {"kid": "unknown"}},
-        {"sub": "revoked", "iat": 1001},
+        {"sub": "revoked", "iat": 1001}, {"header": {"kid": "crit", "x": {"crit": 1}}},
+        {"more": [{"é": [1.5e-9, None, 'a"b', {}, []]}] * 100},
     ]
+    edits = [('"alg"', '"x"'), ('6"}', '6"'), ('6"}', '6"}x'), ('6"}', '6",}'), ('6"}', '6", "alg": "none"}')]
+    edits += [('6"}', '6", "\\u0063rit": []}'), ('ws"}', 'ws"'), ('ws"}', 'ws", "exp": 1}'), ('ws"}', 'ws", "\\u006ebf": 9999999999}')]
     bad = [
         {"algorithm": "none"}, {"secret": run(*"openssl pkey -in RS256 -pubout".split())}, {"secret": b"proc.secret0"},
         {"header": {"crit": []}}, {"padding": "x" * 7000}, {"sub": "revoked"}, {"sub": "revoked", "iat": 1000},
+        *({"header": {"alg": name}} for name in ("none", "RS256", "HS512", "hs256", "HS256\0", "", None, ["HS256"])),
+        {"algorithm": "RS256", "header": {"alg": "ES256"}}, {"algorithm": "ES256", "header": {"alg": "HS256"}},
+        *({"edit": lambda part, old=old, new=new: part.replace(old, new)} for old, new in edits),
         *({"exp": end} for end in (None, now - 1, "99999999999", True)),
         *({name: start} for name in ("nbf", "iat") for start in (now + 9000, "1")),
         *({"aud": name} for name in (None, "gaia2", "gaia\0", ["x"], ["x"] * 8 + ["gaia"])),
@@ -445,6 +453,12 @@ def tokens():
     same(call("/live/v1/services", token()).status, 200)
     browsers()
 
+    for answer in (call(), call(key=None), call("/nowhere")):
+        same(answer.headers.get_all("Strict-Transport-Security"), ["max-age=31536000"], answer.status)
+    # The client offers each cipher of TLS 1.2, or each one without forward secrecy.
+    for ciphers, status in (("ALL", 0), ("ALL:!ECDHE:!DHE", 1)):
+        client = f"openssl s_client -tls1_2 -cipher {ciphers} -connect 127.0.0.1:{PORT}".split()
+        same(subprocess.run(client, input=b"", capture_output=True).returncode, status, ciphers)
     curl = ["curl", "-s", "--noproxy", "*", "--cacert", "tls", "-o", "/dev/null", "-w", "%{http_version} %{http_code}"]
     same(run(*curl, "--oauth2-bearer", KEY, f"https://127.0.0.1:{PORT}/chat"), b"2 200")
     (HOME / "tls").write_text("broken")

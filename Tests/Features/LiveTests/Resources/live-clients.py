@@ -141,8 +141,14 @@ def permissions():
 
 def hidden():
     """The type mail.send.v1 is in pages.hidden_types."""
+    def stored(scope):
+        return gaia("token", "add", os.urandom(8).hex(), *(f"--grant={grant}" for grant in scope.split()))
+
+    def program(scope):
+        return Client(additional_headers={"Authorization": f"Bearer {stored(scope)}"})
+
     def page(scope, origin=URLS[0]):
-        return Client(origin=origin, additional_headers={"Cookie": signed_in(token(scope=scope))})
+        return Client(origin=origin, additional_headers={"Cookie": signed_in(stored(scope))})
 
     for origin in None, "null", "http://evil.test", URLS[1]:
         page("view", origin).closed(4401)
@@ -153,9 +159,8 @@ def hidden():
     plain = ["api.request.v1"]
     types = usability + memory + ["mail.send.v1", "rejected"] + plain
     clients = [
-        (page("view"), plain), (page("view operate read:*"), usability + memory + plain), (Client(), plain),
-        (Client(token(scope="view operate read:memory")), memory + plain),
-        (Client(token(scope="topic:job.# operate read:*")), types), (Client(token(scope="view read:*")), plain),
+        (page("view"), plain), (page("view operate read:*"), usability + memory + plain), (program("topic:#"), plain),
+        (program("view operate read:memory"), memory + plain), (program("topic:job.# read:*"), types),
     ]
     start = [client.subscribe("job.#") for client, _ in clients][0]
     for type in types:

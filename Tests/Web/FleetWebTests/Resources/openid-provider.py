@@ -4,7 +4,7 @@ The person is always signed in. POST /claims sets what the next ID tokens say; a
 """
 import json
 import sys
-from wsgiref.simple_server import make_server
+from wsgiref.simple_server import WSGIServer, make_server
 
 import django
 from django.conf import settings
@@ -60,6 +60,7 @@ User.objects.create(username="kim", email="Kim.O'Neil+7b@school.example")
 Application.objects.create(
     client_id="gaia", client_secret="a+b %&c", hash_client_secret=False, client_type="confidential", algorithm="RS256",
     authorization_grant_type="authorization-code", redirect_uris=sys.argv[1], skip_authorization=True)
+WSGIServer.request_queue_size = 128
 server = make_server("127.0.0.1", 0, get_wsgi_application())
 print(f"http://127.0.0.1:{server.server_port}/o is ready", flush=True)
 server.serve_forever()

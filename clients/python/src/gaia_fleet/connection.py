@@ -6,6 +6,7 @@ import os
 import random
 import threading
 import time
+import uuid
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import copy_context
@@ -50,6 +51,7 @@ class Connection:
         self.token = token or os.environ.get("GAIA_TOKEN", "")
         self.retry_seconds = retry_seconds
         self._process = 0  # The one that has made the pool.
+        self._clock_offset = 0.0  # How far the fleet's clock is ahead of ours, in seconds.
 
     def _open(self) -> None:
         if not self.url or not self.token:
@@ -82,26 +84,68 @@ class Connection:
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         if traceparent:
             headers["traceparent"] = traceparent
+        # The epoch and the tokens of a worker make its other requests safe to repeat.
+        if method == "GET" or (path.startswith("/v1/workers") and not path.endswith("/spend")):
+            return self._repeat(method, url, data, headers, wait + timeout, retry_while)
+        sent_at = time.time()
+        try:
+            return self._repeat(
+                method, url, data, headers | _request_id(sent_at + self._clock_offset), wait + timeout, retry_while
+            )
+        except FleetError as error:
+            if error.code != "late_request":
+                raise
+        # If our clock is wrong, the request may only have seemed late.
+        return self._repeat(method, url, data, headers | _request_id(sent_at + self._clock_offset), wait + timeout, retry_while)
+
+    def _repeat(
+        self,
+        method: str,
+        url: str,
+        data: bytes | None,
+        headers: dict[str, str],
+        timeout: float,
+        retry_while: Callable[[], bool] | None,
+    ) -> Any:
         started, backoff = time.monotonic(), 0.05
         while True:
             pause = backoff * random.uniform(0.5, 1)
             try:
-                response = self._pool.urlopen(method, url, data, headers, _NO_RETRY, redirect=False, timeout=wait + timeout)
-            except urllib3.exceptions.HTTPError as cause:
+                response = self._pool.urlopen(method, url, data, headers, _NO_RETRY, redirect=False, timeout=timeout)
+                answer = _answer_of_fleet(response)
+            except (urllib3.exceptions.HTTPError, ValueError) as cause:
                 error = FleetError(0, "no_answer", f"{self.url} did not answer: {cause}")
             else:
                 if response.status < 300:
-                    return json.loads(response.data, parse_int=_integer)
-                error = _problem(response)
+                    return answer
+                error = FleetError(response.status, answer["code"], answer["detail"])
+                if error.code == "late_request":
+                    self._clock_offset = int(response.headers["X-Gaia-Fleet"]) / 1000 - time.time()
                 if response.status < 500 and response.status not in (408, 429):
                     raise error
                 if (seconds := response.headers.get("Retry-After", "")).isdecimal():
                     pause = max(pause, min(int(seconds), 60))
             if not (retry_while() if retry_while else time.monotonic() + pause < started + self.retry_seconds):
                 raise error
-            log.warning("repeating %s %s: %s", method, path, error)
+            log.warning("repeating %s %s: %s", method, url, error)
             time.sleep(pause)
             backoff = min(backoff * 2, 1)
+
+
+def _request_id(sent_at: float) -> dict[str, str]:
+    """The header of all copies of a request: a UUID of version 7 (RFC 9562), which begins with the time in milliseconds."""
+    random_part = uuid.uuid4().int & ((1 << 76) - 1)
+    return {"Idempotency-Key": str(uuid.UUID(int=int(sent_at * 1000) << 80 | 7 << 76 | random_part))}
+
+
+def _answer_of_fleet(response: urllib3.BaseHTTPResponse) -> Any:
+    """Raises ValueError if a proxy has answered. That says nothing about the request, whatever the status is."""
+    if not response.headers.get("X-Gaia-Fleet", "").isdecimal():
+        raise ValueError(f"the status {response.status} is from a proxy, because it lacks the header X-Gaia-Fleet")
+    answer = json.loads(response.data, parse_int=_integer)
+    if response.status >= 300 and not (isinstance(answer, dict) and {"code", "detail"} <= answer.keys()):
+        raise ValueError(f"a proxy has replaced the text of the status {response.status}")
+    return answer
 
 
 def _integer(digits: str) -> int | Decimal:
@@ -110,11 +154,3 @@ def _integer(digits: str) -> int | Decimal:
         return int(digits)
     except ValueError:
         return Decimal(digits)
-
-
-def _problem(response: urllib3.BaseHTTPResponse) -> FleetError:
-    try:
-        problem = response.json()
-        return FleetError(response.status, problem["code"], problem["detail"])
-    except (ValueError, KeyError, TypeError):  # A proxy has answered.
-        return FleetError(response.status, f"http_{response.status}", response.data[:200].decode(errors="replace"))

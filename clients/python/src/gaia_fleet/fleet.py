@@ -194,7 +194,7 @@ class Handle(Generic[R]):
         try:
             return dict(self.fleet.connection.request("GET", self._path, wait=wait))
         except FleetError as error:
-            if error.status != 404 or error.code == "http_404":
+            if error.status != 404:
                 raise
             return None
 

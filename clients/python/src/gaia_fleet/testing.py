@@ -207,7 +207,7 @@ class _Ledger:
         if name in self.calls:
             answer = self.calls[name]
         else:
-            key = job.get("key", f"{self.result.id}/{name}")
+            key = job.get("key", f"call/{self.result.id}/{name}")
             child = run(self.job_type.fleet.type(job["type"]), job["payload"], key=key, subject=job.get("subject", self.subject))
             if child.state in ("scheduled", "indeterminate"):
                 return {"state": "waiting"}

@@ -1,0 +1,80 @@
+import FleetModel
+
+/// What a caller can see of jobs. All that returns a payload, an output, an error, a step, a signal or a log asks ``level(of:subject:)``.
+///
+/// Statements that read many jobs get the same lists, and compare them with `gaia.names_job`. A list has types, subsystems or `*`.
+package struct JobAccess: Codable, Sendable, Equatable {
+    package enum Level: Sendable, Comparable {
+        /// The caller has no right to see the job.
+        case nothing
+        /// Its key, type, state and times.
+        case outline
+        /// Also its content, without ``CredentialHeaders``.
+        case masked
+        case whole
+    }
+
+    /// For the fleet itself, and for commands with their own connection to the database.
+    package static let trusted = JobAccess()
+
+    /// The caller can read these jobs.
+    package var readable = ["*"]
+    /// If set, the caller sees only jobs with this subject, and none of the ``internalTypes``.
+    package var user: String?
+    package var internalTypes: [String] = []
+    /// The start of the keys that ``user`` has chosen. A search by key can leave it out.
+    package var keyPrefix: String?
+    /// Whether the caller also sees the jobs that it cannot read.
+    package var seesAll = true
+    /// Of those, these show only their outline, and a search by subject does not find them.
+    package var hidden: [String] = []
+    /// These show only their outline even if the caller can read them. Pages set this.
+    package var concealed: [String] = []
+
+    package init() {}
+
+    /// - Parameters:
+    ///   - name: a type. If the type is not known, a subsystem or `*`, and the level then holds for all of its types.
+    ///   - subject: nil if it is not known, or for facts about many jobs.
+    package func level(of name: String, subject: String? = nil) -> Level {
+        let reads = readable.contains { Self.covers($0, name) }
+        guard reads || seesAll, reaches(name, subject: subject) else { return .nothing }
+        let outlined = concealed + hidden.filter { type in !reads && !readable.contains { Self.covers($0, type) } }
+        if outlined.contains(where: { Self.covers($0, name) || Self.covers(name, $0) }) { return .outline }
+        return reads ? .whole : .masked
+    }
+
+    /// Whether the caller must not see the content of such jobs.
+    package func hides(_ name: String) -> Bool { level(of: name) < .masked }
+
+    /// Whether the caller's grants can hold for a job. A user's grants hold only for that user's jobs.
+    func reaches(_ type: String, subject: String?) -> Bool {
+        guard let user else { return true }
+        return subject.map { ExactText($0) } == ExactText(user) && !internalTypes.contains(type)
+    }
+
+    private static func covers(_ scope: String, _ name: String) -> Bool {
+        scope == "*" || scope == name || name.hasPrefix("\(scope).")
+    }
+
+    var hidesSubjects: Bool { hides("*") && !(hidden + concealed).isEmpty }
+}
+
+extension JobRecord {
+    /// The record without what the caller must not see. Store its payload only if its ``level`` is `whole`.
+    func reduced(to level: JobAccess.Level) -> JobRecord {
+        var record = self
+        record.level = level
+        if level == .masked {
+            (record.payload, record.output) = (
+                CredentialHeaders.masking(payload), output.map(CredentialHeaders.masking)
+            )
+        } else if level < .masked {
+            (record.payload, record.output, record.errors, record.progress) = ("null", nil, "[]", nil)
+            (record.subject, record.group, record.producer, record.replyTo, record.correlationID) = (
+                nil, nil, nil, nil, nil
+            )
+        }
+        return record
+    }
+}

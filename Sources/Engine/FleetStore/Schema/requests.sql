@@ -1,0 +1,55 @@
+-- Requests that change something. `FleetStore.once` calls these functions.
+
+-- What gaia.request has in place of a principal, which can be the id of a person.
+create or replace function gaia.request_sender(principal text) returns text
+language sql immutable as $$
+    select case when starts_with(principal, 'user:') then 'user:' else '' end || encode(sha256(convert_to(principal, 'UTF8')), 'hex')
+$$;
+
+-- An earlier copy of a request, if there is one. It first waits for a copy that is in progress.
+create or replace function gaia.find_request(principal text, the_id text) returns setof gaia.request
+language plpgsql as $$
+begin
+    -- If the sender of this transaction freezes, it must not keep jobs locked.
+    perform set_config('idle_in_transaction_session_timeout', '30s', true);
+    perform pg_advisory_xact_lock(1195460936, hashtext(principal || the_id));
+    return query select * from gaia.request where sender = gaia.request_sender(principal) and id = the_id;
+end $$;
+
+-- Stores a request without its answer. Otherwise it stores nothing, and returns a `RequestRefusal`.
+create or replace function gaia.begin_request(
+    principal text, the_id text, the_content bytea, claimed timestamptz, the_scope bytea, the_parent bytea, the_effect bytea,
+    job_subsystem text, job_key text) returns text
+language plpgsql as $$
+declare
+    me constant text := gaia.request_sender(principal);
+    sent timestamptz;
+begin
+    if coalesce(the_parent, the_scope) is not null then
+        perform pg_advisory_xact_lock(1195460937, hashtext(coalesce(the_parent, the_scope)::text));
+    end if;
+    -- A sender whose clock is ahead must not make the requests of others late. A change that is not atomic can begin a second time.
+    sent := least(
+        claimed, date_trunc('milliseconds', clock_timestamp()), (select sent_at from gaia.request where sender = me and id = the_id));
+    -- After a day, retention has deleted what we would compare it with.
+    if sent < now() - interval '1 day'
+        or exists (
+            select from gaia.job where subsystem = job_subsystem and key = job_key and date_trunc('milliseconds', replayed_at) > sent)
+        or exists (
+            select from (
+                select * from gaia.request where scope in (the_scope, the_parent) and claimed_at > sent
+                union all
+                select * from gaia.request where parent = the_scope and claimed_at > sent
+            ) other
+            -- If two requests of one sender both come from a clock that is ahead, that clock gives their order.
+            where effect <> the_effect and (sent_at > sent and (binds_others or sender = me)
+                or sender = me and claimed_at > claimed and (claimed > sent or claimed_at <= now()))) then
+        return 'late_request';
+    end if;
+    insert into gaia.request as earlier (sender, id, content, effect, scope, parent, claimed_at, sent_at)
+    values (me, the_id, the_content, the_effect, the_scope, the_parent, coalesce(claimed, sent), sent)
+    on conflict (sender, id) do update set begun_at = now() where earlier.answer is null and earlier.begun_at < now() - interval '10 s';
+    return case when not found then 'request_in_progress' end;
+end $$;
+
+revoke execute on function gaia.find_request, gaia.begin_request from public;
