@@ -25,6 +25,22 @@ struct OperatorRequestTests {
         }
     }
 
+    @Test("Request ids are kept for a day, and only the latest 1,000 of a user")
+    func requests() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.pool.script(
+                """
+                select gaia.begin_request(principal, n::text, '', now(), null, null, '', null, null)
+                from unnest(array['user:eve', 'token:a', 'token:old']) principal, generate_series(1, 1050) n;
+                update gaia.request set sent_at = now() - interval '25 hours' where sender = gaia.request_sender('token:old')
+                """)
+            _ = try await ledger.store.retainRest(Retention(), term: ledger.store.beginTerm(name: "d"))
+            let counts = PostgresStatement(
+                name: "counts", sql: "select count(*) from gaia.request group by sender order by 1")
+            #expect(try await ledger.pool.execute(counts).map { try $0.get(0, as: Int.self) } == [1_000, 1_050])
+        }
+    }
+
     @Test("Activity is kept for 90 days")
     func activity() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

@@ -81,7 +81,7 @@ struct CronCommandTests {
             try await web.fleet.stopFirstWorker()
             _ = try await store.pause(Work.type.name, reason: "")
             #expect(try await run(#"{"id": "a"}"#).status == 202)
-            #expect(try await run(#"{"id": "a"}"#).status == 200)
+            #expect(try await run(#"{"id": "a"}"#).isProblem(409, "exists already"))
             #expect(try await run("{}").isProblem(409, "test/cron/bell/run-a has not ended"))
             #expect(try await run(#"{"id": "a/b"}"#).isProblem(422, "the id of a run"))
             try await gaia(web.fleet, ["cron", "run", "bell"], status: 65)

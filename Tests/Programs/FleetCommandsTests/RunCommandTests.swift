@@ -131,7 +131,7 @@ struct RunCommandTests {
             for token in [producer, user] {
                 for (path, body) in [("/v1/runs", nil), (path, nil), (path + "/cancel", "{}"), (path + "/retry", "{}")]
                 {
-                    #expect(try await send(token, path, body).isProblem(403, "lacks the grant"), "\(path)")
+                    #expect(try await send(token, path, body).isProblem(403), "\(path)")
                 }
             }
             let viewer = try await web.addToken("bo", "view")

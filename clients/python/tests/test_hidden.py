@@ -147,6 +147,7 @@ def test_no_verb_shows_a_worker_a_job_that_it_cannot_read(rig: Rig, scene: Scene
     assert spy.ask("upstream", job).json["grant"] == f"read:{scene.hidden}.a.v1"
 
 
+@pytest.mark.long
 def test_the_briefing_of_a_session_hides_what_it_cannot_read(rig: Rig, scene: Scene) -> None:
     scene.plant()
     task = {"type": "session.task.v1", "key": scene.visible, "payload": {"title": "a", "instructions": "b"}}
@@ -180,12 +181,13 @@ def test_a_key_cannot_take_the_commands_that_name_another_job(rig: Rig) -> None:
     assert [record(job)["state"] for job in (real, impostor)] == ["cancelled", "scheduled"]
 
 
+@pytest.mark.long
 def test_deleting_a_memory_reaches_the_steps_that_have_found_it(rig: Rig, scene: Scene) -> None:
-    rig.processes.start([rig.servers.program, "worker", "--subsystems", "memory"], rig.servers.environment)
+    rig.processes.start([rig.servers.program, "worker"], rig.servers.environment | {"GAIA_WORKER_SUBSYSTEMS": "memory"})
     user = scene.admin.ok("POST", "/memories", {"user": rig.subsystem, "content": f"{MARK}-memory"})["memory"]["user"]
     owner = rig.sql("select principal from gaia.memory_user where name = %s", user)[0][0]
     rig.send("a")
-    search = {"type": "memory.search.v1", "payload": {"user": user}, "subject": owner}
+    search = {"type": "memory.search.v1", "payload": {"user": user, "query": MARK}, "subject": owner}
     job = scene.caller.claim()
     until(lambda: marks(scene.caller.ask("step", job, name="recall", action="call", job=search).text))
     steps, viewer = f"/v1/jobs/{scene.visible}/k/steps", scene.admin.having(rig, "view")

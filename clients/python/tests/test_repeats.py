@@ -211,6 +211,7 @@ class Cases:
 
 # These change nothing that SQL can see, so they have tests of their own.
 OWN_TESTS = {"publishEvent", "spendUnits"}
+SHORT = {"pause", "enqueue", "cancel", "replay", "resolve", "forget", "storeMemory"}
 NAMES = [name for name in vars(Cases) if name not in ("reverse", "send", "fail", "of_job") and not name.startswith("_")]
 
 
@@ -230,7 +231,7 @@ def test_each_changing_operation_takes_a_request_id_and_has_a_case(rig: Rig) -> 
             assert takes_id and name in {*NAMES, *OWN_TESTS}, f"{method} {path}"
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", [name if name in SHORT else pytest.param(name, marks=pytest.mark.long) for name in NAMES])
 def test_repeats_and_late_copies_change_nothing(module_rig: Rig, webs: tuple[Client, Client, DatabaseProxy], name: str) -> None:
     client, proxied, proxy = webs
     if not any(about["operationId"] == name for _, _, about in client.routes()):
