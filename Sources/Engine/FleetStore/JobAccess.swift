@@ -7,7 +7,7 @@ package struct JobAccess: Codable, Sendable, Equatable {
     package enum Level: Sendable, Comparable {
         /// The caller has no right to see the job.
         case nothing
-        /// Its key, type, state and times.
+        /// Its key, type, state, times and error codes.
         case outline
         /// Also its content, without ``CredentialHeaders``.
         case masked
@@ -70,7 +70,11 @@ extension JobRecord {
                 CredentialHeaders.masking(payload), output.map(CredentialHeaders.masking)
             )
         } else if level < .masked {
-            (record.payload, record.output, record.errors, record.progress) = ("null", nil, "[]", nil)
+            (record.payload, record.output, record.progress) = ("null", nil, nil)
+            // The kinds, codes and times of its errors stay. `try?`: an error that cannot be read is left out.
+            let hidden = RawJSON(unchecked: #"{"message":"(hidden)"}"#)
+            let errors = RawJSON(unchecked: errors).elements?.compactMap { try? $0.setting(hidden).text } ?? []
+            record.errors = "[\(errors.joined(separator: ","))]"
             (record.subject, record.group, record.producer, record.replyTo, record.correlationID) = (
                 nil, nil, nil, nil, nil
             )

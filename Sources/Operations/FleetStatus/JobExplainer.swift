@@ -320,7 +320,7 @@ package struct JobExplainer: Sendable {
         return list.compactMap { error in
             error.members.map {
                 Dictionary(
-                    $0.map { ($0.name, hidesMessages && $0.name == "message" ? "(hidden)" : $0.value.plain) },
+                    $0.map { ($0.name, $0.value.plain) },
                     uniquingKeysWith: { first, _ in first })
             }
         }

@@ -139,10 +139,10 @@ struct TeacherTests {
             let both = try batch(("mina", "7b"), ("rosa", "7b"))
             let rating = #"{"app": "a", "class": "7b", "learner": "rosa", "lesson": "a", "rating": 1}"#
             #expect(try await send(mina, "record", batch(("mina", "7b"))).status < 300)
-            #expect(try await send(mina, "record", both).isProblem(403, "her own data"))
+            #expect(try await send(mina, "record", both).isProblem(403, "only for that user"))
             let invalid = #"{"app": "a", "events": [{"learner": "rosa"}]}"#
-            #expect(try await send(mina, "record", invalid).isProblem(403, "her own data"))
-            #expect(try await send(mina, "rate", rating).isProblem(403, "her own data"))
+            #expect(try await send(mina, "record", invalid).isProblem(403, "only for that user"))
+            #expect(try await send(mina, "rate", rating).isProblem(403, "only for that user"))
             #expect(try await send(mina, "record", batch(("mina", "8a"))).isProblem(403, "learner:8a"))
             #expect(try await send(app, "record", both).status < 300)
             for token in [mina, app, HTTPFleet.token] {
