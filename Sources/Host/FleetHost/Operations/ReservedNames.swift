@@ -5,7 +5,7 @@ import HTTPTypes
 
 // Keys, groups and runs that the fleet derives begin with a reserved prefix, so that no client can take them first:
 //
-//   u-HASH-   the names of one user, or of one client of the gateway
+//   u-HASH-   the names of one principal, such as a user
 //   cron/     the jobs and runs of schedules: see cron.sql
 //   call/     the children of calls that give no key: see gaia.start_child
 //
