@@ -330,7 +330,7 @@ def encoded(data):
 
 def token(algorithm="HS256", secret=SECRET, header={}, edit=lambda part: part, **claims):
     """A claim that is None is left out. `edit` changes the JSON of the header and of the claims."""
-    usual = {"sub": f"u{next(users)}", "exp": time.time() + 3600, "aud": "gaia", "iss": ISSUER, "scope": "view route:/chat route:/ws"}
+    usual = {"sub": f"u{next(users)}", "exp": time.time() + 3600, "aud": "gaia", "iss": ISSUER, "scope": "read:a route:/chat route:/ws"}
     parts = ({"alg": algorithm, **header}, {name: value for name, value in {**usual, **claims}.items() if value is not None})
     text = b".".join(encoded(edit(json.dumps(part)).encode()) for part in parts)
     signature = hmac.digest(secret, text, "sha256") if algorithm == "HS256" else b""
@@ -372,7 +372,7 @@ def verdicts():
     forged.append((padded + b"." + encoded(hmac.digest(SECRET, padded, "sha256"))).decode())
     good = [
         {"secret": PREVIOUS}, {"aud": ["x"] * 7 + ["gaia"]}, {"nbf": now, "iat": now}, {"nbf": False}, {"sub": "a|b:c@d+e"},
-        {"scope": "*"}, {"scope": "openid route:* view"}, {"algorithm": "RS256", "header": {"kid": "unknown"}},
+        {"scope": "*"}, {"scope": "openid route:* read:a"}, {"algorithm": "RS256", "header": {"kid": "unknown"}},
         {"sub": "revoked", "iat": 1001}, {"header": {"kid": "crit", "x": {"crit": 1}}},
         {"more": [{"é": [1.5e-9, None, 'a"b', {}, []]}] * 100},
     ]
@@ -444,13 +444,13 @@ def tokens():
     for status, texts in verdicts().items():
         for text in texts:
             direct = http.client.HTTPConnection("127.0.0.1", web, timeout=TIMEOUT)
-            same((call(key=text).status, call("/v1/services", text, on=direct).status), (status, status), text[:400])
+            same((call(key=text).status, call("/v1/jobs", text, on=direct).status), (status, status), text[:400])
     text = token(sub="bob")
     answer = call(key=text).json
     same([answer.get(name) for name in ("x-gaia-principal", "x-gaia-claims", "authorization")], ["user:bob", text.split(".")[1], None])
     eventually(lambda: call(key=text).status == 429)
     # The gateway and gaia web each count this request once.
-    same(call("/live/v1/services", token()).status, 200)
+    same(call("/live/v1/jobs", token()).status, 200)
     browsers()
 
     for answer in (call(), call(key=None), call("/nowhere")):
