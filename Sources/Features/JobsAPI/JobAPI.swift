@@ -129,7 +129,7 @@ package final class JobAPI: WebPart {
     private func enqueue(_ jobs: [Result<JobDocument, InvalidJobDocument>], _ call: HTTPCall, newTo queue: String?)
         async -> [EnqueueResult]
     {
-        // `try?`: the route for schedules has checked the header.
+        // `try?`: only schedules use the id, and `POST /v1/jobs` has already refused an invalid one.
         let id = (try? call.headers.requestID()) ?? .untimed()
         let request = ChangeRequest(id, from: call.caller.principal, actor: "\(call.caller.name) (API)", content: "")
         let lines = await context.enqueuer.enqueue(

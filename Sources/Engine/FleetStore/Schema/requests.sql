@@ -16,7 +16,7 @@ begin
     return query select * from gaia.request where sender = gaia.request_sender(principal) and id = the_id;
 end $$;
 
--- Stores a request without its answer. Otherwise it stores nothing, and returns a `RequestRefusal`.
+-- Stores a request without its answer, and returns null. If it is late or in progress, this stores nothing and returns the error code.
 create or replace function gaia.begin_request(
     principal text, the_id text, the_content bytea, claimed timestamptz, the_scope bytea, the_parent bytea, the_effect bytea,
     job_subsystem text, job_key text) returns text
@@ -31,7 +31,8 @@ begin
     -- A sender whose clock is ahead must not make the requests of others late. A change that is not atomic can begin a second time.
     sent := least(
         claimed, date_trunc('milliseconds', clock_timestamp()), (select sent_at from gaia.request where sender = me and id = the_id));
-    -- After a day, retention has deleted what we would compare it with.
+    -- The request is late if its job has been replayed since, or if a later request has changed the same thing in another way. After a day
+    -- we cannot tell, because retention has deleted the other requests.
     if sent < now() - interval '1 day'
         or exists (
             select from gaia.job where subsystem = job_subsystem and key = job_key and date_trunc('milliseconds', replayed_at) > sent)
@@ -46,6 +47,7 @@ begin
                 or sender = me and claimed_at > claimed and (claimed > sent or claimed_at <= now()))) then
         return 'late_request';
     end if;
+    -- A change that is not atomic holds no lock while it runs. If it has no answer after 10 s, we assume that its process has died.
     insert into gaia.request as earlier (sender, id, content, effect, scope, parent, claimed_at, sent_at)
     values (me, the_id, the_content, the_effect, the_scope, the_parent, coalesce(claimed, sent), sent)
     on conflict (sender, id) do update set begun_at = now() where earlier.answer is null and earlier.begun_at < now() - interval '10 s';
