@@ -262,7 +262,9 @@ let package = Package(
             process + [
                 "FleetCoordination", "FleetBrokerHealth", "FleetObservability", "SystemThreads", coreMetrics, tracing,
             ]),
-        engine.library("FleetDispatcher", process + ["FleetBrokerHealth", "FleetObservability", coreMetrics, tracing]),
+        engine.library(
+            "FleetDispatcher",
+            process + ["FleetBrokerHealth", "FleetObservability", "FleetWorker", coreMetrics, tracing]),
         engine.library(
             "FleetConfiguration",
             process + [
@@ -520,6 +522,8 @@ let package = Package(
         programs.executable(
             "gaia", ["AllFeatures", "FleetCommands", "FleetHost", "FleetModel", arguments], linkerSettings: deployed),
         usersService("example-service", at: "Sources/Programs/ExampleService"),
+        // For the test of the model, in Tests/Model.
+        usersService("puppet-worker", at: "Tests/Support/PuppetWorker"),
 
         // The programs from outside, with real servers.
         programs.tests("FleetTests", ["RawAMQP", "FleetStatus", "FleetStore", "WebTestKit"]),

@@ -89,7 +89,7 @@ tests:
           - exp_labels: {severity: warning, subsystem: mail}
             exp_annotations:
               summary: "Groups of mail are blocked by discarded jobs: an operator must decide"
-              description: "gaia backlog list names the jobs. Replay or skip them."
+              description: "gaia backlog list names the jobs. Retry or skip them."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiagroupsblocked"
   # GaiaBacklogUnserved
   - <<: *usual

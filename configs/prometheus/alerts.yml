@@ -48,7 +48,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Groups of {{ $labels.subsystem }} are blocked by discarded jobs: an operator must decide"
-          description: "gaia backlog list names the jobs. Replay or skip them."
+          description: "gaia backlog list names the jobs. Retry or skip them."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiagroupsblocked'
       - alert: GaiaBacklogUnserved
         expr: 'max by (subsystem) (gaia_backlog_unserved_types) > 0'

@@ -30,7 +30,8 @@ class Steps:
     def step(self, name, body, repeatable=True):
         step = self.recorded(name) or (None if repeatable else self.send("start", name))
         if not step or step["state"] == "started":
-            step = self.send("record", name, output=body(f"{self.job['id']}/{name}"))
+            key = self.job["step_keys"].get(name, f"{self.job['idempotency_key']}/{name}")
+            step = self.send("record", name, output=body(key))
         return self.result(step)
 
     def wait(self, action, name, **members):

@@ -194,12 +194,18 @@ def test_each_header_and_property_reaches_the_ledger(rig: Rig, service: Service)
     headers |= {"x-delay": 1, "x-gaia-delay-ms": 1, "x-gaia-expires-at": "2999-01-01T00:00:00Z"}
     assert headers.keys() == SCHEMAS["JobHeaders"]["properties"].keys()
     type = f"{rig.subsystem}.echo.v1"
-    service.send("orderedJobs", "all", {}, type, headers, correlation_id="mine", app_id="shop", content_type="application/json")
+    # A debounced job cannot be in a run.
+    for key, left_out in {"debounced": "run", "in-run": "debounce"}.items():
+        sent = {name: value for name, value in headers.items() if left_out not in name}
+        service.send(
+            "orderedJobs", key, {}, type, sent, correlation_id=f"my-{key}", app_id="shop", content_type="application/json"
+        )
 
-    assert service.result("mine")["state"] == "succeeded"
-    stored = record(rig.fleet.handle(f"{rig.subsystem}/all"))
-    assert stored.items() >= (options | {"producer": "shop"}).items()
-    assert "deadline_at" in stored
+        assert service.result(f"my-{key}")["state"] == "succeeded"
+        stored = record(rig.fleet.handle(f"{rig.subsystem}/{key}"))
+        expected = {name: value for name, value in options.items() if left_out not in name}
+        assert stored.items() >= (expected | {"producer": "shop"}).items()
+        assert "deadline_at" in stored
 
 
 @pytest.mark.long

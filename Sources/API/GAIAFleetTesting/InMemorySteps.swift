@@ -31,6 +31,8 @@ package struct InMemorySteps: Sendable {
     package var token: Int64 = 1
     /// The time that was skipped so far.
     var now = Duration.zero
+    /// The last attempt that has ended a step or a wait.
+    private(set) var stepEndedBy: Int64?
 
     package init(
         _ job: Job, isRepeatable: Bool, crashes: Crashes = .never, script: [ScriptEntry] = [], callers: [Job] = []
@@ -70,6 +72,11 @@ package struct InMemorySteps: Sendable {
         if case .record = write { runs[key, default: 0] += 1 }
         guard token == self.token else { return .stale }
         if let flaw = flaw(in: write, step: name) { return .invalid(flaw) }
+        if let step = steps[key], step.kind == .step {
+            if case .fail = write { return step.answer }
+            // The next use of its name replaces a caught error.
+            if case .failed = step.answer { steps[key] = nil }
+        }
         if let step = steps[key], step.isFinished {
             if case .record(let output, _) = write, case .succeeded(let first) = step.answer, step.token == token,
                 first != output
@@ -87,6 +94,7 @@ package struct InMemorySteps: Sendable {
             if crashes == .beforeEachRecord, runs[key] == 1 { return crash() }
             step.answer = .succeeded(output: output)
         case .start: step.answer = .started
+        case .fail(let error): step.answer = .failed(error: error)
         case .sleep(let time): step.end = step.end ?? (now + time, .succeeded(output: "null"))
         case .signal(let signal, let time):
             if steps[key] == nil { step.end = time.map { (now + $0, .timedOut) } }
@@ -101,7 +109,9 @@ package struct InMemorySteps: Sendable {
         if case .succeeded(let output) = step.answer, step.kind != .sleep { bytes += output.utf8.count }
         count = max(count, step.number)
         steps[key] = step
-        return step.isFinished && crashes == .afterEachStep ? crash() : step.answer
+        guard write.ends(with: step.answer) else { return step.answer }
+        stepEndedBy = token
+        return crashes == .afterEachStep ? crash() : step.answer
     }
 
     private mutating func crash() -> StepAnswer {
@@ -135,7 +145,7 @@ package struct InMemorySteps: Sendable {
         case .signal(let signal, let span):
             if let flaw = StepLimit.flaw(inName: signal) { return flaw }
             time = span ?? .zero
-        case .start, .forget, .call: break
+        case .start, .forget, .fail, .call: break
         }
         let step = steps[ExactText(name)]
         let flaw: String? =
@@ -164,13 +174,15 @@ package struct InMemorySteps: Sendable {
     }
 
     private func child(_ document: String, step name: String) throws -> Job {
-        let hasKey = try RawJSON(document)["key"] != nil
+        let members = try RawJSON(document)
+        let hasKey = members["key"] != nil
         var child = try JobDocument(Array((hasKey ? document : #"{"key":"child","# + document.dropFirst()).utf8)).job
         if !hasKey {
             child.key = "call/\(job.identity)/\(name)"
             if child.key.utf8.count > 200 { child.key = "call/\(name.prefix(30))~\(callers.count)-\(count)" }
         }
         (child.subject, child.run) = (child.subject ?? job.subject, child.run ?? job.run)
+        if members["priority"] == nil { child.priority = job.priority }
         return child
     }
 
@@ -187,6 +199,8 @@ package struct InMemorySteps: Sendable {
             waiting.contains(where: { $0.type.subsystem == child.type.subsystem && $0.group?.name == group })
         {
             "the child is in the group of a job that waits for it, so it could never start; use another group"
+        } else if child.group?.debounce != nil {
+            "a called job cannot have a debounce; remove it, or enqueue the job"
         } else if waiting.count > StepLimit.callDepth {
             "calls are nested more than \(StepLimit.callDepth) deep; enqueue the next job instead"
         } else {

@@ -116,12 +116,14 @@ public struct JobRunner: Sendable {
             let took = ContinuousClock.now - began
             worked += took
             logs.append(log.value.withLock { $0.unwritten })
+            let hasEndedStep = ledger.stepEndedBy == token
+            if hasEndedStep { (attempt, age) = (1, ContinuousClock.now - (steps.stepEndedAt ?? .now)) }
             if ledger.token != token {
                 guard let failure = Self.failure(afterCrashOf: prepared, in: ledger.started) else { continue }
                 outcome = .failed(failure)
             }
             let settlement = settle(outcome)
-            age += took
+            if !hasEndedStep { age += took }
             switch settlement {
             case .retry(_, let delay, let spendsAttempt):
                 (attempt, age) = (attempt + (spendsAttempt ? 1 : 0), age + delay)
@@ -216,7 +218,7 @@ public struct JobRunner: Sendable {
         remaining: Duration?
     ) async throws -> Outcome {
         let (outcome, ended) = (Shared<Outcome?>(nil), AsyncSignal())
-        // Not a child task, because the job is settled even if its handler never ends.
+        // Not a child task, because a handler that never ends must not hang the test.
         let handler = Task {
             let end: Outcome
             do {
@@ -237,7 +239,10 @@ public struct JobRunner: Sendable {
             await ended.wait(atMost: Interruption.grace)
         }
         try Task.checkCancellation()
-        let end = outcome.value.withLock { $0 } ?? Outcome(error: CancellationError(), of: job)
+        guard let end = outcome.value.withLock({ $0 }) else {
+            throw FleetClientError.invalid(
+                "the handler of \(context.type) ignores its cancellation; in the fleet, its job would stay running")
+        }
         return steps.end(end, after: interruption, timeout: timeout)
     }
 }

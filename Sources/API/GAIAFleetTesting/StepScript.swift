@@ -69,7 +69,7 @@ public struct RecordedStep: Sendable, Equatable {
         case waiting
         /// It has a result.
         case succeeded
-        /// Its child has failed.
+        /// Its child has failed. Or its body has thrown an error, and the handler has gone on.
         case failed
         /// No signal came in time.
         case timedOut

@@ -57,7 +57,8 @@ package struct BrokerDefinitions: Sendable {
             let others = added.map { $0.trimmingPrefix("gaia.").replacing(".", with: "[.]") + "|" }.joined()
             return switch self {
             case .worker: "^gaia[.]jobs[.].+$"
-            case .dispatcher: "^gaia[.](enqueue|ordered|unroutable)$"
+            // For a bulk cancel, it reads the job queues that have no worker.
+            case .dispatcher: "^gaia[.](jobs[.].+|enqueue|ordered|unroutable)$"
             // It erases people from dead letters.
             case .web: "^gaia[.](\(others)dead|unroutable|(jobs|wait)[.].+)$"
             case .producer: Self.replyQueues

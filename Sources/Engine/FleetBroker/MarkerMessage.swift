@@ -20,6 +20,8 @@ extension QueueMarker {
             0..<1 << 56 ~= time,
             let secret = properties.messageID, Job.flaw(inKey: secret) == nil
         else { return nil }
-        self.init(subsystem: FleetBroker.subsystem(ofQueue: delivery.queue), time: time, secret: secret)
+        let isOrdered = delivery.queue == FleetBroker.orderedQueue
+        let subsystem = isOrdered ? JobType.orderedLane : FleetBroker.subsystem(ofQueue: delivery.queue)
+        self.init(subsystem: subsystem, time: time, secret: secret)
     }
 }

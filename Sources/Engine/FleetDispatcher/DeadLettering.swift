@@ -12,7 +12,7 @@ struct DeadLettering: Sendable {
     let name: String
     let logger: Logger
 
-    /// Settles each delivery. The dead letters keep this order, so a replay keeps it too.
+    /// Settles each delivery. The dead letters keep this order, so a retry keeps it too.
     func refuse(_ refusals: [(delivery: AMQPDelivery, rejection: Rejection)], of consumer: AMQPConsumer) async {
         var letters: [(tag: AMQPDeliveryTag, message: AMQPMessage)] = []
         var notices: [AMQPMessage] = []

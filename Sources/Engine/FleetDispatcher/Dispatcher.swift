@@ -151,6 +151,7 @@ package final class Dispatcher: Service {
             Duty("compare", CompareDuty(comparison, link: publishing, record: record, logger: logger).round),
             Duty("rescue", rescue.round),
             Duty("sweep", wakeUp: epochEnded, context.sweepBacklogs),
+            Duty("read", ReadDuty(context: context, configuration: configuration).round),
             Duty("bulk", context.advanceBulkActions),
             Duty("wake", wakeUp: wakesDue, WakeDuty(store: store, poll: poll).round),
             Duty("workflow", WorkflowDuty(store: store, poll: poll).round),

@@ -114,20 +114,34 @@ struct OrderedService: Sendable {
 
     private func serve(_ inbox: Inbox, _ consumer: AMQPConsumer) async throws {
         var open: [Entry] = []
+        // The latest marker. It has passed when all messages before it are settled.
+        var marked: (marker: QueueMarker, tag: AMQPDeliveryTag)?
         var busyAt = ContinuousClock.now
         while !Task.isCancelled, ContinuousClock.now - busyAt < Self.quietMax {
             await inbox.hasMore.wait(atMost: open.isEmpty ? Self.quietMax : Self.lockPause)
             let arrived = inbox.deliveries.withLock { exchange(&$0, with: []) }
             var invalid: [(delivery: AMQPDelivery, rejection: Rejection)] = []
             for delivery in arrived {
+                if let marker = QueueMarker(delivery) {
+                    marked = (marker, delivery.tag)
+                    consumer.acknowledge([delivery.tag])
+                    continue
+                }
                 do throws(Rejection) { open.append(try entry(delivery)) } catch { invalid.append((delivery, error)) }
             }
             // The messages of a lost connection are delivered again.
             let generation = consumer.currentGeneration
             open.removeAll { $0.delivery.tag.generation != generation }
-            if open.isEmpty, invalid.isEmpty { continue }
-            open = try await RetryLoop(limit: Self.patience)({ try await round(open, invalid, consumer) })
-            busyAt = .now
+            if !open.isEmpty || !invalid.isEmpty {
+                open = try await RetryLoop(limit: Self.patience)({ try await round(open, invalid, consumer) })
+                busyAt = .now
+            }
+            if let (marker, tag) = marked, tag.generation == generation,
+                open.allSatisfy({ $0.delivery.tag.value > tag.value })
+            {
+                try await store.passed(marker)
+                marked = nil
+            }
         }
     }
 
@@ -156,7 +170,7 @@ struct OrderedService: Sendable {
             let first = open.first(where: { verdicts.locked.contains($0.delivery.tag) }),
             let since = first.lockedSince, ContinuousClock.now - since >= Self.patience
         {
-            let text = "an open transaction holds the job's key; end that transaction, then replay this message"
+            let text = "an open transaction holds the job's key; end that transaction, then retry this message"
             verdicts.refusals.append((first.delivery, Rejection(.conflict, text)))
         }
         let dead = verdicts.refusals.filter { $0.rejection.reason != .conflict }

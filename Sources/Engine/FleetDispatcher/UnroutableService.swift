@@ -165,7 +165,7 @@ struct UnroutableService: Sendable {
             let type = try JobType(validating: delivery.routedType)
             if let refusal = types.refusal(of: type) { return refusal.description }
             return "the queue of \(type.subsystem) is missing or not bound to \(FleetBroker.jobsExchange); "
-                + "run 'gaia topology apply', then 'gaia dead replay'"
+                + "run 'gaia topology apply', then find the message with 'gaia dead list' and retry it"
         } catch {
             return error.description
         }

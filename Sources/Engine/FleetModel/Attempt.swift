@@ -11,7 +11,7 @@ package enum Interruption: Sendable, Equatable {
     /// Somebody cancelled the job, for this reason.
     case cancelled(String)
 
-    /// How long a cancelled handler can take to end. After that its job is settled without it.
+    /// How long a cancelled handler can take to end. After that its worker reports it. Its job stays `running`.
     package static let grace: Duration = .seconds(5)
     /// How often a worker checks time limits.
     package static let sweep: Duration = .milliseconds(100)
@@ -43,7 +43,7 @@ extension Outcome {
         switch (self, interruption) {
         case (.succeeded, _): self
         // Also after a snooze, which would let the job wait for up to a day.
-        case (_, .cancelled(let reason)): .cancelled(JobFailure(.permanent, code: "cancelled", message: reason))
+        case (_, .cancelled(let reason)): .cancelled(JobCancellation(reason: reason).failure)
         // The job may have had its effect. Whatever interrupted it, it must not run again without an operator's decision.
         case (.failed(let failure), _) where failure.kind == .unsafe: self
         case (.failed, .handBack): .handedBack

@@ -25,7 +25,30 @@ package final class AttemptSteps: Sendable {
         var isClosed = false
         /// Set when the waiters are released.
         var outcome: Outcome?
+        /// The task of the handler itself.
+        var root: Int?
+        /// The steps whose bodies have thrown, until the handler goes on and the ledger records that.
+        var thrown: [ExactText: (task: Int, error: CaughtError)] = [:]
+        /// The steps that have thrown their recorded error in this attempt. The next use of such a name runs its body.
+        var rethrown: Set<ExactText> = []
+        /// The tasks of the steps that must not be repeated.
+        var shielded: Set<Task<StepAnswer, any Error>> = []
+        var isInterrupted = false
+        var stepEndedAt: ContinuousClock.Instant?
     }
+
+    /// Carries the body of a step into another task. That is safe, because the caller only waits until this task has ended.
+    private final class ShieldedBody: @unchecked Sendable {
+        var body: (() async throws -> String)?
+        let isCallerCancelled = Atomic(false)
+
+        init(_ body: @escaping () async throws -> String) { self.body = body }
+
+        func run() async throws -> String { try await body?() ?? "null" }
+    }
+
+    /// Tells the tasks apart that exist at the same time.
+    private static var currentTask: Int { withUnsafeCurrentTask { $0?.hashValue ?? 0 } }
 
     /// The step whose body this task runs.
     @TaskLocal private static var enclosing: (attempt: ObjectIdentifier, name: String)?
@@ -51,6 +74,38 @@ package final class AttemptSteps: Sendable {
 
     // MARK: The end of the attempt
 
+    /// Runs the handler, and then waits for its steps that must not be repeated. Only a cancellation of this task reaches them.
+    func runHandler(_ handler: () async throws -> String) async throws -> String {
+        let task = Self.currentTask
+        let isInMiddleware = state.withLock { exchange(&$0.root, with: task) != nil }
+        if isInMiddleware { return try await handler() }
+        return try await withTaskCancellationHandler {
+            let result: Result<String, any Error>
+            do { result = .success(try await handler()) } catch { result = .failure(error) }
+            while let step = shieldedStepOrClose() {
+                _ = await step.result
+                state.withLock { _ = $0.shielded.remove(step) }
+            }
+            return try result.get()
+        } onCancel: {
+            let steps = self.state.withLock { state -> Set<Task<StepAnswer, any Error>> in
+                state.isInterrupted = true
+                return state.shielded
+            }
+            for step in steps { step.cancel() }
+        }
+    }
+
+    private func shieldedStepOrClose() -> Task<StepAnswer, any Error>? {
+        state.withLock { state in
+            if state.shielded.isEmpty { state.isClosed = true }
+            return state.shielded.first
+        }
+    }
+
+    /// When this attempt last ended a step or a wait. The attempts and the age of its job have started again then.
+    package var stepEndedAt: ContinuousClock.Instant? { state.withLock { $0.stepEndedAt } }
+
     /// Whether a ``JobSuspension`` was thrown.
     var isSuspended: Bool { state.withLock { $0.outcome != nil } }
 
@@ -60,16 +115,19 @@ package final class AttemptSteps: Sendable {
     ///   - outcome: how the handler has ended.
     ///   - timeout: the time limit of the job's type.
     ///   - isFinished: whether to assume that no at-most-once step is unfinished.
-    package func end(_ outcome: Outcome, after interruption: Interruption?, timeout: Duration, isFinished: Bool = false)
-        -> Outcome
-    {
+    ///   - undoReason: why the job was cancelled, if it runs only to undo its steps.
+    package func end(
+        _ outcome: Outcome, after interruption: Interruption?, timeout: Duration, isFinished: Bool = false,
+        undoReason: String? = nil
+    ) -> Outcome {
         let (suspension, started, waiters) = state.withLock { state in
             state.isClosed = true
             return (state.outcome, state.started.min { $0.key < $1.key }?.value, exchange(&state.waiters, with: [:]))
         }
         for waiter in waiters.values { waiter.release.finish() }
         let unfinished = isFinished ? nil : started.map { StepError.indeterminate(step: $0.name, reason: $0.reason) }
-        return outcome.after(interruption, timeout: timeout, suspension: suspension, unfinished: unfinished)
+        return outcome.after(
+            interruption, timeout: timeout, suspension: suspension, unfinished: unfinished, undoReason: undoReason)
     }
 
     /// Returns an error when the attempt is closed, or when the task is cancelled. In that case the attempt goes on without this wait.
@@ -112,10 +170,10 @@ package final class AttemptSteps: Sendable {
         _ body: () async throws -> String
     ) async throws -> String {
         let answer = try await perform(name, kind: .step) {
-            if isRepeatable { return try await record(name, body) }
+            if isRepeatable { return try await record(name, for: Self.currentTask, body) }
             // Inside another step it is too late to stop.
             if enclosingStep == nil, shouldHandBack() { return .waiting }
-            return try await runOnce(name, body)
+            return try await shield(name, body)
         }
         if answer == .waiting { throw await suspend(at: name, isHandBack: true) }
         return try Self.output(of: answer, step: name)
@@ -162,10 +220,16 @@ package final class AttemptSteps: Sendable {
             closeWhenIdle()
         }
         do {
+            try await recordCaughtErrors()
             if let step = try await finishedStep(name) {
-                if step.kind == kind { return step.answer }
-                throw StepError.invalid(
-                    "the step '\(name)' was recorded as a \(step.kind), and is a \(kind) now; give it another name")
+                guard step.kind == kind else {
+                    throw StepError.invalid(
+                        "the step '\(name)' was recorded as a \(step.kind), and is a \(kind) now; give it another name")
+                }
+                guard kind == .step, case .failed(let text) = step.answer else { return step.answer }
+                if state.withLock({ $0.rethrown.insert(ExactText(name)).inserted }) {
+                    throw try PayloadCoding.decode(CaughtError.self, from: Array(text.utf8)).error(step: name)
+                }
             }
             try Task.checkCancellation()
             return try await work()
@@ -175,6 +239,24 @@ package final class AttemptSteps: Sendable {
                 state.started[ExactText(name)]?.reason = JobFailure(error).description
             }
             throw error
+        }
+    }
+
+    /// This task begins a step, so it has caught the errors of its earlier steps. The handler's own task also counts for the permanent
+    /// failures of other tasks. Not for their other errors, because it may not have awaited an `async let` yet.
+    private func recordCaughtErrors() async throws {
+        if Task.isCancelled { return }
+        let task = Self.currentTask
+        var caught: [(name: ExactText, error: CaughtError)] = []
+        state.withLock { state in
+            for (name, thrown) in state.thrown
+            where thrown.task == task || state.root == task && thrown.error.kind == "permanent" {
+                if !state.names.contains(name), state.started[name] == nil { caught.append((name, thrown.error)) }
+            }
+        }
+        for (name, error) in caught.sorted(by: { $0.name < $1.name }) {
+            _ = try await write(.fail(error: try PayloadCoding.encode(error)), step: name.text)
+            state.withLock { $0.thrown[name] = nil }
         }
     }
 
@@ -196,30 +278,74 @@ package final class AttemptSteps: Sendable {
         }
     }
 
+    /// - Parameter task: the task that gets the error of `body`.
     private func record(
-        _ name: String, isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> String
+        _ name: String, for task: Int, isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> String
     ) async throws -> StepAnswer {
         let began = ContinuousClock.now
-        let output = try await Self.$enclosing.withValue((ObjectIdentifier(self), name)) { try await body() }
+        let output: String
+        do {
+            output = try await Self.$enclosing.withValue((ObjectIdentifier(self), name)) { try await body() }
+        } catch {
+            if !Task.isCancelled, let caught = CaughtError(error) {
+                state.withLock { $0.thrown[ExactText(name)] = (task: task, error: caught) }
+            }
+            throw error
+        }
         return try await write(.record(output: output, took: .now - began), step: name)
     }
 
-    private func runOnce(
+    /// Runs a step that must not be repeated in a task of its own. Otherwise a sibling's error would cancel it, and nobody would
+    /// know whether it has had its effect.
+    private func shield(
         _ name: String, isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> String
     ) async throws -> StepAnswer {
+        try await withoutActuallyEscaping(body) { (borrowed) async throws -> StepAnswer in
+            _ = isolation
+            let shielded = ShieldedBody(borrowed)
+            // The task can outlive this scope by a moment, and the body must not.
+            defer { shielded.body = nil }
+            return try await self.runInOwnTask(name, shielded)
+        }
+    }
+
+    private func runInOwnTask(_ name: String, _ body: ShieldedBody) async throws -> StepAnswer {
+        let caller = Self.currentTask
+        let task = try state.withLock { state -> Task<StepAnswer, any Error> in
+            if state.isClosed { throw JobSuspension() }
+            if state.isInterrupted { throw CancellationError() }
+            let task = Task { try await self.runOnce(name, for: caller, body) }
+            state.shielded.insert(task)
+            return task
+        }
+        defer { state.withLock { _ = $0.shielded.remove(task) } }
+        return try await withTaskCancellationHandler {
+            try await task.value
+        } onCancel: {
+            body.isCallerCancelled.store(true, ordering: .relaxed)
+        }
+    }
+
+    private func runOnce(_ name: String, for task: Int, _ body: ShieldedBody) async throws -> StepAnswer {
         let use = state.withLock(\.begun)
-        let intent = try await write(.start(use: use), step: name)
-        guard intent == .started else { return intent }
+        let intent: StepAnswer
+        do { intent = try await ledger.write(.start(use: use), step: name) } catch {
+            // The ledger may have the intent, although its answer has not come.
+            _ = try await write(.forget(use: use), step: name)
+            throw error
+        }
+        guard intent == .started else { return try Self.accepted(intent, step: name) }
+        let isUnwanted = Task.isCancelled || body.isCallerCancelled.load(ordering: .relaxed)
         let mayRun = state.withLock { state in
             state.started[ExactText(name)] = (name, "it was still running when the attempt ended")
-            return !state.isClosed && !Task.isCancelled
+            return !state.isClosed && !state.isInterrupted && !isUnwanted
         }
         var hadNoEffect = !mayRun
         do {
             guard mayRun else { throw CancellationError() }
-            let answer = try await record(name) {
+            let answer = try await record(name, for: task) {
                 do {
-                    return try await LimitBound.$waitDefault.withValue(LimitBound.waitLong) { try await body() }
+                    return try await LimitBound.$waitDefault.withValue(LimitBound.waitLong) { try await body.run() }
                 } catch {
                     hadNoEffect = (error as? JobFailure).map { $0.kind != .unsafe } ?? (error is JobSnooze)
                     throw error
@@ -236,10 +362,21 @@ package final class AttemptSteps: Sendable {
 
     /// Throws if the ledger has refused the write.
     private func write(_ write: StepWrite, step name: String) async throws -> StepAnswer {
-        switch try await ledger.write(write, step: name) {
+        let answer = try await ledger.write(write, step: name)
+        if write.ends(with: answer) {
+            state.withLock { state in
+                state.stepEndedAt = .now
+                state.thrown[ExactText(name)] = nil
+            }
+        }
+        return try Self.accepted(answer, step: name)
+    }
+
+    private static func accepted(_ answer: StepAnswer, step name: String) throws -> StepAnswer {
+        switch answer {
         case .stale: throw ClaimLost("this attempt no longer owns its job, so the step '\(name)' was not recorded")
         case .invalid(let reason): throw StepError.invalid(reason)
-        case let answer: return answer
+        default: return answer
         }
     }
 
@@ -249,6 +386,7 @@ package final class AttemptSteps: Sendable {
         // 'repeated': the body has called gaia.record_step.
         case .succeeded(let output), .repeated(let output): return output
         case .timedOut: throw StepError.timedOut(step: name)
+        case .cancelled(let reason): throw JobCancellation(reason: reason)
         case .failed(let text):
             let error = try PayloadCoding.decode(ChildError.self, from: Array(text.utf8))
             throw StepError.callFailed(

@@ -26,13 +26,22 @@ public struct Job: Sendable, Equatable {
     public var backoff: Backoff?
     /// From -100 to 100. Of the waiting jobs of a subsystem, those with the highest priority start first. Any value but 0 needs a
     /// subsystem in the mode `fair`.
-    public var priority = 0
+    public var priority = 0 { didSet { priorityMark.isSet = true } }
+    /// A called child inherits its priority, unless one was set. That can be 0.
+    var priorityMark = Mark()
     /// The jobs of a group run one at a time, in the order of their arrival. It needs a subsystem in the mode `fair`.
     public var group: JobGroup?
-    /// The name of the run that the job belongs to. The jobs that it enqueues or calls inherit it.
+    /// The name of the run that the job belongs to. The jobs that it enqueues or calls inherit it, unless they are debounced.
     public var run: String?
     /// The name of the program that publishes the job.
     public var producer: String?
+
+    /// A flag that does not count when jobs are compared.
+    struct Mark: Sendable, Equatable {
+        var isSet = false
+
+        static func == (_: Mark, _: Mark) -> Bool { true }
+    }
 
     package init(
         type: JobType, key: String, payload: [UInt8], replyTo: String? = nil, correlationID: String? = nil,

@@ -95,9 +95,17 @@ public struct JobContext: Sendable {
 
     private let report: @Sendable (JobProgress) -> Void
     private let confirm: @Sendable () async throws -> Void
+    private let revisions: RawJSON?
 
-    /// The job's key, which is the same in all attempts. Pass it to services that accept an idempotency key.
-    public var idempotencyKey: String { key }
+    /// Pass this to services that accept an idempotency key. It is the same in all attempts. It is ``key``, until an operator retries
+    /// the job with a changed payload. For a name that must never change, use ``key``.
+    public var idempotencyKey: String { key + revisionSuffix("") }
+
+    /// As `gaia.revision_suffix`. The empty name stands for the payload.
+    func revisionSuffix(_ name: String) -> String {
+        guard let revision = revisions?[name] else { return "" }
+        return "~\(revision.text)"
+    }
 
     /// Reports progress. You can call this as often as you like: about once a second, the latest report is stored in the ledger
     /// and published as an event. A report can be lost if the worker dies.
@@ -126,6 +134,7 @@ public struct JobContext: Sendable {
     /// Creates a context. Users test their handlers with a `JobRunner`, which does this.
     ///
     /// - Parameters:
+    ///   - revisions: `gaia.job.revisions`.
     ///   - locks: the source of locks. The default works without a fleet.
     ///   - limits: the source of limits. The default works without a fleet and limits nothing.
     ///   - workflows: enqueues jobs and reads upstream results. Without it, both throw.
@@ -135,7 +144,7 @@ public struct JobContext: Sendable {
     ///   - withLog: called by ``log(_:level:)``.
     package init(
         type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?,
-        run: String? = nil,
+        run: String? = nil, revisions: RawJSON? = nil,
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
         workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
         confirm: @escaping @Sendable () async throws -> Void = {},
@@ -154,6 +163,7 @@ public struct JobContext: Sendable {
         self.token = token
         self.subject = subject
         self.run = run
+        self.revisions = revisions
         self.traceparent = traceparent
         self.locks = locks
     }
@@ -221,6 +231,11 @@ public struct JobDefinition: Sendable {
         fileprivate let run: @Sendable (JobContext) async throws -> String
 
         package func callAsFunction(_ context: JobContext) async throws -> String {
+            guard let steps = context.steps else { return try await runWithLimitWait(context) }
+            return try await steps.runHandler { try await runWithLimitWait(context) }
+        }
+
+        private func runWithLimitWait(_ context: JobContext) async throws -> String {
             if isRepeatable { return try await run(context) }
             // A `LimitError` would make this job indeterminate.
             return try await LimitBound.$waitDefault.withValue(LimitBound.waitLong) { try await run(context) }

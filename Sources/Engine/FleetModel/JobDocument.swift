@@ -44,6 +44,14 @@ public struct JobDocument: Sendable, Equatable {
     /// expiry, because the leader cannot end a job that is only in a queue.
     package var isDirect: Bool { isImmediate && !job.needsBacklog && job.expiry == nil }
 
+    /// What is wrong with the priority or the group, also in combination with `after` and `cron`, or nil.
+    package var flawInOrder: String? {
+        if cron != nil, job.group?.debounce != nil {
+            return "a schedule cannot have a debounce; remove it, and set the overlap to 'skip' instead"
+        }
+        return job.flawInOrder ?? after.flaw(inOrderOf: job)
+    }
+
     /// A copy with a changed job.
     package func with(_ change: (inout Job) throws -> Void) rethrows -> JobDocument {
         var job = job
@@ -56,6 +64,7 @@ public struct JobDocument: Sendable, Equatable {
         guard let run, job.run == nil else { return self }
         var job = job
         job.run = run
+        if let flaw = job.flawInOrder { throw InvalidJobDocument(flaw) }
         let document = JobDocument(job: job, payload: payload, delay: delay, cron: cron, after: after)
         // Reading it again refuses a schedule.
         return cron == nil ? document : try JobDocument(Array(document.line.utf8))
@@ -124,6 +133,7 @@ public struct JobDocument: Sendable, Equatable {
         after = if let text = fields["after"] { try Upstream.list(compact: text) } else { [] }
         cron = if let text = fields["cron"] { try CronRequest(compact: text) } else { nil }
         if cron != nil { try Self.checkSchedule(fields, key) }
+        if let flaw = flawInOrder { throw InvalidJobDocument(flaw) }
     }
 
     private static func checkSchedule(_ fields: DocumentFields, _ key: String) throws(InvalidJobDocument) {
@@ -159,7 +169,8 @@ extension JobDocument {
     /// The job as a line of a file.
     package var line: String { line(hasKey: true) }
 
-    func line(hasKey: Bool) -> String {
+    /// - Parameter hasPriority: whether to write a priority of 0 too.
+    package func line(hasKey: Bool, hasPriority: Bool = false) -> String {
         JSONWriter.object { text in
             text.member("type", job.type.name)
             if hasKey { text.member("key", job.key) }
@@ -185,7 +196,7 @@ extension JobDocument {
             if let subject = job.subject { text.member("subject", subject) }
             if let run = job.run { text.member("run", run) }
             if let backoff = job.backoff { text.member("backoff", backoff.description) }
-            if job.priority != 0 { text.member("priority", job.priority) }
+            if hasPriority || job.priority != 0 { text.member("priority", job.priority) }
             if let group = job.group {
                 text.member("group", group.name)
                 if group.onFailure != .block { text.member("group_failure", group.onFailure.rawValue) }

@@ -2,7 +2,7 @@
 public struct JobGroup: Sendable, Equatable {
     /// What becomes of the group if a job fails for good.
     public enum FailureRule: String, Sendable {
-        /// The later jobs wait until an operator replays, resolves or skips the job.
+        /// The later jobs wait until an operator retries, resolves or skips the job.
         case block
         /// The next job starts.
         case skip
@@ -70,6 +70,10 @@ extension Job {
         guard (1...200).contains(group.name.utf8.count), !group.name.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F })
         else { return "the name of a group must be 1 to 200 bytes of printable text; hash a longer one" }
         guard let debounce = group.debounce else { return nil }
+        if run != nil {
+            return
+                "a debounced job cannot be in a run, because another job can replace it; remove the run or the debounce"
+        }
         guard (.milliseconds(1)...JobGroup.Debounce.timeMax).contains(debounce.quietTime) else {
             return "the quiet time of a debounce must be from 1 ms to a day"
         }

@@ -11,7 +11,7 @@ public enum JobState: String, Sendable, Hashable, CaseIterable, Codable {
     case retrying
     /// The handler returned, and its output is stored. Final.
     case succeeded
-    /// Failed for good: by a permanent error, or with no attempts left. Payload and errors are kept. `gaia dead replay` runs it
+    /// Failed for good: by a permanent error, or with no attempts left. Payload and errors are kept. `gaia job retry` runs it
     /// again. Final.
     case discarded
     /// Cancelled before it could succeed. Final.

@@ -29,6 +29,8 @@ package enum StepWrite: Sendable, Equatable {
     case start(use: Int = 1)
     /// Withdraws that intent, unless it has a higher `use` now: the step has had no effect.
     case forget(use: Int = 1)
+    /// The body has thrown an error, and the handler has gone on. The error is a ``CaughtError`` as JSON text.
+    case fail(error: String)
     case sleep(Duration)
     case signal(String, within: Duration?)
     /// A job document as JSON text. Without a key, the child's key is made from the job and the step.
@@ -36,11 +38,53 @@ package enum StepWrite: Sendable, Equatable {
 
     package var kind: StepKind {
         switch self {
-        case .record, .start, .forget: .step
+        case .record, .start, .forget, .fail: .step
         case .sleep: .sleep
         case .signal: .signal
         case .call: .call
         }
+    }
+
+    /// Whether this answer says that the step has ended. The attempts and the age of the job then start again.
+    package func ends(with answer: StepAnswer) -> Bool {
+        if case .fail = self { return false }
+        switch answer {
+        case .succeeded, .failed, .timedOut, .cancelled, .repeated: return true
+        case .started, .forgotten, .waiting, .stale, .invalid: return false
+        }
+    }
+}
+
+/// The error of a step's body, as the ledger keeps it after the handler has gone on.
+package struct CaughtError: Codable, Sendable {
+    let kind: String?
+    private let code: String?
+    private let message: String?
+    /// The type of the error, unless it is a ``JobFailure``.
+    private let `class`: String?
+
+    package init(_ failure: JobFailure, typeName: String?) {
+        kind = failure.kind.name
+        code = failure.code
+        message = failure.message
+        self.class = typeName
+    }
+
+    /// Nil if the error says only that the step must run later.
+    init?(_ error: any Error) {
+        if error is JobSnooze || error is JobSuspension || error is CancellationError { return nil }
+        let failure = JobFailure(error)
+        if case .throttled = failure.kind { return nil }
+        self.init(failure, typeName: error is JobFailure ? nil : "\(Swift.type(of: error))")
+    }
+
+    /// What the step throws in a later attempt.
+    func error(step: String) -> any Error {
+        let kinds: [JobFailure.Kind] = [.transient, .permanent, .unsafe]
+        guard self.class == nil, let known = kinds.first(where: { $0.name == kind }) else {
+            return StepError.failed(step: step, code: code ?? "error", message: message ?? "")
+        }
+        return JobFailure(known, code: code ?? "", message: message ?? "")
     }
 }
 
@@ -48,9 +92,12 @@ package enum StepWrite: Sendable, Equatable {
 package enum StepAnswer: Sendable, Equatable {
     /// The output is JSON text. A sleep has `null`.
     case succeeded(output: String)
-    /// The child has failed or was cancelled. The error is JSON text, with `state`, `kind`, `code` and `message`.
+    /// The child has failed or was cancelled. The error is JSON text, with `state`, `kind`, `code` and `message`. For a
+    /// step with a body, it is a ``CaughtError``.
     case failed(error: String)
     case timedOut
+    /// The job was cancelled while it waited.
+    case cancelled(reason: String)
     case started
     case forgotten
     /// The attempt must end with ``Outcome/suspended``.
@@ -77,11 +124,18 @@ extension Outcome {
     /// - Parameters:
     ///   - suspension: how a wait has ended the attempt. That holds even if the handler has then returned or thrown something else.
     ///   - unfinished: about a step that must not be repeated, and has begun without a result.
+    ///   - undoReason: why the job was cancelled, if it runs only to undo its steps. Such a job cannot succeed.
     package func after(
-        _ interruption: Interruption?, timeout: Duration, suspension: Outcome?, unfinished: StepError?
+        _ interruption: Interruption?, timeout: Duration, suspension: Outcome?, unfinished: StepError?,
+        undoReason: String?
     ) -> Outcome {
         let isUnsafe = if case .failed(let failure) = self { failure.kind == .unsafe } else { false }
-        let outcome = (isUnsafe ? self : suspension ?? self).after(interruption, timeout: timeout)
+        var outcome = (isUnsafe ? self : suspension ?? self).after(interruption, timeout: timeout)
+        if let undoReason {
+            let cancelled = Outcome.cancelled(JobCancellation(reason: undoReason).failure)
+            if case .succeeded = outcome { outcome = cancelled }
+            if case .failed(let failure) = outcome, failure.code == "cancelled", !isUnsafe { outcome = cancelled }
+        }
         if case .succeeded = outcome { return outcome }
         return unfinished.map { .failed($0.failure) } ?? outcome
     }

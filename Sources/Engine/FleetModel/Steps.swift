@@ -8,9 +8,9 @@ public struct JobStep: Sendable, Equatable {
     public let token: Int64
     /// The name of the step.
     public let name: String
-
-    /// `SUBSYSTEM/KEY/NAME`. It is the same in all attempts, and no other step has it. Pass it to services that accept such a key.
-    public var idempotencyKey: String { "\(job)/\(name)" }
+    /// Pass this to services that accept such a key. It is the same in all attempts, and no other step has it. It is
+    /// `SUBSYSTEM/KEY/NAME`, until an operator repeats the step or changes the job's payload.
+    public let idempotencyKey: String
 }
 
 /// Ends an attempt so that the job can continue later: it waits for a sleep, a signal or a call, or its worker stops.
@@ -22,6 +22,21 @@ public struct JobSuspension: Error, Sendable, Equatable, CustomStringConvertible
     public var description: String { "the attempt ends here, and the job continues later" }
 
     package init() {}
+}
+
+/// A sleep, a signal or a call throws this if the job was cancelled while it waited.
+///
+/// Catch it to undo your work with further steps and calls. If you let it pass or return, the job ends as `cancelled`.
+public struct JobCancellation: Error, Sendable, Equatable, CustomStringConvertible {
+    /// Why the job was cancelled.
+    public let reason: String
+
+    /// What has happened, for people.
+    public var description: String { "the job was cancelled: \(reason)" }
+
+    var failure: JobFailure { JobFailure(.permanent, code: "cancelled", message: reason) }
+
+    package init(reason: String) { self.reason = reason }
 }
 
 /// A step, a sleep, a signal or a call has no result. If the handler does not catch this error, the job fails for good.
@@ -38,6 +53,9 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
     case timedOut(step: String)
     /// The called job was discarded or cancelled, with this error. Later attempts get the same error.
     case callFailed(step: String, state: JobState, code: String, message: String)
+    /// In an earlier attempt the body threw an error with this code and message, and the handler went on to another step.
+    /// A ``JobFailure`` is thrown again as it was. This case stands for all other errors.
+    case failed(step: String, code: String, message: String)
     /// The attempt has used this name already.
     case repeated(step: String)
     /// The recorded result does not fit the type that the handler asks for.
@@ -51,24 +69,25 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
     public var description: String {
         switch self {
         case .timedOut(let step):
-            "the step '\(step)' got no signal in time; catch StepError.timedOut, or wait again with: \(Self.replay(step))"
+            "the step '\(step)' got no signal in time; catch StepError.timedOut, or retry the job"
         case .callFailed(let step, let state, let code, _):
             // Without the message: the type of the called job may be hidden, and the job may be erased.
             "the job that the step '\(step)' called has ended as \(state.rawValue) (\(code)); catch "
-                + "StepError.callFailed, or call it again with: \(Self.replay(step))"
+                + "StepError.callFailed, or retry the job"
+        case .failed(let step, let code, let message):
+            "the step '\(step)' failed in an earlier attempt, and the handler went on (\(code): \(message.prefix(1_000))); "
+                + "catch StepError.failed too, or throw a JobFailure in the step"
         case .repeated(let step):
             "the step '\(step)' was used twice in one attempt; give each step its own name, in a loop for example with the index"
         case .undecodable(let step, let reason):
             "the recorded result of the step '\(step)' cannot be decoded: \(reason.prefix(1_000)); deploy a handler that accepts "
-                + "it, or run the step again with: \(Self.replay(step))"
+                + "it, or retry the job and repeat the step"
         case .indeterminate(let step, let reason):
-            "the step '\(step)' has begun, has no result, and must not be repeated (\(reason.prefix(1_000))); decide with: "
-                + "\(shell: "gaia job resolve KEY --step \(step)")"
+            "the step '\(step)' has begun, has no result, and must not be repeated (\(reason.prefix(1_000))); find out "
+                + "whether it took effect, then resolve it or repeat it"
         case .invalid(let reason): reason
         }
     }
-
-    private static func replay(_ step: String) -> String { "\(shell: "gaia job replay KEY --from \(step)")" }
 
     /// The failure to record if a handler throws this error.
     public var failure: JobFailure {
@@ -76,6 +95,7 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
             switch self {
             case .timedOut: (.permanent, "signal.timed-out")
             case .callFailed: (.permanent, "call.failed")
+            case .failed: (.permanent, "step.failed")
             case .repeated: (.permanent, "step.repeated")
             case .undecodable: (.permanent, "step.undecodable")
             case .indeterminate: (.unsafe, "step.indeterminate")
@@ -92,13 +112,15 @@ extension JobContext {
     /// let payment = try await context.step("charge", isRepeatable: false) { try await bank.charge(order) }
     /// ```
     ///
-    /// Steps can run concurrently and in loops. If `body` throws, nothing is recorded, and you can try the step again.
+    /// Steps can run concurrently and in loops. If `body` throws, you can try the step again. If you go on to another step
+    /// instead, the failure is recorded, and later attempts get it too: see ``StepError/failed(step:code:message:)``.
     ///
     /// - Parameters:
     ///   - name: identifies the step in its job: 1 to 200 bytes of printable text without a slash.
     ///   - isRepeatable: whether `body` may run again after it was interrupted. If not, the job becomes `indeterminate` then, and
     ///     an operator decides. The same happens if `body` throws, unless the error says that it had no effect: a ``JobFailure``
-    ///     that is not unsafe, or a ``JobSnooze``.
+    ///     that is not unsafe, or a ``JobSnooze``. Once such a step has begun, cancelling its task does not cancel `body`.
+    ///     Only an interruption of the whole attempt does.
     ///   - isolation: the caller's actor, on which `body` runs. Leave it out.
     ///   - body: does the work. It cannot sleep, wait for a signal or call a job.
     /// - Returns: the result, decoded from its record. So all attempts get the same value.
@@ -152,7 +174,7 @@ extension JobContext {
     /// - Parameters:
     ///   - name: the name of this step.
     ///   - duration: from zero to ten years. It counts from the first attempt that gets here.
-    /// - Throws: ``JobSuspension`` until the time is over; ``StepError``, ``ClaimLost``, `CancellationError`.
+    /// - Throws: ``JobSuspension`` until the time is over; ``JobCancellation``, ``StepError``, ``ClaimLost``, `CancellationError`.
     public func sleep(_ name: String, for duration: Duration) async throws {
         _ = try await steps(for: name).wait(name, kind: .sleep) { try await $0(.sleep(duration)) }
     }
@@ -189,7 +211,7 @@ extension JobContext {
     ///   - name: the name of this step.
     ///   - parameters: the child's input. The child passes the middleware of this job's definition.
     ///   - configure: sets the child's options. Its key is made from this job and the step. If you set the key of a job that exists
-    ///     with the same payload, the call waits for that job.
+    ///     with the same payload, the call waits for that job. The child has this job's priority, unless you set one.
     /// - Returns: the child's output.
     /// - Throws: ``StepError/callFailed(step:state:code:message:)``, and the errors of ``sleep(_:for:)``.
     @discardableResult
@@ -211,7 +233,7 @@ extension JobContext {
         of parameters: some JobParameters, step name: String, _ configure: (inout Job) -> Void
     ) async throws -> String {
         func invalid(_ reason: String) -> StepError { .invalid("the step '\(name)' cannot call its job: \(reason)") }
-        let defaultKey = "call/\(step(named: name).idempotencyKey)"
+        let defaultKey = "call/\(identity)/\(name)"
         return try await steps(for: name).wait(name, kind: .call) { write in
             var child: Job
             do {
@@ -229,16 +251,20 @@ extension JobContext {
         }
     }
 
-    /// Leaves the default key out. The ledger makes it, because it shortens long keys and gives a replayed call a new child.
+    /// Leaves the default key out. The ledger makes it, because it shortens long keys and gives a repeated call a new child.
     private static func document(of child: Job, _ defaultKey: String) throws -> String {
         if let flaw = child.flawInOrder { throw InvalidJobDocument(flaw) }
         let hasKey = ExactText(child.key) != ExactText(defaultKey)
         let document = JobDocument(job: child, payload: try RawJSON(child.payload).text, delay: nil)
         _ = try JobDocument(Array(document.with { if !hasKey { $0.key = "child" } }.line.utf8))
-        return document.line(hasKey: hasKey)
+        return document.line(hasKey: hasKey, hasPriority: child.priorityMark.isSet)
     }
 
-    private func step(named name: String) -> JobStep { JobStep(job: identity.description, token: token, name: name) }
+    private func step(named name: String) -> JobStep {
+        JobStep(
+            job: identity.description, token: token, name: name,
+            idempotencyKey: "\(type.subsystem)/\(idempotencyKey)/\(name)\(revisionSuffix(name))")
+    }
 
     private func steps(for name: String) throws(StepError) -> AttemptSteps {
         if let flaw = StepLimit.flaw(inName: name) { throw .invalid(flaw) }

@@ -77,13 +77,28 @@ public struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
 }
 
 extension [Upstream] {
-    /// Why these jobs cannot all have this `after`: one of them would wait for itself, and the others for it.
+    /// Why these jobs cannot all have this `after`: for example, one of them would wait for itself, and the others for it.
     package func flaw(for jobs: [Job]) -> String? {
         if isEmpty { return nil }
+        for job in jobs {
+            if let reason = flaw(inOrderOf: job) { return "\(job.identity): \(reason)" }
+        }
         let named = Set(compactMap { JobIdentity($0.job) })
         return jobs.first { named.contains($0.identity) }.map {
             "\($0.identity) would wait for itself; remove the cycle from 'after'"
         }
+    }
+
+    /// Why a job cannot have both its group and this `after`, or nil.
+    func flaw(inOrderOf job: Job) -> String? {
+        guard let group = job.group, !isEmpty else { return nil }
+        if group.debounce != nil {
+            return
+                "a debounced job cannot have 'after'; remove one of them, or enqueue it from a job that has the 'after'"
+        }
+        guard contains(where: { $0.always || $0.onFailure }) else { return nil }
+        return
+            "a job with 'always' or 'on_failure' cannot have a group, because that failure can block it; remove the group"
     }
 
     /// The value of `after` as JSON text.
@@ -196,8 +211,8 @@ extension JobContext {
     /// try await context.enqueue(children, before: "api/report")
     /// ```
     ///
-    /// The jobs can start at once, and they stay if this attempt fails. Give them the same keys in every attempt, so that the
-    /// next attempt adds only those that are missing.
+    /// The jobs start only when this job has succeeded or waits in a step, so no part of a plan runs without the rest. They stay if
+    /// this attempt fails. Give them the same keys in every attempt, so that the next attempt adds only those that are missing.
     ///
     /// - Parameters:
     ///   - jobs: any number. They pass the middleware of this job's definition, and get the trace context of this job.

@@ -39,7 +39,7 @@ package struct TakenJob: Sendable {
     package let job: Job
     /// Whether no worker has claimed it before.
     package let isNew: Bool
-    /// The time since it entered the backlog, or since its replay.
+    /// The time since it entered the backlog, or since an operator retried it.
     package let age: Duration
 
     package init(delivery: BacklogDelivery, job: Job, isNew: Bool = true, age: Duration = .zero) {

@@ -1,9 +1,9 @@
 import FleetModel
 import PostgresClient
 
-/// Replays, cancels or drops the jobs that match a filter. Schema/bulk.sql has the rules, and gaia.bulk_action explains the fields.
+/// Retries, cancels or drops the jobs that match a filter. Schema/bulk.sql has the rules, and gaia.bulk_action explains the fields.
 package struct BulkAction: Sendable {
-    package enum Verb: String, Codable, Sendable, CaseIterable { case replay, cancel, drop }
+    package enum Verb: String, Codable, Sendable, CaseIterable { case retry, cancel, drop }
     package enum State: String, Codable, Sendable, CaseIterable { case counting, ready, running, failed, done, stopped }
 
     /// The most actions that run at the same time, and the most that one actor has counted and not started.
@@ -21,6 +21,8 @@ package struct BulkAction: Sendable {
     /// As `SUBSYSTEM/KEY`.
     package let wave: [String]
     package let failedJob: String?
+    /// What it waits for while jobs may still be in the broker, as a sentence. It counts afterwards.
+    package let reading: String?
     fileprivate let cursor: String
     fileprivate let cutoff: Int64
 
@@ -28,8 +30,11 @@ package struct BulkAction: Sendable {
         func decoded<Value: Decodable>(_ text: String) throws -> Value {
             try PayloadCoding.decode(Value.self, from: Array(text.utf8))
         }
-        let created: PostgresTimestamp = try row.get("created_at")
-        (createdAt, cutoff) = (created.iso8601, created.microsecondsSinceUnixEpoch)
+        createdAt = try row.get("created_at", as: PostgresTimestamp.self).iso8601
+        cutoff = try row.get("cutoff", as: PostgresTimestamp.self).microsecondsSinceUnixEpoch
+        let unread: [String] = try row.get("unread")
+        let waitsFor = try row.get("reading", as: String?.self)
+        reading = unread.isEmpty ? nil : waitsFor ?? "Waiting for a dispatcher to read the broker's queues."
         changedAt = try row.get("changed_at", as: PostgresTimestamp.self).iso8601
         (id, actor, cursor) = try (row.get("id"), row.get("actor"), row.get("search_cursor"))
         let names: (verb: String, state: String) = try (row.get("verb"), row.get("state"))
@@ -47,29 +52,58 @@ package struct BulkAction: Sendable {
     }
 }
 
+/// A queue whose messages a bulk action waits for.
+package struct UnreadQueue: Sendable {
+    /// ``JobType/orderedLane`` for the queue of the jobs with a group.
+    package let subsystem: String
+    /// Whether those messages have left the queue. Workers may still hold some.
+    package let isPassed: Bool
+    package let hasWorkers: Bool
+}
+
 extension FleetStore {
     private static let countedMax = 1_000
 
     /// Adds an action, and counts its jobs for about `time`. The leader counts the rest. No job is changed.
+    /// A cancel first waits until the leader has read the broker's queues.
     ///
-    /// - Parameters:
-    ///   - patch: for a replay; its members replace those of each payload.
-    ///   - step: for a replay; this step and all later ones run again.
+    /// - Parameter patch: for a retry; its members replace those of each payload.
     /// - Returns: its id.
     package func addBulkAction(
         _ verb: BulkAction.Verb, on filter: JobFilter, by actor: String, includesCleanup: Bool = false,
-        patch: RawJSON? = nil, from step: String? = nil, within time: Duration = .milliseconds(80)
+        patch: RawJSON? = nil, within time: Duration = .milliseconds(80)
     ) async throws -> String {
-        let end = ContinuousClock.now + time
         let values: [PostgresValue] = [
             .text(verb.rawValue), .text(try PayloadCoding.encode(filter)), .text(actor), .bool(includesCleanup),
-            .limit(BulkAction.runningMax), patch.map { .text($0.text) } ?? .null, step.map { .text($0) } ?? .null,
+            .limit(BulkAction.runningMax), patch.map { .text($0.text) } ?? .null,
         ]
         let id: String = try await pool.execute(SQL.bulkAdd, values).only().get(0)
-        while ContinuousClock.now < end, let action = try await bulkAction(id), action.state == .counting {
+        try await countBulkAction(id, within: time)
+        return id
+    }
+
+    package func countBulkAction(_ id: String, within time: Duration) async throws {
+        let end = ContinuousClock.now + time
+        while ContinuousClock.now < end, let action = try await bulkAction(id), action.state == .counting,
+            action.reading == nil
+        {
             try await countFurther(action)
         }
-        return id
+    }
+
+    package func unreadQueues() async throws -> [UnreadQueue] {
+        try await pool.execute(SQL.bulkUnread).map { row in
+            try UnreadQueue(subsystem: row.get(0), isPassed: row.get(1), hasWorkers: row.get(2))
+        }
+    }
+
+    /// Lets the actions count whose queues are read, and notes what the others wait for.
+    ///
+    /// - Parameter restarting: subsystems whose messages can come back, so that earlier markers prove nothing.
+    package func noteReading(_ waits: [(subsystem: String, text: String)], restarting: [String] = []) async throws {
+        try await pool.execute(
+            SQL.bulkRead,
+            [.textArray(waits.map { $0.subsystem }), .textArray(waits.map { $0.text }), .textArray(restarting)])
     }
 
     private func countFurther(_ action: BulkAction) async throws {
@@ -101,8 +135,8 @@ extension FleetStore {
     }
 
     /// - Parameters:
-    ///   - state: `ready`, or `failed` to continue a replay.
-    ///   - continues: whether a replay goes on past failures.
+    ///   - state: `ready`, or `failed` to continue a retry.
+    ///   - continues: whether a retry goes on past failures.
     /// - Returns: false if the action is in another state, its count is over an hour old, or too many run.
     package func startBulkAction(
         _ id: String, from state: BulkAction.State = .ready, by actor: String, atMost limit: Int? = nil,
@@ -128,7 +162,7 @@ extension FleetStore {
         var hasMore: Bool = try await pool.execute(SQL.bulkTidy, [.int64(term)]).only().get(0)
         let actions = try await pool.execute(SQL.bulkDue, [.limit(BulkAction.runningMax)]).map(BulkAction.init)
         var fault: (any Error)?
-        for action in actions {
+        for action in actions where action.state != .counting || action.reading == nil {
             do {
                 if action.state == .counting {
                     try await countFurther(action)

@@ -11,7 +11,7 @@ package struct Change: Sendable {
     package var scope: String?
     /// The scope that contains this one, such as the run of a job.
     package var parent: String?
-    /// The job that it changes. If a bulk action or the retry of a run has replayed that job since, the request is late too.
+    /// The job that it changes. If a bulk action or the retry of a run has retried that job since, the request is late too.
     package var job: JobIdentity?
     /// Whether applications do this all the time. Then Activity shows it only for operators.
     package var isTraffic = false

@@ -83,6 +83,10 @@ package struct Ownership: Sendable, Equatable {
     package let run: String?
     /// How long the job has waited for this attempt, if it is the first and that is known.
     package let wait: Duration?
+    /// `gaia.job.revisions`: what changes the idempotency keys of the job and its steps.
+    package let revisions: RawJSON?
+    /// Why the job was cancelled, if it runs only to undo its steps.
+    package let undoReason: String?
 
     /// A job that has lost this many workers runs alone.
     package static let crashesBeforeAlone = 2
@@ -92,7 +96,8 @@ package struct Ownership: Sendable, Equatable {
 
     package init(
         token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0,
-        hasSteps: Bool = false, run: String? = nil, wait: Duration? = nil
+        hasSteps: Bool = false, run: String? = nil, wait: Duration? = nil, revisions: RawJSON? = nil,
+        undoReason: String? = nil
     ) {
         self.token = token
         self.attempt = attempt
@@ -103,6 +108,8 @@ package struct Ownership: Sendable, Equatable {
         self.hasSteps = hasSteps
         self.run = run
         self.wait = wait
+        self.revisions = revisions
+        self.undoReason = undoReason
     }
 }
 
@@ -170,7 +177,9 @@ extension FleetStore {
                 remaining: remaining.map { .milliseconds($0) },
                 age: .milliseconds(try row.get(7, as: Int64.self)),
                 crashes: Int(try row.get(8, as: Int16.self)), hasSteps: try row.get(11), run: try row.get(12),
-                wait: try row.get(13, as: Int64?.self).map { .microseconds($0) }))
+                wait: try row.get(13, as: Int64?.self).map { .microseconds($0) },
+                revisions: try row.get("revisions", as: String?.self).map { try RawJSON($0) },
+                undoReason: try row.get("undo_reason", as: String?.self)))
     }
 
     /// Like ``classify(_:by:)``, but compares only the text of payloads.

@@ -35,7 +35,7 @@ package struct DiscardedGroup: Sendable, Equatable {
     }
 }
 
-/// The jobs that were discarded in the last hour, and were neither replayed nor dropped since.
+/// The jobs that were discarded in the last hour, and were neither retried nor dropped since.
 package struct RecentFailures: Sendable {
     /// At most 20, those with the most jobs in that hour first. Each type has its largest cause here.
     package var causes: [DiscardedGroup] = []
@@ -75,14 +75,6 @@ package enum DiscardedSelection: Sendable {
         case .job(let key, let subsystem): [.null, subsystem.map { .text($0) } ?? .null, .text(key)]
         }
     }
-}
-
-/// The result of a request to run a discarded job again.
-package enum ReplayAnswer: Sendable, Equatable {
-    case replayed
-    /// The job is in this state, not discarded, so it was not changed.
-    case left(JobState)
-    case unknown
 }
 
 extension FleetStore {
@@ -167,41 +159,6 @@ extension FleetStore {
                 attempt: Int(try row.get("attempt", as: Int32.self)), worker: try row.get("worker"),
                 at: try row.get("at", as: PostgresTimestamp.self).iso8601, payload: try row.get("payload"))
         }
-    }
-
-    /// Runs discarded jobs again, from their first attempt, under their own keys.
-    ///
-    /// - Parameters:
-    ///   - jobs: each with its new payload as the text of `RawJSON`, or nil to keep the old one.
-    ///   - step: this step and all later ones run again. If a job does not have it, nothing is replayed.
-    ///   - token: the fencing token that the operator saw. A job that has run since counts as unknown.
-    /// - Returns: an answer for each, in order.
-    package func replay(
-        _ jobs: [(identity: JobIdentity, payload: String?)], from step: String? = nil, token: Int64? = nil
-    )
-        async throws -> [ReplayAnswer]
-    {
-        if jobs.isEmpty { return [] }
-        let rows = try await pool.execute(
-            SQL.replay,
-            [
-                .textArray(jobs.map { $0.identity.subsystem }), .textArray(jobs.map { $0.identity.key }),
-                .textArray(jobs.map(\.payload)), token.map { .int64($0) } ?? .null, step.map { .text($0) } ?? .null,
-            ])
-        var answers: [JobIdentity: ReplayAnswer] = [:]
-        for row in rows {
-            let word: String = try row.get(2)
-            let answer: ReplayAnswer
-            switch word {
-            case "replayed": answer = .replayed
-            case "unknown": answer = .unknown
-            default:
-                guard let state = JobState(rawValue: word) else { throw UnknownState(name: word) }
-                answer = .left(state)
-            }
-            answers[JobIdentity(subsystem: try row.get(0), key: try row.get(1))] = answer
-        }
-        return jobs.map { answers[$0.identity] ?? .unknown }
     }
 
     /// Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.

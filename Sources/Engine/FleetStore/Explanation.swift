@@ -9,6 +9,8 @@ package struct JobDiagnostics: Sendable {
         package let isOwner: Bool
         /// Whether its process is connected to the database.
         package let isConnected: Bool
+        /// Whether it has asked the job's handler to stop, and the handler still runs.
+        package let isNotStopping: Bool
     }
     package struct Lock: Sendable {
         package let name: String
@@ -48,6 +50,10 @@ package struct JobDiagnostics: Sendable {
     package let waiters: Int
     /// The key of the debounced job that ran in its place.
     package let replacedBy: String?
+    /// Whether it was cancelled while it waited in a step.
+    package let isUndoing: Bool
+    /// Whether it has failed in a way that holds up its group.
+    package let blocksGroup: Bool
     /// Nil if it is not in the backlog.
     package let place: BacklogPlace?
 }
@@ -67,7 +73,8 @@ extension FleetStore {
         var owner: JobDiagnostics.Owner?
         if let name = try text("worker") {
             owner = JobDiagnostics.Owner(
-                name: name, isOwner: try row.get("is_owned"), isConnected: try row.get("is_connected"))
+                name: name, isOwner: try row.get("is_owned"), isConnected: try row.get("is_connected"),
+                isNotStopping: try row.get("is_not_stopping"))
         }
         var pause: PauseRecord?
         if let scope = try text("pause"), let since = try time("paused_at") {
@@ -96,6 +103,7 @@ extension FleetStore {
             cancelRequest: cancelRequest, pause: pause, awaitedLock: lock, heldLocks: try text("locks_held"),
             progress: try text("fraction").map { ($0, try text("note")) },
             waiters: Int(try row.get("waiters", as: Int64.self)), replacedBy: try text("replaced_by"),
+            isUndoing: try row.get("is_undoing"), blocksGroup: try row.get("blocks_group"),
             place: try await place(of: identity))
     }
 }

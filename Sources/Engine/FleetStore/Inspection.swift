@@ -21,7 +21,7 @@ package struct JobRecord: Sendable {
     package let deadlineAt: String?
     /// Nil once it has started or ended.
     package let expiresAt: String?
-    /// When it began to wait for its first attempt, and when that was claimed. A replay starts both again.
+    /// When it began to wait for its first attempt, and when that was claimed. An operator's retry starts both again.
     package let queuedAt, startedAt: String?
     /// The time between them, or the part of it that is known.
     package let waited: Duration?
@@ -79,13 +79,16 @@ package struct WorkerRecord: Sendable {
     package let mode: WorkerMode
     /// The other subsystems of its program, each with the reason why it does not serve it.
     package let unserved: [String: String]
+    /// The jobs, as `SUBSYSTEM/KEY`, whose handlers it has asked to stop, and that still run.
+    package var notStopping: [String]
 
     package init(
         id: Int64, name: String, host: String, processID: Int32, version: String, state: String, subsystems: [String],
         slots: Int, busy: Int, epoch: Int32, leaseMilliseconds: Int64, leaseWholeMilliseconds: Int64, started: Double,
         reported: Double, now: Double, lostSeconds: Double? = nil, load: [WorkerLoad.Subsystem],
-        mode: WorkerMode = .push, unserved: [String: String] = [:]
+        mode: WorkerMode = .push, unserved: [String: String] = [:], notStopping: [String] = []
     ) {
+        self.notStopping = notStopping
         (self.id, self.name, self.host, self.processID, self.version) = (id, name, host, processID, version)
         (self.state, self.subsystems, self.slots, self.busy, self.epoch) = (state, subsystems, slots, busy, epoch)
         (self.leaseMilliseconds, self.leaseWholeMilliseconds) = (leaseMilliseconds, leaseWholeMilliseconds)
@@ -186,7 +189,8 @@ extension FleetStore {
                 lostSeconds: try row.get("lost_seconds"),
                 load: try WorkerLoad.subsystems(row.get("load")),
                 mode: WorkerMode(rawValue: try row.get("mode")) ?? .push,
-                unserved: try PayloadCoding.decode([String: String].self, from: Array(unserved.utf8)))
+                unserved: try PayloadCoding.decode([String: String].self, from: Array(unserved.utf8)),
+                notStopping: try row.get("not_stopping"))
         }
     }
 

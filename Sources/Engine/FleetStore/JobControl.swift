@@ -5,7 +5,7 @@ import PostgresClient
 package enum CancelAnswer: String, Sendable {
     /// It had not started, and never will.
     case cancelled
-    /// It is running; its worker cancels it.
+    /// It is running, and its worker cancels it. Or it waits in a step, and runs once more to undo its steps.
     case requested
     /// There is no such job yet. If it arrives, it is cancelled.
     case noted
@@ -18,8 +18,6 @@ package enum Resolution: Sendable {
     /// It took effect. `output` is JSON text.
     case succeeded(output: String?)
     case discarded
-    /// It did not take effect: run it again.
-    case retry
 }
 
 extension FleetStore {
@@ -59,7 +57,6 @@ extension FleetStore {
             switch resolution {
             case .succeeded(let output): ("succeeded", output)
             case .discarded: ("discarded", nil)
-            case .retry: ("retry", nil)
             }
         let answer: String = try await pool.execute(
             SQL.resolve,

@@ -1,7 +1,7 @@
 import FleetModel
 import PostgresClient
 
-/// How jobs and attempts have ended in some time. A job that is replayed counts each time that it ends.
+/// How jobs and attempts have ended in some time. A job that an operator retries counts each time that it ends.
 package struct OutcomeCounts: Sendable, Equatable {
     package var succeeded, discarded, cancelled, indeterminate: Int
     /// Attempts that failed and are retried.

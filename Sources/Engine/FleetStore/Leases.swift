@@ -88,8 +88,12 @@ package struct WorkerLoad: Sendable {
     /// The number of jobs that it owns.
     package let busy: Int
     package let subsystems: [Subsystem]
+    /// The jobs whose handlers ignore their cancellation.
+    let notStopping: [JobIdentity]
 
-    package init(busy: Int, subsystems: [Subsystem] = []) { (self.busy, self.subsystems) = (busy, subsystems) }
+    package init(busy: Int, subsystems: [Subsystem] = [], notStopping: [JobIdentity] = []) {
+        (self.busy, self.subsystems, self.notStopping) = (busy, subsystems, notStopping)
+    }
 
     /// A subsystem as it is stored. Workers of different releases can run together, so every field can be missing.
     private struct Reported: Codable {
@@ -190,6 +194,7 @@ extension FleetStore {
             [
                 .int64(owner.worker), .int32(owner.epoch), .int64(lease.milliseconds), .int32(Int32(load.busy)),
                 .text(draining ? "draining" : "live"), .text(try load.document),
+                .textArray(load.notStopping.map { "\($0.subsystem)/\($0.key)" }),
             ])
         return !rows.isEmpty
     }

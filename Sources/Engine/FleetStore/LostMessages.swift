@@ -71,10 +71,11 @@ extension FleetStore {
     /// What a worker checks all the time.
     ///
     /// - Returns: `server` changes with each failover, restore or restart. If `report` is set, a marker waits for the worker to
-    ///   call ``report(_:by:at:returned:)`` with it.
-    package func upkeep(of worker: Int64) async throws -> (server: String, report: PostgresTimestamp?) {
+    ///   call ``report(_:by:at:returned:)`` with it. Bulk actions wait for the queues of the `unread` subsystems.
+    package func upkeep(of worker: Int64) async throws -> (server: String, report: PostgresTimestamp?, unread: [String])
+    {
         let row = try await pool.execute(SQL.server, [.int64(worker)]).only()
-        return try (row.get(0), row.get(1))
+        return try (row.get(0), row.get(1), row.get(2))
     }
 
     /// A worker holds the messages of these jobs, and has not claimed them yet.

@@ -29,7 +29,7 @@ extension FleetStore {
     package enum DeadLetterChange: Sendable {
         case added, dropped
         /// The broker has confirmed a copy that was published after this time, by the database's clock.
-        case replayed(since: PostgresTimestamp)
+        case retried(since: PostgresTimestamp)
     }
 
     /// Tells the jobs that wait for these jobs what happens to their messages. Call it before you acknowledge the messages.
@@ -42,7 +42,7 @@ extension FleetStore {
             // A job that the ledger has is published again, but not at once: its next message may fail in the same way.
             try await noteMessages(of: jobs, for: .seconds(600))
         case .dropped: try await pool.execute(SQL.deadLetterDrop, names)
-        case .replayed(let since): try await pool.execute(SQL.deadLetterForget, names + [.timestamp(since)])
+        case .retried(let since): try await pool.execute(SQL.deadLetterForget, names + [.timestamp(since)])
         }
     }
 }

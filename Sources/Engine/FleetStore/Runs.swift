@@ -13,13 +13,13 @@ package struct RunSummary: Sendable, Equatable {
         /// Every job has ended, and the run or one of its jobs was cancelled.
         case cancelled
         case succeeded
-        /// The counted jobs have ended, and there are more.
+        /// The counted jobs have ended, and there are more. Or retention is deleting the run.
         case unknown
     }
 
     package let name: String
     /// The number of jobs in each state that occurs: a ``JobState``, one of ``JobFilter/waits``,
-    /// or `skipped` (it runs only on failure, and nothing failed).
+    /// `skipped` (it runs only on failure, and nothing failed), or `caught` (it has failed, and its caller has gone on).
     package let counts: [String: Int]
     /// Whether the run has more jobs than were counted. The newest are counted.
     package let isCut: Bool
@@ -27,22 +27,24 @@ package struct RunSummary: Sendable, Equatable {
     package let startedAt: String?
     let lastEndAt: String?
     package let cancellation: RunCancellation?
+    /// Whether retention is deleting its jobs, so that the rest does not tell how it has ended.
+    var isOutlived = false
 
     /// The keys of ``counts``, in the order of a job's life.
     package static let jobStates = [
         "waiting", "blocked", "scheduled", "queued", "running", "sleeping", "awaiting-signal", "awaiting-call",
-        "retrying", "succeeded", "skipped",
+        "retrying", "succeeded", "skipped", "caught",
         "discarded", "indeterminate", "cancelled",
     ]
 
     package var jobs: Int { counts.values.reduce(0, +) }
-    package var endedJobs: Int { count("succeeded", "skipped", "discarded", "indeterminate", "cancelled") }
+    package var endedJobs: Int { count("succeeded", "skipped", "caught", "discarded", "indeterminate", "cancelled") }
     /// When its last job ended. Nil while one has not.
     package var finishedAt: String? { isCut || endedJobs < jobs ? nil : lastEndAt }
 
     package var state: State {
         if endedJobs + count("blocked") < jobs { return cancellation == nil ? .running : .cancelling }
-        if isCut { return .unknown }
+        if isCut || isOutlived { return .unknown }
         if cancellation != nil, endedJobs == jobs { return .cancelled }
         if count("discarded", "indeterminate", "blocked") > 0 { return .failed }
         return count("cancelled") > 0 ? .cancelled : .succeeded
@@ -125,8 +127,8 @@ package struct RunRetryAnswer: Sendable, Equatable {
     }
 
     package let outcome: Outcome
-    /// Jobs that run again; jobs that need `gaia job resolve`; and jobs that stay as they are: see `gaia.is_left_out`.
-    package let retried, indeterminate, leftOut: Int
+    /// Jobs that run again.
+    package let retried: Int
     /// Whether a request to cancel the run was lifted.
     package let wasCancelled: Bool
     /// For ``Outcome/busy``: one such job.
@@ -243,7 +245,8 @@ extension FleetStore {
             return try RunSummary(
                 name: name, counts: counts, isCut: first.get("is_cut"),
                 startedAt: first.get("started_at", as: PostgresTimestamp?.self)?.iso8601, lastEndAt: ends.max(),
-                cancellation: cancellation)
+                cancellation: cancellation,
+                isOutlived: states.allSatisfy { try $0.get("is_outlived", as: Bool?.self) == true })
         }
     }
 
@@ -299,13 +302,18 @@ extension FleetStore {
         try await !pool.execute(SQL.sweepRun, [.int64(term)]).isEmpty
     }
 
-    package func retryRun(_ name: String) async throws -> RunRetryAnswer {
-        let row = try await pool.execute(SQL.retryRun, [.text(name)]).only()
+    /// A job that must end before the run can be retried.
+    package func busyJob(ofRun name: String) async throws -> String? {
+        try await pool.execute(SQL.busyJobOfRun, [.text(name)]).only().get(0, as: String?.self)
+    }
+
+    /// - Parameter jobs: clean-up jobs that have ended and run again, as `SUBSYSTEM/KEY`.
+    package func retryRun(_ name: String, repeating jobs: [String] = []) async throws -> RunRetryAnswer {
+        let row = try await pool.execute(SQL.retryRun, [.text(name), .textArray(jobs)]).only()
         let word: String = try row.get("outcome")
         guard let outcome = RunRetryAnswer.Outcome(rawValue: word) else { throw UnknownState(name: word) }
         return try RunRetryAnswer(
-            outcome: outcome, retried: row.get("retried"), indeterminate: row.get("indeterminate"),
-            leftOut: row.get("left_out"), wasCancelled: row.get("was_cancelled"),
+            outcome: outcome, retried: row.get("retried"), wasCancelled: row.get("was_cancelled"),
             busyJob: row.get("busy_job", as: String?.self).flatMap { JobIdentity($0) })
     }
 }

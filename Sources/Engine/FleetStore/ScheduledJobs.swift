@@ -308,9 +308,10 @@ extension FleetStore {
                 (SQL.withdrawDependents, [.textArray(upstream.map(\.subsystem)), .textArray(upstream.map(\.key))]))
         }
         let listCount = statements.count
-        let due = requests.filter { $0.delay <= .zero && $0.after.isEmpty }.map(\.job.identity)
-        if !due.isEmpty {
-            statements.append((SQL.reservePlaces, [.textArray(due.map(\.subsystem)), .textArray(due.map(\.key))]))
+        let grouped = requests.filter { $0.job.group != nil }.map(\.job.identity)
+        if !grouped.isEmpty {
+            statements.append(
+                (SQL.reservePlaces, [.textArray(grouped.map(\.subsystem)), .textArray(grouped.map(\.key))]))
         }
         let jobs = try await lockingJobs(statements).prefix(listCount).map { rows in
             try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) }

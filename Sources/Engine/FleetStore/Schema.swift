@@ -28,8 +28,10 @@ package struct Schema: Sendable {
             EmbeddedText.locks_sql,
             EmbeddedText.limits_sql, EmbeddedText.cron_sql, EmbeddedText.workflows_sql, EmbeddedText.erasing_sql,
             EmbeddedText.backlog_limits_sql, EmbeddedText.backlog_sql, EmbeddedText.picking_sql,
-            EmbeddedText.staging_sql, EmbeddedText.releasing_sql, EmbeddedText.steps_sql, EmbeddedText.runs_sql,
-            EmbeddedText.signals_sql, EmbeddedText.search_sql, EmbeddedText.bulk_sql, EmbeddedText.counting_sql,
+            EmbeddedText.staging_sql, EmbeddedText.releasing_sql, EmbeddedText.steps_sql, EmbeddedText.signals_sql,
+            EmbeddedText.retry_sql,
+            EmbeddedText.runs_sql,
+            EmbeddedText.search_sql, EmbeddedText.bulk_sql, EmbeddedText.counting_sql,
             EmbeddedText.notifying_sql, EmbeddedText.demand_sql,
             EmbeddedText.expiry_sql, EmbeddedText.requests_sql,
         ])

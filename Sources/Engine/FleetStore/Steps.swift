@@ -67,6 +67,7 @@ package final class StepStore: Sendable {
             case .record(let output, let took): ("record", output, took)
             case .start(let use): ("start", "\(use)", nil)
             case .forget(let use): ("forget", "\(use)", nil)
+            case .fail(let error): ("fail", error, nil)
             case .sleep(let time): ("sleep", nil, time)
             case .signal(let name, let time): ("signal", name, time)
             case .call(let document): ("call", document, nil)
@@ -90,6 +91,7 @@ extension StepAnswer {
         case "succeeded": self = .succeeded(output: result ?? "null")
         case "failed": self = .failed(error: result ?? "{}")
         case "timed-out": self = .timedOut
+        case "cancelled": self = .cancelled(reason: result.flatMap { RawJSON(unchecked: $0).string } ?? "")
         case "started": self = .started
         case "forgotten": self = .forgotten
         case "waiting": self = .waiting
@@ -98,16 +100,16 @@ extension StepAnswer {
         case "invalid": self = .invalid(result ?? "")
         case "erased":
             self = .invalid(
-                "the result of the step '\(name)' was erased; to run it again: \(shell: "gaia job replay \(job) --from \(name)")"
+                "the result of the step '\(name)' was erased; retry the job and repeat the step"
             )
         case "removed":
             self = .invalid(
                 "the step '\(name)' has called a job whose output retention has removed; call one with another key, "
-                    + "and then: \(shell: "gaia job replay \(job) --from \(name)")")
+                    + "then retry the job and repeat the step")
         case "too-large":
             self = .invalid(
                 "the result of the step '\(name)' exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; "
-                    + "send or return references instead, and then: \(shell: "gaia job replay \(job) --from \(name)")")
+                    + "send or return references instead, then retry the job and repeat the step")
         default: throw UnknownState(name: answer)
         }
     }

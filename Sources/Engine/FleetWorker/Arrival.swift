@@ -64,7 +64,7 @@ package final class Arrival: Sendable {
                 .unknownType,
                 "this worker has no handler for the type '\(job.type)'\(hint) it has handlers for "
                     + definitions.keys.sorted().joined(separator: ", ")
-                    + "; correct the type, or deploy workers with this handler and replay the message")
+                    + "; correct the type, or deploy workers with this handler and retry the message")
         }
         let payload: String
         do {

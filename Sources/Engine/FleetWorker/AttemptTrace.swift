@@ -112,8 +112,7 @@ package final class AttemptTrace: Sendable {
         }
     }
 
-    /// The handler has ended, or ignores its cancellation. Can be called several times, because each try to write the outcome
-    /// calls it.
+    /// The handler has ended. Can be called several times, because each try to write the outcome calls it.
     func ran(_ settlement: Settlement, at moment: ContinuousClock.Instant) {
         let isRepeat = state.withLock { state in
             defer { state.hasRun = true }

@@ -42,3 +42,16 @@ extension Worker {
 
     private var hasRoomForEvents: Bool { state.withLock { $0.core?.publishing.total ?? 0 } < Self.backlogMax }
 }
+
+extension JobDefinition {
+    private struct AnyParameters: JobParameters {
+        static let type: JobType = "any.any.v1"
+        init(from decoder: any Decoder) {}
+    }
+
+    /// For an intake: takes all jobs of a subsystem whose payloads only its workers know.
+    package static func anyPayload(of subsystem: String) throws(JobTypeError) -> JobDefinition {
+        let definition = JobDefinition(AnyParameters.self) { (_, _) -> Void in }
+        return definition.renamed(try JobType(validating: "\(subsystem).any.v1"))
+    }
+}

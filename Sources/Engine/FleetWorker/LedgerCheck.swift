@@ -1,6 +1,7 @@
 import FleetCoordination
 import FleetModel
 import FleetStore
+import PostgresClient
 import Synchronization
 
 /// What a worker does about a broker that has lost messages, and about a database that has lost commits or has run a statement late.
@@ -22,6 +23,7 @@ extension Worker {
         var server: String?
         var claimsAt = ContinuousClock.now
         var rechecked: (claims: [ClaimID], readAt: ContinuousClock.Instant)?
+        var asked: (report: PostgresTimestamp, at: ContinuousClock.Instant)?
         while !Task.isCancelled {
             await brokerHints.wakeUp.wait(atMost: Self.serverInterval)
             do {
@@ -29,9 +31,14 @@ extension Worker {
                     doubts: { try await store.doubtWorkers(of: $0, for: Self.deliveryAgeMax) }, markers: store.passed)
                 guard let owner else { continue }
                 if let (claims, readAt) = exchange(&rechecked, with: nil) { try await abandon(claims, readAt: readAt) }
-                let (current, report) = try await store.upkeep(of: owner.worker)
-                // So that the leader does not take the messages that wait here for lost: see `QueueComparison`.
-                if let report {
+                let (current, due, unread) = try await store.upkeep(of: owner.worker)
+                if let due, asked == nil { asked = (due, ContinuousClock.now) }
+                // So that the leader does not take the messages that wait here for lost: see `QueueComparison`. If a bulk action
+                // waits for their queue, they must be in the ledger first.
+                if let (report, time) = asked,
+                    state.withLock({ $0.core?.holdsMessages(of: unread, from: time) }) != true
+                {
+                    asked = nil
                     let (held, returned) = state.withLock { ($0.core?.unclaimed ?? [], $0.returnedAt) }
                     try await store.report(
                         held, by: owner.worker, at: report,

@@ -60,7 +60,7 @@ extension Publication {
     ) {
         let ownership = settled.run.ownership
         self.init(
-            settled.settlement, of: settled.run.arrival.job, ownership,
+            settled.settlement, of: settled.run.arrival.job, ran: settled.attempt,
             took: ownership.age + (settled.ended - settled.run.startedAt),
             finishedAt: finishedAt, attempt: attempt, waiters, worker: worker, slow: slow)
         self.settledRun = settled
@@ -72,20 +72,24 @@ extension Publication {
         worker: String, slow: Duration
     ) {
         self.init(
-            settlement, of: job, ownership, took: ownership.age, finishedAt: finishedAt, attempt: ownership.attempt,
+            settlement, of: job, ran: ownership.attempt, took: ownership.age, finishedAt: finishedAt,
+            attempt: ownership.attempt,
             waiters,
             worker: worker, slow: slow)
         setTraceparent(job.traceparent)
     }
 
+    /// - Parameters:
+    ///   - ran: the number of the attempt that has ended.
+    ///   - attempt: the attempts that the job has used.
     private init(
-        _ settlement: Settlement, of job: Job, _ ownership: Ownership, took: Duration, finishedAt: String?,
+        _ settlement: Settlement, of job: Job, ran: Int, took: Duration, finishedAt: String?,
         attempt: Int,
         _ waiters: [Waiter], worker: String, slow: Duration
     ) {
         self.init()
         guard settlement.state.isFinal else {
-            bestEffort = settlement.events(job, attempt: ownership.attempt, worker: worker, took: took, slow: slow)
+            bestEffort = settlement.events(job, attempt: ran, worker: worker, took: took, slow: slow)
             return
         }
         var output: String?
@@ -93,9 +97,9 @@ extension Publication {
         let result = JobResult(
             identity: job.identity, type: job.type.name, state: settlement.state, attempt: attempt,
             finishedAt: finishedAt ?? "", output: output,
-            error: settlement.failure?.document(attempt: ownership.attempt, worker: worker))
+            error: settlement.failure?.document(attempt: ran, worker: worker))
         bestEffort = settlement.events(
-            job, attempt: ownership.attempt, worker: worker, took: took, slow: slow, result: result)
+            job, attempt: ran, worker: worker, took: took, slow: slow, result: result)
         answer(with: result, replyTo: job.replyTo, correlationID: job.correlationID, waiters: waiters)
     }
 

@@ -22,7 +22,8 @@ import Tracing
 ///
 /// On a graceful shutdown it stops consuming and lets jobs run until `worker.drain_ms` is over. Then it cancels the others
 /// and returns them to the broker, which uses no attempt. It writes all outcomes, releases its lease and returns. Even if
-/// database or broker are unreachable, this takes at most ten seconds longer than the drain time.
+/// database or broker are unreachable, this takes at most ten seconds longer than the drain time. If a handler has not
+/// stopped by then, its job counts as lost with the worker.
 ///
 /// If the worker loses its lease and a handler ignores its cancellation, the process exits with status 70. Other workers may run
 /// the job then, and only exiting stops the handler.
@@ -254,7 +255,7 @@ public final class Worker: Service {
         // If a part throws, the others are cancelled, and the worker drains.
         try await runTogether([
             publisher.run, consumer.run, receive, followControlMessages, reportProgress, keepWritingLogs,
-            compareWithLedger, history.run,
+            reportHandlersThatDoNotStop, compareWithLedger, history.run,
             { await self.liveness?.keep() },
             { await self.locks.run { self.feed(.fenced($0)) } },
             { await self.limits.run(owner: { self.owner }) { self.feed(.fenced($0)) } },

@@ -135,6 +135,7 @@ extension Worker {
         let context = JobContext(
             type: arrival.job.type, key: arrival.job.key, attempt: ownership.attempt, token: ownership.token,
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent, run: ownership.run,
+            revisions: ownership.revisions,
             locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: workflows,
             steps: steps(of: run),
             confirm: { [store] in try await store.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) },

@@ -233,7 +233,7 @@ extension Worker {
                 return CompletionResult(run, .requeue)
             }
             if let finishedAt, finishedAt != moment?.time { moment = (finishedAt, finishedAt.iso8601) }
-            note(settled.settlement, run.identity, attempt: run.ownership.attempt) { metadata(run) }
+            note(settled.settlement, run.identity, attempt: settled.attempt) { metadata(run) }
             var publication = Publication(
                 settled, finishedAt: finishedAt == nil ? nil : moment?.text, attempt: attempt, waiters,
                 worker: configuration.name, slow: configuration.slow)
@@ -269,7 +269,7 @@ extension Worker {
         case .markIndeterminate(let failure):
             counters.count { $0.discarded += 1 }
             logger.warning(
-                "indeterminate: \(identity), decide with gaia job resolve: \(failure.code)",
+                "indeterminate: \(identity), resolve or retry it: \(failure.code)",
                 metadata: metadata())
         case .handBack, .awaitLimit: break
         }

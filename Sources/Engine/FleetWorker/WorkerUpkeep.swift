@@ -99,7 +99,26 @@ extension Worker {
                     notices: notices[name] ?? [], holdings: holdings[name], counters: jobMetrics.counters(of: name),
                     stalledSeconds: stall.map { Int($0 / .seconds(1)) },
                     waited: state.withLock { $0.core?.intake.longestWait(of: name, at: .now) })
-            })
+            }, notStopping: notStopping.map(\.identity))
+    }
+
+    private var notStopping: [Run] { state.withLock { $0.core?.running.notStopping(at: .now) ?? [] } }
+
+    /// Logs each handler that ignores its cancellation. The next renewal of the lease tells the ledger.
+    func reportHandlersThatDoNotStop() async {
+        var known: [UInt64] = []
+        while !Task.isCancelled {
+            // Cancellation ends the sleep and then the loop.
+            try? await Task.sleep(for: Self.progressInterval)
+            let runs = notStopping
+            for run in runs where !known.contains(run.number) {
+                logger.warning(
+                    "the handler of \(run.identity) does not stop, and keeps its job and its slot; restart this worker to end it",
+                    metadata: metadata(run))
+            }
+            if runs.map(\.number) != known { feed(.reportRequested) }
+            known = runs.map(\.number)
+        }
     }
 
     /// How long this worker has had jobs and free slots without claiming any; nil while claims make progress.

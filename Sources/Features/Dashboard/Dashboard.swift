@@ -34,17 +34,17 @@ final class Dashboard: Sendable {
         action("cancel") { try $0.cancel() }
         action("signal") { try $0.signal() }
         action("run now") { try $0.runNow() }
-        action("replay") { try await $0.replay() }
+        action("retry") { try await $0.retry() }
         action("resolve") { try $0.resolve() }
         action("skip") { try $0.skip() }
         action("drop") { try $0.drop() }
         action("start bulk action") { try $0.startBulkAction() }
         action("continue bulk action") { try await $0.continueBulkAction() }
         action("stop bulk action") { $0.stopBulkAction() }
-        action("replay messages") { try $0.replayMessages() }
+        action("retry messages") { try $0.retryMessages() }
         action("drop messages") { try $0.dropMessages() }
         action("cancel run") { $0.cancelRun() }
-        action("retry run") { $0.retryRun() }
+        action("retry run") { try await $0.retryRun() }
         action("pause") { $0.pause() }
         action("resume") { $0.resume() }
         action("pause schedule") { $0.pauseSchedule(true) }

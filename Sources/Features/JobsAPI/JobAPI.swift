@@ -58,11 +58,11 @@ package final class JobAPI: WebPart {
         let runs = RouteGroup("/v1/runs", notFound: { _ in slashInName }, [])
         return [jobs, runs] + context.routes([ForgetPerson.self, LiftErasure.self])
             + context.routes([
-                ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self,
+                ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, RetryJob.self, PlanJobRetry.self,
                 ListFailures.self, SignalJob.self, ListSteps.self, ListLog.self, ResolveJob.self, RunJobNow.self,
                 CountBulkAction.self, ListBulkActions.self, ShowBulkAction.self, StartBulkAction.self,
                 ContinueBulkAction.self, StopBulkAction.self,
-                ListRuns.self, ShowRun.self, CancelRun.self, RetryRun.self,
+                ListRuns.self, ShowRun.self, CancelRun.self, RetryRun.self, PlanRunRetry.self,
                 ListSchedules.self, ShowSchedule.self, RunSchedule.self, PauseSchedule.self, RemoveSchedule.self,
                 ShowStatus.self, ListPauses.self, Pause.self, Resume.self,
                 SetMode.self, ListBacklogs.self, SetWeight.self, SkipJob.self,

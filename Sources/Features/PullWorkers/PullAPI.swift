@@ -149,8 +149,12 @@ final class PullAPI: WebPart {
         switch verb {
         case .renew:
             let (busy, question) = try (body.duration("busy_for_ms"), body.note("question"))
+            let notStopping = try (body.list("not_stopping") ?? []).map {
+                try DocumentFields.jobID($0.string ?? "", in: "not_stopping").description
+            }
             let status = try await retryingOnce {
-                try await leases.renew(caller, lease: settings.lease, busy: busy, question: question)
+                try await leases.renew(
+                    caller, lease: settings.lease, busy: busy, question: question, notStopping: notStopping)
             }
             return .json(.ok, Array(status.utf8))
         case .leave:

@@ -125,12 +125,17 @@ extension DocumentFields {
     /// The members `id` and `token`.
     func claim() throws -> ClaimID {
         let id = try required("id") { try string($0) }
+        let identity = try Self.jobID(id, in: "id")
+        return ClaimID(identity, token: Int64(try required("token") { try integer($0, 1...1 << 53) }))
+    }
+
+    static func jobID(_ id: String, in member: String) throws -> JobIdentity {
         guard let identity = JobIdentity(id), JobType.isSubsystem(identity.subsystem),
             Job.flaw(inKey: identity.key) == nil
         else {
-            throw InvalidJobDocument("'id' must be SUBSYSTEM/KEY, as the claim returned it")
+            throw InvalidJobDocument("'\(member)' must be SUBSYSTEM/KEY, as the claim returned it")
         }
-        return ClaimID(identity, token: Int64(try required("token") { try integer($0, 1...1 << 53) }))
+        return identity
     }
 
     /// The members `log` and `log_offset`; nil if they have no lines.

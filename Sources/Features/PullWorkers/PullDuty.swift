@@ -78,6 +78,9 @@ package struct ClaimWatch: Sendable {
     /// A longer time between two checks counts only this much against the claim limit. The database was probably down, so workers
     /// could not report progress.
     package static let gapMax: Duration = .seconds(2)
+    /// After the job's deadline, a claim ends when its worker has been silent about it for this long. While the worker reports
+    /// progress, the handler still runs, so the next job of its group must not start.
+    static let lateSilence: Duration = .seconds(10)
 
     package init() {}
 
@@ -94,7 +97,9 @@ package struct ClaimWatch: Sendable {
                 if last.reportedAt == claim.reportedAt { seen.idle = last.idle + min(gap, Self.gapMax) }
             }
             observations[claim.id] = seen
-            if let deadline = claim.deadline, seen.held >= deadline {
+            if let deadline = claim.deadline, seen.held >= deadline,
+                min(seen.idle, seen.held - deadline) >= Self.lateSilence || seen.idle >= claim.limit
+            {
                 return (
                     claim,
                     JobFailure(.permanent, code: "deadline", message: "the job did not finish before its deadline")

@@ -90,6 +90,9 @@ extension APISchema {
             "question": .string(
                 "Wait for a person to answer this. The claim limit does not apply meanwhile. An empty text removes question and answer."
             ),
+            "not_stopping": .array(
+                of: .jobID, "The jobs whose handlers still run 5 s after you asked them to stop. They raise an alarm.",
+                count: 0...100),
         ]
     ).named("RenewRequest")
 
@@ -178,24 +181,27 @@ extension APISchema {
     static let stepResult = APISchema.object(
         required: [
             "state": .choice([
-                "succeeded", "started", "forgotten", "waiting", "timed-out", "failed", "erased", "too-large", "removed",
+                "succeeded", "started", "forgotten", "waiting", "timed-out", "failed", "cancelled", "erased",
+                "too-large", "removed",
             ]), "kind": .choice(["step", "sleep", "signal", "call"]),
         ],
         optional: [
             "output": .any("If it has succeeded: its result, the payload of the signal, or the output of the child."),
             "error": .object(
-                "If it has ended without an output. `code` is `signal.timed-out`, `call.failed` or `step.invalid`.",
+                "If it has ended without an output. `code` is `signal.timed-out`, `call.failed`, `cancelled` or `step.invalid`. After the action `fail`, it is what you sent.",
                 required: ["code": .string(), "message": .string()],
-                optional: ["cause": .any("The child's error and `state`.")]),
+                optional: ["cause": .any("The child's error and `state`."), "kind": .string(), "class": .string()]),
             "job": .jobID.described("The child of a call."),
-            "key": .string("The idempotency key of the step, `SUBSYSTEM/KEY/NAME`. A claim leaves it out."),
             "next": .string("If it is `waiting`: what to do, for people."),
         ]
     ).named("StepResult")
 
     static let claimedJob = APISchema.object(
         required: [
-            "id": .jobID, "token": .fencingToken, "type": .string(), "key": .string("The idempotency key."),
+            "id": .jobID, "token": .fencingToken, "type": .string(), "key": .string("The key that its producer chose."),
+            "idempotency_key": .string("Pass it to other services. It is `id`, until a retry changes the payload."),
+            "step_keys": .map(
+                of: .string(), "The idempotency keys of repeated steps. Any other step has `idempotency_key/NAME`."),
             "payload": .payload, "attempt": .integer(in: 1...Int.max), "max_attempts": .integer(),
             "claim_limit_ms": .integer("The claim ends after this time without progress."),
             "notes": .array(
@@ -351,7 +357,8 @@ extension ContextVerb {
                 ("readUpstream", "Read the results of the jobs that a job has waited for.", .upstreamResults)
             case .enqueue:
                 (
-                    "enqueueChildren", "Enqueue children of a job, all or none.",
+                    "enqueueChildren",
+                    "Enqueue children of a job, all or none. They start when the job has succeeded or waits.",
                     .object(required: ["jobs": .array(of: .object(required: ["id": .jobID]))])
                 )
             case .lock: ("takeLock", "Take a lock until the claim ends.", .object(required: ["lock_token": .integer()]))

@@ -47,16 +47,4 @@ extension JobDefinition {
             throw JobFailure(.permanent, code: "pull-only", message: "only pull workers can run this type")
         }
     }
-
-    /// Accepts any payload.
-    private struct AnyParameters: JobParameters {
-        static let type: JobType = "any.any.v1"
-        init(from decoder: any Decoder) {}
-    }
-
-    /// Takes all jobs of a subsystem whose payloads only its pull workers know.
-    static func anyPayload(of subsystem: String) throws(JobTypeError) -> JobDefinition {
-        JobDefinition(pulled: AnyParameters.self, summary: "", retry: RetryPolicy())
-            .renamed(try JobType(validating: "\(subsystem).any.v1"))
-    }
 }

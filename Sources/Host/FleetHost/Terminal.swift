@@ -7,12 +7,20 @@ import Synchronization
 /// text from outside.
 package enum Terminal {
     package static let isInteractive = isatty(STDERR_FILENO) == 1
+    package static let canAsk = isInteractive && isatty(STDIN_FILENO) == 1
 
     package static func print(_ text: PrintableText) { write(text.description + "\n", to: .standardOutput) }
 
     package static func error(_ text: PrintableText) {
         Progress.shared.clear()
         write(text.description + "\n", to: .standardError)
+    }
+
+    /// Asks a question that is answered with yes or no. Nil if there is no terminal.
+    package static func ask(_ question: PrintableText) -> Bool? {
+        guard canAsk else { return nil }
+        write("\(question.description) [y/N] ", to: .standardError)
+        return ["y", "yes"].contains(readLine()?.lowercased() ?? "")
     }
 
     fileprivate static func write(_ text: String, to handle: FileHandle) {

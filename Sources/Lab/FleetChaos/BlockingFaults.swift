@@ -83,7 +83,7 @@ extension Injector {
             "enqueue('\(type)', '{}', '\(prefix)new')",
             #"enqueue_after('["\#(subsystem)/\#(upstream)"]', '\#(type)', '{}', '\#(prefix)after')"#,
             "cancel('\(subsystem)', '\(running)')", "cancel('\(subsystem)', '\(queued)')",
-            "cancel('\(subsystem)', '\(prefix)absent')", "replay('\(subsystem)', '\(prefix)discarded-1')",
+            "cancel('\(subsystem)', '\(prefix)absent')", "retry('\(subsystem)', '\(prefix)discarded-1')",
             "resolve('\(subsystem)', '\(prefix)indeterminate-1', 'succeeded')",
             "lock_try('\(prefix)try', 'chaos', '1 s')", "lock_queue('\(prefix)queue', 'chaos', '1 s', '1 s')",
             "lock_poll(\(try await lock("poll")))", "lock_renew(\(try await lock("renew")), '1 s')",

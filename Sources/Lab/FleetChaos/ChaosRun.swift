@@ -416,7 +416,7 @@ package struct ChaosRun: Sendable {
         // The checker reports what is left.
         _ = try await awaitNone {
             if try await observer.waiting(in: FleetBroker.unroutableQueue) ?? 0 > 0 {
-                try await replayUnroutable(observer)
+                try await retryUnroutable(observer)
             }
             let queued = try await leftInQueues(observer)
             let ledger = try await observer.ledger()
@@ -443,7 +443,7 @@ package struct ChaosRun: Sendable {
 
     /// Messages that were published while the queue was deleted are in `gaia.unroutable`. Publishes them again, as an operator
     /// would.
-    private func replayUnroutable(_ observer: Observer) async throws {
+    private func retryUnroutable(_ observer: Observer) async throws {
         let messages = try await observer.drain(FleetBroker.unroutableQueue).compactMap(\.original)
         try await AMQPPublisher.publishInsisting(messages, observer.amqp, logger: logger)
     }

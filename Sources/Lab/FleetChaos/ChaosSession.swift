@@ -90,7 +90,9 @@ package struct ChaosSession: Sendable {
             } catch let failure as JobFailure {
                 // A step that has begun and has no result makes the job indeterminate, whatever the kind.
                 let kind = failure.kind == .permanent ? "permanent" : "transient"
-                try await lease.send(.fail, job, ["kind": .string(kind), "message": .string(failure.message)])
+                try await lease.send(
+                    .fail, job,
+                    ["kind": .string(kind), "code": .string(failure.code), "message": .string(failure.message)])
             } catch let failure as PullClient.Failure where failure.code == .staleToken {
                 // Another attempt has the job.
             }
@@ -138,6 +140,7 @@ package struct ChaosSession: Sendable {
                     try await lease.step(action, name, of: job, members)
                 }
                 throw JobSuspension()
+            case "cancelled": throw JobFailure(.permanent, code: "cancelled", message: "the wait was cancelled")
             default: throw JobFailure(.permanent, code: "chaos", message: "a wait has failed: \(step.text())")
             }
         }

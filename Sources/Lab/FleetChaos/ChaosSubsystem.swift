@@ -57,7 +57,7 @@ package struct ChaosSubsystem: Sendable {
             var jobs = try work.children.map { try Job(EffectWork(ms: 50, failures: 0, nonce: "first"), key: $0) }
             let last = jobs.removeLast()
             try await context.enqueue([last], after: [Upstream(context.identity)])
-            // One by one, so that children end, and faults happen, while others are still missing.
+            // One by one, so that faults happen while a part of the plan is still missing.
             for job in jobs {
                 try await context.enqueue([job], before: "\(last.identity)")
                 try await Task.sleep(for: .milliseconds(200))

@@ -138,7 +138,7 @@ struct Checker: Sendable {
 
     private func endsOnce() -> [Finding] {
         // A flawed job does not keep its key. If its enqueue is repeated after a lost answer, that is a new job. Probe jobs are
-        // replayed, and indeterminate steps are resolved.
+        // retried, and indeterminate steps are resolved.
         let transitions = self.transitions.filter { byKey[$0.key]?.kind != .flawed && !ProbeJobs.isProbe($0.key) }
             .mapValues { $0.filter { !(Pipeline.has($0.key) && $0.newState == "indeterminate") } }
         let several = transitions.filter { $0.value.filter(\.isEnd).count > 1 }.keys

@@ -82,7 +82,9 @@ struct Pipeline: Sendable {
         switch (ending, role) {
         case (.fails, .side): ["discarded"]
         case (.fails, .report): ["scheduled"]
-        case (.isCancelled, .order), (.isCancelled, .report): ["cancelled"]
+        // If its indeterminate step had no effect, the operator discards it: a job of a cancelled run cannot be retried.
+        case (.isCancelled, .order): ["cancelled", "discarded"]
+        case (.isCancelled, .report): ["cancelled"]
         case (.isCancelled, .side): ["succeeded", "cancelled"]
         case (.isCancelled, .ship): ["succeeded", "cancelled", nil]
         default: ["succeeded"]

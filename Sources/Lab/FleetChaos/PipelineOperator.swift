@@ -132,9 +132,13 @@ final class PipelineOperator: Sendable {
         let isDue = !pipeline.hasLateOperator || ["succeeded", "discarded"].contains(rows[pipeline.key(.tidy)]?.state)
         if order.state == "indeterminate", isDue, let step = order.openStep {
             let hasHappened = target.fence(pipeline.key(.order), upTo: order.token, askingFor: step)
-            _ = try await store.resolve(
-                pipeline.identity(.order), as: hasHappened ? .succeeded(output: "null") : .retry, reason: "chaos",
-                step: step, token: order.token)
+            let job = pipeline.identity(.order)
+            if hasHappened {
+                _ = try await store.resolve(
+                    job, as: .succeeded(output: "null"), reason: "chaos", step: step, token: order.token)
+            } else if try await store.retry(job, repeating: [step], token: order.token) == "run-cancelled" {
+                _ = try await store.resolve(job, as: .discarded, reason: "chaos", token: order.token)
+            }
         }
         return false
     }

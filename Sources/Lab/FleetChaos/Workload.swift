@@ -163,6 +163,8 @@ struct Workload: Sendable {
         if item.after.contains(where: { !$0.always && state(self[$0.index].key) == "cancelled" }) {
             return .isCancelled
         }
+        // The jobs of a handler start only when its job has succeeded.
+        if let parent = item.parent, state(self[parent].key) != "succeeded" { return .waits }
         let areMet = item.after.allSatisfy {
             $0.always ? progress($0.index).hasStopped : state(self[$0.index].key) == "succeeded"
         }

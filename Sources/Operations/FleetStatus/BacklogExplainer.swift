@@ -8,7 +8,9 @@ extension JobExplainer {
         switch place.state {
         case .replaced:
             let other = place.replacingKey.map { "\(identity.subsystem)/\($0)" } ?? "a later job"
-            return ("replaced", "It was replaced by \(other) in \(group(place)), and gets the result of that job.")
+            return (
+                "replaced", "It was replaced by \(other) in \(group(place)), and gets its result if that job succeeds."
+            )
         case .new, .behind: return try await behind(identity, place)
         case .limited: return try await limited(place.limit ?? "")
         case .taken where job.state == .running:
@@ -31,7 +33,7 @@ extension JobExplainer {
 
     /// What a job that has ended means for its group. Empty if nothing.
     func blockedGroup(_ identity: JobIdentity, _ job: JobDiagnostics) -> String {
-        guard let place = job.place, place.state == .blocked else { return "" }
+        guard let place = job.place, place.state == .blocked, job.blocksGroup else { return "" }
         return "It blocks \(group(place)), with \(Self.jobs(place.behind)) behind it."
             + command(" To go on without it: \(shell: "gaia backlog skip \(identity)")")
     }
@@ -66,15 +68,11 @@ extension JobExplainer {
             ? "It is \(ordinals[place.ahead - 1]) in \(group(place)), behind \(first)"
             : "It has \(Self.jobs(place.ahead)) ahead of it in \(group(place)). The first is \(first)"
         guard let job = try await store.diagnostics(of: first) else { return ("behind", "\(position).") }
-        if job.place?.state == .blocked, job.state.isFinal {
-            let (what, remedy) =
-                job.state == .indeterminate
-                ? ("is indeterminate", "To see how to decide about it: \(shell: "gaia job explain \(first)")")
-                : ("was discarded", "To run it again: \(shell: "gaia dead replay \(first)")")
-            return (
-                "group-blocked",
-                "\(position), which \(what) and blocks the group.\(command(" \(remedy); to go on without it: \(shell: "gaia backlog skip \(first)")"))"
-            )
+        if job.place?.state == .blocked, job.blocksGroup {
+            let what = job.state == .indeterminate ? "is indeterminate" : "was \(job.state.rawValue)"
+            let next = try await advice.text(for: first, as: "that job")
+            let skip = command("To go on without it: \(shell: "gaia backlog skip \(first)")")
+            return ("group-blocked", Self.joined(["\(position), which \(what) and blocks the group.", next, skip]))
         }
         return ("behind", "\(position), which \(try await doing(job, first))")
     }

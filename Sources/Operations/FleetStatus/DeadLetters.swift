@@ -75,16 +75,16 @@ extension DeadLetters {
     /// message until the broker has confirmed its copy. So this process can die at any step.
     ///
     /// - Returns: for each message that stays in its queue, why.
-    package static func replay(
+    package static func retry(
         _ messages: [DeadLetter], _ publisher: AMQPPublisher, _ broker: AMQPSession, _ store: FleetStore
     ) async throws -> [String] {
         let (begin, whole) = (try await store.now(), messages.filter { $0.original != nil })
         var originals = whole.compactMap(\.original)
-        // A replay lifts the expiry, as `gaia.run_again` does for a job in the ledger.
+        // A retry lifts the expiry, as `gaia.run_again` does for a job in the ledger.
         for index in originals.indices { originals[index].properties.headers[JobHeader.expiresAt] = nil }
         let outcomes = await publisher.publish(originals)
         let confirmed = zip(whole, outcomes).filter { $1 == .confirmed }.map(\.0)
-        try await store.noteDeadLetters(.replayed(since: begin), of: confirmed.compactMap(\.identity))
+        try await store.noteDeadLetters(.retried(since: begin), of: confirmed.compactMap(\.identity))
         try await remove(confirmed, broker)
         let reasons = outcomes.compactMap { outcome -> String? in
             switch EnqueueOutcome(outcome) {

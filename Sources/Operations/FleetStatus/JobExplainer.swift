@@ -54,10 +54,12 @@ package struct JobExplainer: Sendable {
     {
         let (cause, sentence) = try await verdict(record, job)
         let removal = record.areDetailsRemoved ? "Retention has removed its payload, output, steps and log." : ""
+        let hasStopped = ["discarded", "cancelled", "indeterminate"].contains(cause)
+        let next = try await hasStopped ? advice.text(for: record.identity) : ""
         return JobExplanation(
             job: "\(record.identity)", cause: cause,
-            sentence: Self.joined([sentence, removal, blockedGroup(record.identity, job)]),
-            timeline: timeline(record, job, steps: listsSteps ? events(of: record.summary) : []))
+            sentence: Self.joined([sentence, next, removal, blockedGroup(record.identity, job)]),
+            timeline: timeline(record, job, steps: listsSteps ? events(of: record) : []))
     }
 
     private func verdict(
@@ -73,43 +75,31 @@ package struct JobExplainer: Sendable {
         case .succeeded:
             return ("succeeded", "It succeeded\(by(job)) in attempt \(job.attempt).")
         case .discarded where job.attempt == 0 && errors(record).last?["code"] == "expired":
-            return (
-                "discarded",
-                "It expired before a worker started it."
-                    + command(" To run it anyway: \(shell: "gaia dead replay \(record.identity)")")
-            )
+            return ("discarded", "It expired before a worker started it.")
         case .discarded where job.claimedAt == nil:
-            return (
-                "discarded",
-                "No worker could run it: \(lastError(record)). Enqueue a corrected job with the same key, or run this one again"
-                    + (namesCommands ? ": \(shell: "gaia dead replay \(record.identity)")" : ".")
-            )
-        case .discarded where record.summary.stepCount > 0:
-            return (
-                "discarded",
-                "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record))."
-                    + command(" To go on after its recorded steps: \(shell: "gaia job replay \(record.identity)")")
-                    + command("; to repeat some of them, add --from STEP")
-            )
+            return ("discarded", "No worker could run it: \(lastError(record)).")
         case .discarded:
             return (
                 "discarded",
                 "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record))."
-                    + command(" To run it again: \(shell: "gaia dead replay \(record.identity)")")
             )
         case .cancelled: return ("cancelled", "It was cancelled: \(lastError(record)).")
         case .indeterminate:
-            if let verdict = indeterminateStep(record) { return verdict }
+            let step = record.summary.steps.first(where: \.isStarted).map {
+                "Its step '\($0.name)' began at \($0.startedAt), has no result, and must not be repeated."
+            }
             return (
-                "indeterminate",
-                "It may have taken effect, and it is not safe to retry: \(lastError(record)). "
-                    + findOut("it", about: record.identity)
+                "indeterminate", step ?? "It may have taken effect, and it is not safe to retry: \(lastError(record))."
             )
         case _ where try await store.overview().isStandby:
             return (
                 "standby",
                 "Its state is \(job.state.rawValue) on a read-only standby, which cannot tell why. Connect to the primary."
             )
+        case _ where job.isUndoing:
+            let start = "It was cancelled while it waited, and runs once more to undo its steps."
+            if job.state == .running { return ("cancelling", start) }
+            return ("cancelling", Self.joined([start, try await waiting(record, job).sentence]))
         case .running:
             if let owner = job.owner, owner.isOwner { return try await running(record.identity, job, on: owner) }
             let next = job.isRepeatable ? "runs again" : "becomes indeterminate"
@@ -123,10 +113,7 @@ package struct JobExplainer: Sendable {
         }
     }
 
-    private func findOut(_ what: String, about job: some Any) -> String {
-        "Find out whether \(what) took effect."
-            + command(" If it did: \(shell: "gaia job resolve \(job) --as succeeded"); if it did not, use --as retry")
-    }
+    var advice: RetryAdvice { RetryAdvice(store: store, namesCommands: namesCommands) }
 
     /// The part of a sentence that gives a command.
     func command(_ text: String, else other: String = "") -> String { namesCommands ? text : other }
@@ -147,6 +134,13 @@ package struct JobExplainer: Sendable {
     private func running(_ identity: JobIdentity, _ job: JobDiagnostics, on owner: JobDiagnostics.Owner) async throws
         -> Verdict
     {
+        if owner.isNotStopping {
+            return (
+                "not-stopping",
+                "Its handler on \(owner.name) was asked to stop, and still runs. The job keeps its slot and its group "
+                    + "until the handler ends. To end it, restart \(owner.name)."
+            )
+        }
         if let request = job.cancelRequest {
             return (
                 "cancelling",
@@ -182,7 +176,7 @@ package struct JobExplainer: Sendable {
         _ record: JobRecord, _ job: JobDiagnostics
     ) async throws -> Verdict {
         if let verdict = try await stepWait(record, job) { return verdict }
-        if let pause = job.pause {
+        if let pause = job.pause, job.place?.state != .replaced {
             let reason = pause.reason.isEmpty ? "" : " (\(pause.reason))"
             let scope = pause.scope == Pauses.fleet ? "all" : pause.scope
             return (
@@ -245,10 +239,12 @@ package struct JobExplainer: Sendable {
         let orphan =
             try await store.leader()?.leads == true ? "" : "There is no leader to release it: start gaia dispatcher"
         func verdict(_ cause: String, _ sentence: String) -> Verdict { (cause, Self.joined([sentence, orphan])) }
-        if let reason = groups.first.flatMap(blockage) { return verdict("blocked", "It is blocked, because \(reason)") }
+        if let reason = try await blockage(groups.first) {
+            return verdict("blocked", "It is blocked, because \(reason)")
+        }
         if let (cause, next) = try await store.holdingUpstream(of: job, isBlocking: true) {
             let reason =
-                try await store.related(to: next, upstream: true).groups.first.flatMap(blockage)
+                try await blockage(store.related(to: next, upstream: true).groups.first)
                 ?? "\(cause) cannot go on without an operator.\(command(" See: \(shell: "gaia job explain \(cause)")"))"
             return verdict("blocked", "It is blocked\(next == job ? "" : " behind \(next)"), because \(reason)")
         }
@@ -279,18 +275,23 @@ package struct JobExplainer: Sendable {
     }
 
     /// Why these upstream jobs block a job, and what an operator can do. Nil if they do not block it.
-    private func blockage(_ group: RelatedJobs) -> String? {
-        guard !group.always, let example = group.examples.first else { return nil }
+    private func blockage(_ group: RelatedJobs?) async throws -> String? {
+        guard let group, !group.always, let example = group.examples.first else { return nil }
         let jobs = "\(example)\(group.count > 1 ? " (and \(Format.count(group.count - 1)) more)" : "")"
-        let drop = command("; to cancel the jobs that need it: \(shell: "gaia dead drop \(example)")")
-        return switch group.state {
-        case "discarded": "\(jobs) failed.\(command(" To go on: \(shell: "gaia dead replay \(example)")"))\(drop)"
+        let drop = command("To cancel the jobs that need it: \(shell: "gaia dead drop \(example) --yes")")
+        switch group.state {
+        case "discarded", "indeterminate":
+            let listed = try await store.discardedJobs(
+                .job(key: example.key, subsystem: example.subsystem), atMost: 1, withPayloads: false)
+            let next = try await advice.text(for: example, as: "that job")
+            let what = group.state == "discarded" ? "failed" : "is indeterminate"
+            return Self.joined(["\(jobs) \(what).", next, listed.isEmpty ? "" : drop])
         case "dead-lettered":
-            "\(jobs) was dead-lettered. To go on, replay it or send a corrected job with the same key."
-                + command(" To see why: \(shell: "gaia dead show \(example)")") + drop
-        case "indeterminate":
-            "\(jobs) is indeterminate. \(findOut("that", about: example))"
-        default: nil
+            return Self.joined([
+                "\(jobs) was dead-lettered. To go on, retry it or send a corrected job with the same key.",
+                command("To see why: \(shell: "gaia dead show \(example)")"), drop,
+            ])
+        default: return nil
         }
     }
 
@@ -348,7 +349,7 @@ package struct JobExplainer: Sendable {
             let kind = error["kind"] ?? ""
             let worker = error["worker"].map { $0.isEmpty ? "" : " on \($0)" } ?? ""
             let subject =
-                ["replayed", "resolved", "cancelled"].contains(kind)
+                ["retried", "resolved", "cancelled"].contains(kind)
                 ? kind : "attempt \(error["attempt"] ?? "")\(worker): \(kind)"
             let code = error["code"].map { $0 == kind ? "" : " \($0)" } ?? ""
             events.append(

@@ -112,11 +112,21 @@ extension Rules {
 
     func jobs() {
         guard let ledger else { return }
+        for worker in ledger.present {
+            guard let example = worker.notStopping.first else { continue }
+            let count = worker.notStopping.count
+            let what =
+                count == 1
+                ? "The handler of \(example) does not stop" : "The handlers of \(Format.jobs(count)) do not stop"
+            add(
+                .warning, "\(what) on \(worker.name).", "restart that worker",
+                command: "see \(shell: "gaia job explain \(example)")", link: .job(example), size: count)
+        }
         if let example = ledger.overview.indeterminateJob {
             let count = ledger.overview.indeterminateJobs
             add(
                 .warning, "\(count == 1 ? "\(example) is" : "\(Format.capped(count)) jobs are") indeterminate.",
-                "find out whether \(count == 1 ? "it" : "each") took effect, then resolve it",
+                "find out whether \(count == 1 ? "it" : "each") took effect, then resolve or retry it",
                 command: "see \(shell: "gaia job explain \(example)")",
                 link: count == 1 ? .job(example) : .init("Show the jobs", "/failures"), size: count)
         }
@@ -135,7 +145,7 @@ extension Rules {
                 ? "A group of \(name) is blocked, because \(name)/\(key) has not succeeded."
                 : "\(Format.capped(count)) groups of \(name) are blocked, because their first jobs have not succeeded."
             add(
-                .warning, what, "replay or skip", command: "see \(shell: "gaia backlog list \(name)")",
+                .warning, what, "retry or skip", command: "see \(shell: "gaia backlog list \(name)")",
                 link: .init("Show the backlog", "/backlog"), size: count)
         }
         for pause in ledger.pauses {

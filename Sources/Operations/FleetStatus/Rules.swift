@@ -149,7 +149,7 @@ package final class Rules {
         if dead > 0 {
             add(
                 .warning, "\(dead == 1 ? "1 message is" : "\(Format.count(dead)) messages are") dead-lettered.",
-                "replay or drop \(dead == 1 ? "it" : "them")", command: "see gaia dead list", link: .messages,
+                "retry or drop \(dead == 1 ? "it" : "them")", command: "see gaia dead list", link: .messages,
                 fault: dead > thresholds.deadLettersMax ? .deadMany : nil, place: "queue \(FleetBroker.deadQueue)",
                 size: dead)
         }

@@ -25,8 +25,15 @@ extension JobExplainer {
             if record.summary.signals.contains(where: { $0.name == name }) {
                 return "The signal '\(name)' has arrived, and the leader wakes the job."
             }
-            return
-                "It waits for the signal '\(name)'\(until)\(command("; send it with: \(shell: "gaia job signal \(record.identity) \(name) --payload JSON")", else: "."))"
+            // Without a key, a job gets a signal of one name only once.
+            let isFirst =
+                record.summary.stepCount == record.summary.steps.count
+                && !record.summary.steps.contains { $0.signal == name && $0.state == "succeeded" }
+            let send =
+                isFirst
+                ? "\(shell: "gaia job signal \(record.identity) \(name)")"
+                : "\(shell: "gaia job signal \(record.identity) \(name) --key wait-\(step.number)")"
+            return "It waits for the signal '\(name)'\(until)\(command("; send it with: \(send)", else: "."))"
         }
         guard let child = step.child else {
             return
@@ -41,22 +48,8 @@ extension JobExplainer {
         return "\(start) is \(state)\(command("; \(remedy): \(shell: "gaia job explain \(child)")", else: "."))"
     }
 
-    /// Nil if no step of the job is indeterminate.
-    func indeterminateStep(_ record: JobRecord) -> Verdict? {
-        let started = record.summary.steps.filter(\.isStarted)
-        guard let step = started.first else { return nil }
-        let others = started.count > 1 ? " Other steps are indeterminate too." : ""
-        return (
-            "indeterminate",
-            "Its step '\(step.name)' began at \(step.startedAt), has no result, and must not be repeated.\(others) "
-                + "Find out whether it took effect"
-                + command(
-                    ". If it did: \(shell: "gaia job resolve \(record.identity) --step \(step.name) --as succeeded")")
-                + command("; add --output JSON for its result. If it did not, use --as retry")
-        )
-    }
-
-    func events(of summary: StepSummary) -> [JobExplanation.Event] {
+    func events(of record: JobRecord) -> [JobExplanation.Event] {
+        let summary = record.summary
         func excerpt(_ value: StoredValue?) -> String {
             guard let value, value.text != "null" else { return "" }
             return ": " + shown(value.isWhole && value.text.count <= 100 ? value.text : "\(value.text.prefix(100))…")
@@ -70,7 +63,8 @@ extension JobExplainer {
             JobExplanation.Event(at: $0.sentAt, what: "signal '\($0.name)' sent, not read\(excerpt($0.payload))")
         }
         guard summary.stepCount > steps.count, let first = summary.steps.first else { return steps + signals }
-        let rest = "\(Format.count(summary.stepCount - steps.count)) more steps; to see all: gaia job steps"
+        let rest =
+            "\(Format.count(summary.stepCount - steps.count)) more steps; to see all: \(shell: "gaia job steps \(record.identity)")"
         return [JobExplanation.Event(at: first.startedAt, what: rest)] + steps + signals
     }
 }

@@ -74,7 +74,7 @@ struct BacklogCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "skip", abstract: "Let a group go on without the discarded job that blocks it.",
             discussion: """
-                The job stays among the discarded jobs. If you replay it later, it joins the end of its group. Exit status 65 if \
+                The job stays among the discarded jobs. If you retry it later, it joins the end of its group. Exit status 65 if \
                 it blocks no group.
                 """)
 

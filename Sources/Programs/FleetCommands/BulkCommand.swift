@@ -7,7 +7,7 @@ import FleetStore
 /// `gaia bulk`
 struct BulkCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "bulk", abstract: "Replay, cancel or drop all jobs that match a filter.",
+        commandName: "bulk", abstract: "Retry, cancel or drop all jobs that match a filter.",
         discussion: """
             'gaia bulk add' counts the jobs and changes nothing. 'gaia bulk start' lets the dispatcher act on exactly those. \
             Exit status 66 if there is no such action or no job to act on, 65 if its state does not allow the command.
@@ -59,10 +59,10 @@ struct BulkCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "add", abstract: "Count the jobs for a new action.",
             discussion:
-                "replay and drop take discarded jobs, and cancel takes unfinished ones. Other matches are left alone.")
+                "retry and drop take discarded jobs, and cancel takes unfinished ones. Other matches are left alone.")
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "replay, cancel or drop.")
+        @Argument(help: "retry, cancel or drop.")
         var verb: String
         @OptionGroup var filter: JobFilterOptions
         @Flag(name: .long, help: "Cancel clean-up jobs too.")
@@ -79,7 +79,7 @@ struct BulkCommand: AsyncParsableCommand {
                 if yes, action.jobs > 0 { action = try await loaded.perform(StartBulkAction(action.id)) }
                 try BulkCommand.print(action, asJSON: json)
                 guard action.jobs == 0 else { return }
-                let other = action.verb == .cancel ? ", or use gaia bulk add drop or replay for discarded jobs" : ""
+                let other = action.verb == .cancel ? ", or use gaia bulk add drop or retry for discarded jobs" : ""
                 throw ProcessFailure(.notFound, "there is no job to \(verb); change the filter\(other)")
             }
         }
@@ -93,7 +93,7 @@ struct BulkCommand: AsyncParsableCommand {
         @OptionGroup var target: Target
         @Option(name: .long, help: "Act on at most this many jobs.")
         var limit: Int?
-        @Flag(name: .long, help: "Go on with a replay if jobs fail again.")
+        @Flag(name: .long, help: "Go on with a retry if jobs fail again.")
         var pastFailures = false
         @Option(name: .long, help: "The reason of a cancellation; it is part of each job's result.")
         var reason: String?
@@ -137,7 +137,7 @@ struct BulkCommand: AsyncParsableCommand {
     struct Continue: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "continue",
-            abstract: "Go on with a replay that has stopped at a failure, also past further failures.")
+            abstract: "Go on with a retry that has stopped at a failure, also past further failures.")
         @OptionGroup var target: Target
 
         func run() async throws { try await target.perform(ContinueBulkAction(target.id)) }
@@ -146,7 +146,7 @@ struct BulkCommand: AsyncParsableCommand {
     /// `gaia bulk stop`
     struct Stop: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "stop", abstract: "Stop an action for good. Jobs that it has replayed still run.")
+            commandName: "stop", abstract: "Stop an action for good. Jobs that it has retried still run.")
         @OptionGroup var target: Target
 
         func run() async throws { try await target.perform(StopBulkAction(target.id)) }
@@ -157,14 +157,16 @@ extension FleetConfiguration {
     func count(_ request: CountBulkAction) async throws -> BulkView {
         let action = try await follow(perform(request), while: .counting, patience: .seconds(60))
         guard action.state == .counting else { return action }
-        throw ProcessFailure(.unavailable, "no dispatcher goes on with the count; check gaia status")
+        let why = action.reading ?? "No dispatcher goes on with it."
+        throw ProcessFailure(
+            .unavailable,
+            "the count has not ended. \(why) To see how far it is: \(shell: "gaia bulk show \(action.id)")")
     }
 
     /// Counts the jobs of a cause, for `gaia dead`.
-    func count(_ verb: String, cause: String, patch: RawJSON? = nil, from step: String? = nil) async throws -> BulkView
-    {
+    func count(_ verb: String, cause: String, patch: RawJSON? = nil) async throws -> BulkView {
         var request = CountBulkAction(verb, filter: ["cause": cause])
-        (request.patch, request.from) = (patch, step)
+        request.patch = patch
         let counted = try await count(request)
         if counted.jobs > 0 { return counted }
         let rest =
@@ -188,7 +190,7 @@ extension FleetConfiguration {
         var (action, since) = (action, ContinuousClock.now)
         defer { Progress.shared.clear() }
         while action.state == state, patience.map({ ContinuousClock.now < since + $0 }) ?? true {
-            Progress.shared.show("\(state == .counting ? action.title : action.progress)")
+            Progress.shared.show("\(state == .counting ? action.reading ?? action.title : action.progress)")
             try await Task.sleep(for: .milliseconds(500))
             let next = try await perform(ShowBulkAction(action.id))
             if next.changedAt != action.changedAt { since = .now }
@@ -201,7 +203,7 @@ extension FleetConfiguration {
 extension BulkView {
     func requireSuccess() throws {
         if let failedJob {
-            let rest = state == .failed && changed + skipped < jobs ? ", so the rest was not replayed" : ""
+            let rest = state == .failed && changed + skipped < jobs ? ", so the rest was not retried" : ""
             throw ProcessFailure(.workFailed, "\(failedJob) failed again\(rest); see: \(shell: "gaia bulk show \(id)")")
         }
         guard state != .done else { return }

@@ -8,13 +8,13 @@ import FleetStatus
 struct DeadCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "dead",
-        abstract: "List, replay or drop discarded jobs and dead-lettered messages.",
+        abstract: "List, retry or drop discarded jobs and dead-lettered messages.",
         discussion: """
             Both are grouped by cause. Groups that start with d- contain discarded jobs of the ledger. Groups that start \
             with m- contain messages in gaia.dead and gaia.unroutable. TARGET is a group, a subgroup, an idempotency key, or \
             SUBSYSTEM/KEY.
             """,
-        subcommands: [List.self, Show.self, Replay.self, Drop.self])
+        subcommands: [List.self, Show.self, Retry.self, Drop.self])
 
     /// `gaia dead list`
     struct List: AsyncParsableCommand {
@@ -111,15 +111,14 @@ struct DeadCommand: AsyncParsableCommand {
         }
     }
 
-    /// `gaia dead replay`
-    struct Replay: AsyncParsableCommand {
+    /// `gaia dead retry`
+    struct Retry: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "replay", abstract: "Run discarded jobs again, or publish dead-lettered messages again.",
+            commandName: "retry", abstract: "Run discarded jobs again, or publish dead-lettered messages again.",
             discussion: """
-                A group of jobs runs as a bulk action, in waves of 1, 5, 25 … jobs. Each wave starts when the last one has \
-                succeeded. A job keeps its key, its errors and its steps, and starts again at attempt 1. \
-                --payload and --patch change the payload; the new payload must be valid for the job's type. \
-                Exit status 1 if a job failed again, 66 if there is no such group or key.
+                It first prints what it will do. For the key of a job, it is the same as 'gaia job retry'. A group of jobs runs \
+                as a bulk action, in waves of 1, 5, 25 … jobs. Each wave starts when the last one has succeeded. \
+                Exit status 1 if a job of a group or a message failed again, 66 if there is no such group or key.
                 """)
 
         @OptionGroup var settings: SettingsOptions
@@ -134,32 +133,22 @@ struct DeadCommand: AsyncParsableCommand {
         @Option(
             duration: "How long to wait for the next job of a wave to succeed.", in: .seconds(1) ... .seconds(86_400))
         var within: Duration = .seconds(60)
-        @Option(name: .long, help: "A new payload for a single job, as JSON.")
-        var payload: String?
-        @Option(name: .long, help: "A JSON object; its members replace those of the payload.")
-        var patch: String?
-        @Option(name: .long, help: "The first step to run again. Each job must have it.")
-        var from: String?
-        @Flag(name: .long, help: "Accept a changed payload even if this program does not know the job's type.")
-        var unchecked = false
+        @OptionGroup var options: JobRetryOptions
 
         func validate() throws {
             guard canary ?? 0 >= 0 else { throw ValidationError("--canary must not be negative") }
-            if payload != nil, patch != nil { throw ValidationError("give --payload or --patch, not both") }
         }
 
         func run() async throws {
             try await report {
-                let change = try PayloadChange(payload: payload, patch: patch, isUnchecked: unchecked)
+                let patch = try options.change().patch
                 let loaded = try settings.load()
-                if case .jobs(let cause) = DeadTarget(target) { return try await replay(cause: cause, change, loaded) }
-                if let remote = RemoteFleet.ofEnvironment, loaded.databaseURL == nil {
-                    return try await replay(change, through: remote, loaded)
+                switch DeadTarget(target) {
+                case .jobs(let cause): return try await retry(cause: cause, patch: patch, loaded)
+                case .key: if let job = try await stoppedJob(loaded) { return try await options.retry(job, loaded) }
+                case .messages: break
                 }
-                try await DeadSession.use(loaded) { [target, canary, within, from] session in
-                    try await session.replay(
-                        DeadTarget(target), canary: canary ?? 1, within: within, change: change, from: from)
-                }
+                try await retryMessages(loaded)
             }
         }
     }

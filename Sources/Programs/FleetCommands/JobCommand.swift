@@ -8,11 +8,11 @@ import FleetStore
 /// `gaia job`
 struct JobCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "job", abstract: "Find, show, explain, cancel, signal, resolve, replay or republish jobs.",
+        commandName: "job", abstract: "Find, show, explain, cancel, signal, resolve, retry or republish jobs.",
         subcommands: [
             List.self, Show.self, Steps.self, Logs.self, Explain.self, Tree.self, Cancel.self, Signal.self,
             Resolve.self,
-            Replay.self, RunNow.self, Republish.self,
+            Retry.self, RunNow.self, Republish.self,
         ])
 
     /// `gaia job list`
@@ -161,7 +161,8 @@ extension JobCommand {
         static let configuration = CommandConfiguration(
             commandName: "cancel", abstract: "Cancel a job.",
             discussion: """
-                A waiting job never runs. For a running job, the task of its handler is cancelled; most handlers stop within \
+                A job that has not started never runs. A job that waits in a step runs once more, to undo its steps. \
+                For a running job, the task of its handler is cancelled; most handlers stop within \
                 a second. If you name the subsystem, you can also cancel a job that no worker has claimed yet: it ends when it is \
                 delivered. Exit status 66 if no job has this key, 65 if the job has already finished.
                 """)
@@ -183,7 +184,7 @@ extension JobCommand {
                 switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
                 case .requested:
                     Terminal.print(
-                        "\(identity) has been claimed; it is cancelled when its handler stops, or when another worker takes it"
+                        "\(identity) has been claimed; it is cancelled when its handler has stopped, or has undone its steps"
                     )
                 case .noted:
                     Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")

@@ -59,37 +59,25 @@ extension JobCommand {
         }
     }
 
-    /// `gaia job replay`
-    struct Replay: AsyncParsableCommand {
+    /// `gaia job retry`
+    struct Retry: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "replay", abstract: "Run a discarded job again. It keeps its recorded steps.",
+            commandName: "retry", abstract: "Run a discarded, cancelled or indeterminate job again.",
             discussion: """
-                With --from, that step and all later ones run again. Without it, all steps run again if the payload has changed. \
-                The command does not wait for the job; 'gaia dead replay' does, and also replays groups. \
-                Exit status 66 if no job has this key, 65 if the job is not discarded or has no such step.
+                It first prints what will run, what it keeps, and what it leaves alone. A step that has succeeded runs again \
+                only if you name it with --repeat. The command does not wait for the job. Exit status 66 if no job has this \
+                key, 65 if the job cannot be retried or you have not confirmed.
                 """)
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
-        @Option(name: .long, help: "The first step to run again.")
-        var from: String?
-        @Option(name: .long, help: "A new payload, as JSON.")
-        var payload: String?
-        @Option(name: .long, help: "A JSON object; its members replace those of the payload.")
-        var patch: String?
-
-        func validate() throws {
-            if payload != nil, patch != nil { throw ValidationError("give --payload or --patch, not both") }
-        }
+        @OptionGroup var options: JobRetryOptions
 
         func run() async throws {
             try await report {
-                let change = try PayloadChange(payload: payload, patch: patch, isUnchecked: false)
+                _ = try options.change()
                 let loaded = try settings.load()
-                let identity = try await job.find(loaded)
-                _ = try await loaded.perform(
-                    ReplayJob(identity, payload: change.payload, patch: change.patch, from: from))
-                Terminal.print("\(identity) runs again")
+                try await options.retry(job.find(loaded), loaded)
             }
         }
     }
@@ -121,19 +109,18 @@ extension JobCommand {
             discussion: """
                 First find out whether it took effect. Then choose:
                   --as succeeded   it did; --output sets its output
-                  --as retry       it did not; run it again
                   --as discarded   it did not; do not run the job again
-                With --step, the decision is about that step, and the job then goes on.
+                To run it again, use 'gaia job retry'. With --step, the decision is about that step, and the job then goes on.
                 Exit status 66 if no job has this key, 65 if the job or the step is not indeterminate.
                 """)
 
-        enum Decision: String, ExpressibleByArgument, CaseIterable { case succeeded, discarded, retry }
+        enum Decision: String, ExpressibleByArgument, CaseIterable { case succeeded, discarded }
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
         @Option(name: .long, help: "The step that has begun and has no result.")
         var step: String?
-        @Option(name: .customLong("as"), help: "succeeded, discarded or retry.")
+        @Option(name: .customLong("as"), help: "succeeded or discarded.")
         var decision: Decision
         @Option(name: .long, help: "The output of a job or a step that succeeded, as JSON.")
         var output: String?

@@ -127,19 +127,33 @@ struct RunCommand: AsyncParsableCommand {
             commandName: "retry",
             abstract: "Run the failed and the cancelled jobs of a run again, under their keys.",
             discussion: """
-                Exit status 66 if the ledger has no such run; 65 if there is nothing to retry, or a job is still stopping or \
-                cleaning up.
+                It first prints what will run, what it keeps, and what it leaves alone. Exit status 66 if the ledger has no \
+                such run; 65 if there is nothing to retry, a job is still stopping or cleaning up, or you have not confirmed.
                 """)
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The run's name.")
         var name: String
+        @Option(
+            name: .customLong("repeat"),
+            help: ArgumentHelp(
+                "A clean-up job that runs again, as SUBSYSTEM/KEY. You can name several.", valueName: "job"))
+        var jobs: [String] = []
+        @OptionGroup var consent: RetryConsent
         @Flag(name: .long, help: "Print JSON.")
         var json = false
 
         func run() async throws {
             try await report {
-                let answer = try await settings.load().perform(RetryRun(name))
+                let loaded = try settings.load()
+                let request = PlanRunRetry(name, repeating: jobs)
+                let plan = try await loaded.perform(request)
+                if json, consent.dryRun { return Terminal.print(try Terminal.json(plan)) }
+                let sentences = json && (consent.yes || !Terminal.canAsk) ? [] : plan.sentences
+                guard try consent.allows(sentences, refusal: plan.refusal, repeats: plan.needsConfirmation) else {
+                    return
+                }
+                let answer = try await loaded.perform(RetryRun(request, confirm: plan.needsConfirmation))
                 Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
             }
         }

@@ -30,7 +30,7 @@ struct APICaller: Sendable {
     /// How many bytes to buffer if the file is slower than the server.
     private static let receiveWindow = 64 << 10
 
-    /// - Parameter key: the same for all attempts. It is sent as the idempotency key, and the name of the body's file is derived from it.
+    /// - Parameter key: the same for all attempts. It is sent as the idempotency key.
     func call(_ parameters: RequestParameters, key: String, _ context: JobContext) async throws -> RequestOutput {
         let begin = ContinuousClock.now
         let result: Result<RequestOutput, any Error>
@@ -63,7 +63,7 @@ struct APICaller: Sendable {
         _ parameters: RequestParameters, key: String, _ context: JobContext
     ) async throws -> RequestOutput {
         let call = Call(
-            fileTarget: try fileTarget(parameters, key: key, context), parameters: parameters, context: context)
+            fileTarget: try fileTarget(parameters, context), parameters: parameters, context: context)
         let request = try request(parameters, key: key, context)
         var trail: RedirectChain
         do throws(CurlError) { trail = try RedirectChain(request) } catch { throw JobFailure(error) }
@@ -278,9 +278,7 @@ struct APICaller: Sendable {
             tls: CurlTLSOptions(caFile: settings.caFile))
     }
 
-    private func fileTarget(
-        _ parameters: RequestParameters, key: String, _ context: JobContext
-    ) throws -> ResponseBody.FileTarget? {
+    private func fileTarget(_ parameters: RequestParameters, _ context: JobContext) throws -> ResponseBody.FileTarget? {
         let destination = parameters.response ?? .automatic
         guard destination != .inline else { return nil }
         guard let results else {
@@ -295,7 +293,7 @@ struct APICaller: Sendable {
         {
             throw JobFailure(error, isAnswered: false)
         }
-        let (type, token) = (context.type.name, context.token)
+        let (type, key, token) = (context.type.name, context.key, context.token)
         return ResponseBody.FileTarget(
             open: { try await results.sink(type: type, key: key, token: token, at: path, reserving: $0) },
             bytesMax: settings.fileBytesMax, isForAll: destination == .file)

@@ -159,7 +159,7 @@ package struct ProcessSubsystem: Subsystem {
                     "'\(parameters.executable.prefix(200))' is not allowed; to allow it, add it to process.executables")
         }
         var environment = [
-            "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "GAIA_JOB_KEY": context.key,
+            "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "GAIA_JOB_KEY": context.idempotencyKey,
             "GAIA_JOB_ATTEMPT": "\(context.attempt)", "GAIA_JOB_TOKEN": "\(context.token)",
         ]
         let limits = settings.limits(parameters.limits)

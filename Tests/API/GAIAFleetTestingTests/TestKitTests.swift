@@ -107,8 +107,9 @@ struct TestKitTests {
         let definition = JobDefinition(Work.self, retry: .never) { (_, _) -> Void in
             await gate.passIgnoringCancellation()
         }
-        let run = try await JobRunner([definition], timeout: .milliseconds(1)).run(Work())
-        #expect(run.failure?.code == "timeout")
+        await #expect(throws: FleetClientError.self) {
+            _ = try await JobRunner([definition], timeout: .milliseconds(1)).run(Work())
+        }
     }
 
     @Test("A recorder treats keys as the fleet does, and runs a job once for all its handles")

@@ -40,6 +40,9 @@ struct JobMessageTests {
         job.priority = -7
         #expect(job.message().routingKey == "api.request.v1")
         job.group = JobGroup("ä", onFailure: .skip, debounce: .init(quietTime: .seconds(1)))
+        let inRun = delivery(job.message())
+        #expect(throws: Rejection.self, "a debounced job cannot be in a run") { try Job(inRun, payloadBytesMax: 100) }
+        job.run = nil
         var message = job.message()
         #expect(message.routingKey == "ordered.api.request.v1")
         message.properties.type = nil

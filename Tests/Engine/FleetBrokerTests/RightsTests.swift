@@ -125,8 +125,8 @@ struct RightsTests {
             [
                 .declare("gaia.jobs.more"), .declare("gaia.reply.other"), .delete("gaia.enqueue"),
                 .declare("gaia.wait.other"), .deleteExchange("gaia.jobs"),
-                .bind("gaia.enqueue", "gaia.jobs"), .get("gaia.jobs.gaia"), .get("gaia.dead"),
-                .purge("gaia.jobs.gaia"),
+                .bind("gaia.enqueue", "gaia.jobs"), .delete("gaia.jobs.gaia"), .get("gaia.dead"),
+                .purge("gaia.dead"),
             ], ["gaia.parked", "gaia.unroutable"]
         ),
         .web: (

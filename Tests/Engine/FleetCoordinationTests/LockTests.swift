@@ -138,7 +138,9 @@ struct HandlerLockTests {
             try await fleet.enqueue(Work("x"), key: "k")
             try await holds.pass()
             _ = try await fleet.store.cancel(JobIdentity(subsystem: "test", key: "k"), reason: "")
-            #expect(try await fleet.mailbox.reply("k").outcome == "cancelled")
+            try await eventually("the worker to report the handler") {
+                try await fleet.store.workers().flatMap(\.notStopping) == ["test/k"]
+            }
             #expect(try await fleet.store.locks().map(\.holder) == ["test/k"])
             gate.open()
             try await eventually("the lock to be free") { try await fleet.store.locks().isEmpty }

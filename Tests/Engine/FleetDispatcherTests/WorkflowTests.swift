@@ -119,7 +119,7 @@ struct WorkflowTests {
                 $0.events.contains { $0.type == "gaia.job.blocked" }
             }
             #expect(events.events.first { $0.type == "gaia.job.blocked" }?.key == "report")
-            #expect(try await gaia(fleet, "job", "explain", "report").contains("gaia dead replay 'test/<bad>'"))
+            #expect(try await gaia(fleet, "job", "explain", "report").contains("gaia job retry 'test/<bad>'"))
             let further = try await gaia(fleet, "job", "explain", "tidy")
             #expect(
                 further.contains("It runs last, and test/page-"), "\(further)")
@@ -199,14 +199,14 @@ struct WorkflowTests {
         }
     }
 
-    @Test("If 'gaia dead replay' is killed when it notes the replay, the message has been published", .long)
-    func killedReplay() async throws {
+    @Test("If 'gaia dead retry' is killed when it notes the retry, the message has been published", .long)
+    func killedRetry() async throws {
         try await TestFleet.use(definitions: [Work.definition(Recorder())]) { fleet in
             try await fleet.enqueue([Job(type: Work.type, key: "bad", payload: Array(#"{"text": 1}"#.utf8))])
             try await eventually("a dead letter") { try await fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
             try await fleet.stopFirstWorker()
             try await kill(at: "delete on gaia.dead_letter for each row", commits: true, fleet.store.pool) {
-                try Program.start(Program.gaia, ["dead", "replay", "test/bad"], environment: fleet.place.environment)
+                try Program.start(Program.gaia, ["dead", "retry", "test/bad"], environment: fleet.place.environment)
             }
             try await eventually("the copy") { try await fleet.place.ready(in: FleetBroker.jobsQueue("test")) == 1 }
             try await eventually("the original") { try await fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
@@ -271,7 +271,7 @@ struct WorkflowTests {
                     let (first, next, last) = ("\(index)-first", "\(index)-next", "\(index)-last")
                     let identity = JobIdentity(subsystem: "test", key: first)
                     // Without `always`, a job is blocked by a failure and cancelled by a cancellation. With it, the last job would
-                    // not wait for the replay.
+                    // not wait for the retry.
                     let always = step.upstream != "fail"
                     try await pool.script(
                         """
@@ -289,7 +289,7 @@ struct WorkflowTests {
                         try await fleet.mailbox.wait(for: "the event of \(next)") {
                             $0.events.contains { $0.type == "gaia.job.blocked" && $0.key == next }
                         }
-                        _ = try await fleet.store.replay([(identity, nil)])
+                        _ = try await fleet.store.retry(identity)
                     }
                     #expect(try await fleet.mailbox.result(of: last).outcome == "succeeded")
                     try await eventually("the leader to finish") {

@@ -41,7 +41,7 @@ extension SimulatedWorker {
                 key: key, token: run.ownership.token, attempt: run.ownership.attempt,
                 attemptsMax: row?.attemptsMax ?? 0, content: JobContent(run.arrival), worker: name,
                 crashes: row?.crashes ?? 0, isAlone: row?.isAlone ?? false,
-                company: handlers.values.filter { !$0.isCancelled }.map(\.run.identity.number)))
+                company: handlers.values.map(\.run.identity.number)))
         world.note(.begun, self, key, number: run.ownership.token)
         handlers[ObjectIdentifier(run)] = SimulatedHandler(run: run)
         let job = world.plan.jobs[key]
@@ -62,7 +62,7 @@ extension SimulatedWorker {
             world.checker.effect(
                 key, token: token, downstreamKey: world.mutants.contains(.downstreamKeyFromToken) ? token : 0)
             // A process that was just resumed continues before it can check its clock.
-            if !wasPaused(within: Timing.cancellationGrace + 2 * Timing.sweep) {
+            if !wasPaused(within: Timing.overrun + 2 * Timing.sweep) {
                 world.checker.lookAtLease(key, token: token)
             }
             world.note(.effect, self, key, number: token)

@@ -59,7 +59,6 @@ final class SimulatedWorker: Process {
                     drain: .milliseconds(Timing.drain))
                 settings.types = ["test": [SimulatedJob.type]]
                 settings.flush = .milliseconds(Timing.flush)
-                settings.cancellationGrace = .milliseconds(Timing.cancellationGrace)
                 core = WorkerCore(
                     settings, owner: owner, askedAt: asked, now: clock, seed: UInt64(bitPattern: world.draw(0 ... .max))
                 )

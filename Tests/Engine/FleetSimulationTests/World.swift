@@ -18,7 +18,8 @@ enum Timing {
     static let lockPoll: Int64 = 500
     static let lockWait: Int64 = 2_000
     static let sweep: Int64 = 100
-    static let cancellationGrace: Int64 = 500
+    /// How long a handler can still run after its worker has noticed that the lease is lost.
+    static let overrun: Int64 = 500
     static let drain: Int64 = 1_500
     static let flush: Int64 = 1_500
     /// The broker closes a connection that was silent for this long.

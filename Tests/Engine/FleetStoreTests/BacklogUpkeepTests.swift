@@ -48,7 +48,7 @@ private struct Leader {
 
 @Suite("What the leader and an erasure do with the backlog", .timeLimit(.minutes(30)))
 struct BacklogUpkeepTests {
-    @Test("Delayed jobs join their group in the order of their due times, and an old term stages nothing")
+    @Test("Delayed jobs keep the order of their sending in a group, and an old term stages nothing")
     func dueOrder() async throws {
         try await Leader.with { leader in
             try await leader.enqueue("a", "b", "c", options: "group_name => 'g', delay => '1 hour'")
@@ -58,7 +58,7 @@ struct BacklogUpkeepTests {
             let due = try await leader.store.normalise(leader.store.due(atMost: 10), term: leader.term)
             #expect(try await leader.store.stageInBacklog(due, term: leader.term - 1) == 0)
             #expect(try await leader.stage() == 3)
-            #expect(try await leader.rows == ["b ready", "c behind", "a behind"])
+            #expect(try await leader.rows == ["a ready", "b behind", "c behind"])
             #expect(try await leader.store.nextDue() == nil)
         }
     }
@@ -145,7 +145,7 @@ struct BacklogUpkeepTests {
         }
     }
 
-    @Test("A replaced job gets its successor's result and does not expire, and an expired job is not replaced")
+    @Test("A replaced job expires like any other, and an expired job is not replaced")
     func expiredDebounce() async throws {
         try await Leader.with { leader in
             let (pool, options) = (leader.ledger.pool, "group_name => 'g', debounce => '1 hour'")
@@ -155,9 +155,9 @@ struct BacklogUpkeepTests {
             try await leader.enqueue("old", "late", options: options)
             try await leader.stage()
             try await pool.script(expire)
-            #expect(try await leader.texts("select key from gaia.discarded_job") == ["late"])
-            try await pool.script("select gaia.settle('test', '{late}', null, true)")
-            #expect(try await leader.texts("select key from gaia.job where replaced_by = 'late'") == ["old"])
+            #expect(try await leader.texts("select key from gaia.discarded_job order by key") == ["late", "old"])
+            try await pool.script("select gaia.settle('test', '{late,old}', null, true)")
+            #expect(try await leader.texts("select key from gaia.job where replaced_by is not null") == [])
             try await leader.enqueue("new", options: options)
             try await leader.stage()
             #expect(try await leader.rows == ["first ready", "late behind", "new behind"])

@@ -7,12 +7,12 @@ import Testing
 
 @Suite("Bulk actions", .timeLimit(.minutes(30)))
 struct BulkActionTests {
-    @Test("A replay runs in waves, under the current leader only, and without jobs that failed after its count")
+    @Test("A retry runs in waves, under the current leader only, and without jobs that failed after its count")
     func waves() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.add(36, to: "acme")
             try await ledger.end("key !~ '^acme-3[456]'", as: "discarded")
-            let id = try await ledger.start(.replay, JobFilter(subject: "acme"))
+            let id = try await ledger.start(.retry, JobFilter(subject: "acme"))
             #expect(try await ledger.store.bulkAction(id)?.leftAlone == ["scheduled": 3])
             #expect(try await !ledger.store.startBulkAction(id, by: "bo"))
             try await ledger.end("key ~ '^acme-3[456]'", as: "discarded")
@@ -30,14 +30,14 @@ struct BulkActionTests {
         }
     }
 
-    @Test("A replay stops at a failure, can continue past failures, and replays no job twice")
+    @Test("A retry stops at a failure, can continue past failures, and retries no job twice")
     func failures() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.add(8, to: "acme")
             try await ledger.end("true", as: "discarded")
-            let id = try await ledger.start(.replay, JobFilter())
+            let id = try await ledger.start(.retry, JobFilter())
             // It was counted before the first one has run.
-            let other = try await ledger.count(.replay, JobFilter())
+            let other = try await ledger.count(.retry, JobFilter())
             func fail() async throws {
                 try await ledger.lead()
                 try await ledger.end("state = 'queued'", as: "discarded")
@@ -62,7 +62,7 @@ struct BulkActionTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.add(3, to: "acme")
             try await ledger.end("true", as: "discarded")
-            let id = try await ledger.start(.replay, JobFilter())
+            let id = try await ledger.start(.retry, JobFilter())
             try await ledger.lead()
             try await ledger.end("state = 'queued'", as: "cancelled")
             try await ledger.lead()
@@ -71,24 +71,24 @@ struct BulkActionTests {
         }
     }
 
-    @Test("A replay can patch payloads and start at a step, keeps its order, and leaves alone the jobs that do not fit")
+    @Test("A retry can patch payloads, keeps steps, keeps its order, and leaves alone the jobs that do not fit")
     func patchAndStep() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let store = ledger.store
-            try await ledger.add(5, to: "k")
+            try await ledger.add(4, to: "k")
             try await ledger.end("true", as: "discarded")
             try await ledger.pool.script(
                 #"""
                 insert into gaia.step (subsystem, key, name, number, kind, state, output, token, started_at)
-                select subsystem, key, 'mail', 1, 'step', 'succeeded', '1', 1, now() from gaia.job where key <> 'k-4';
+                select subsystem, key, 'mail', 1, 'step', 'succeeded', '1', 1, now() from gaia.job;
                 update gaia.job
-                set steps = (key <> 'k-4')::int, finished_at = now() - right(key, 1)::int * interval '1 minute',
-                    payload = case key when 'k-5' then '{"a":"\u0000"}' else '{"b":1,"c":1.50}' end
+                set steps = 1, finished_at = now() - right(key, 1)::int * interval '1 minute',
+                    payload = case key when 'k-4' then '{"a":"\u0000"}' else '{"b":1,"c":1.50}' end
                 """#)
             let id = try await store.addBulkAction(
-                .replay, on: JobFilter(), by: "ada", patch: RawJSON(#"{"b":null,"a":[2]}"#), from: "mail",
+                .retry, on: JobFilter(), by: "ada", patch: RawJSON(#"{"b":null,"a":[2]}"#),
                 within: testTimeout)
-            #expect(try await store.bulkAction(id)?.leftAlone == ["no-step": 1, "unpatchable": 1])
+            #expect(try await store.bulkAction(id)?.leftAlone == ["unpatchable": 1])
             #expect(try await store.startBulkAction(id, by: "ada"))
             try await ledger.lead()
             try await ledger.end("state = 'queued'", as: "succeeded")
@@ -97,7 +97,7 @@ struct BulkActionTests {
                 select key || payload || steps from gaia.scheduled_job join gaia.job j using (subsystem, key)
                 where state = 'queued' order by scheduled_job.due_at, key
                 """
-            #expect(try await ledger.lines(queued) == ["k-2", "k-1"].map { $0 + #"{"a":[2],"b":null,"c":1.50}0"# })
+            #expect(try await ledger.lines(queued) == ["k-2", "k-1"].map { $0 + #"{"a":[2],"b":null,"c":1.50}1"# })
             try await ledger.end("state = 'queued'", as: "succeeded")
             for _ in 1...2 { try await ledger.lead() }
             #expect(
@@ -110,7 +110,7 @@ struct BulkActionTests {
     func sleepAndStop() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             for number in 1...7 { try await ledger.store.playAttempt("k\(number)", [:], then: .broken) }
-            let id = try await ledger.start(.replay, JobFilter())
+            let id = try await ledger.start(.retry, JobFilter())
             try await ledger.lead()
             #expect(try await ledger.keys("queued") == ["k1"])
             try await ledger.store.playAttempt("k1", ["cool-off": .sleep(.seconds(86_400))], then: .suspend)
@@ -193,7 +193,7 @@ struct BulkActionTests {
         }
     }
 
-    @Test("A replayed on_failure job waits for the job before it, and is not needed if that succeeds")
+    @Test("A retried on_failure job waits for the job before it, and is not needed if that succeeds")
     func cleanup() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let store = ledger.store
@@ -209,7 +209,7 @@ struct BulkActionTests {
             try await judge()
             try await ledger.end("key = 'refund'", as: "discarded")
             try await store.playAttempt("later", [:], then: .broken)
-            let id = try await ledger.start(.replay, JobFilter())
+            let id = try await ledger.start(.retry, JobFilter())
             for key in ["charge", "later"] {
                 try await ledger.lead()
                 #expect(try await ledger.keys("queued") == [key])
@@ -222,7 +222,7 @@ struct BulkActionTests {
         }
     }
 
-    @Test("A replay keeps the order of a group whose jobs have steps, and takes a child before its caller")
+    @Test("A retry keeps the order of a group whose jobs have steps, whenever they have failed")
     func order() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let call = StepWrite.call(document: #"{"type": "test.do.v1", "payload": {}, "key": "child"}"#)
@@ -230,55 +230,54 @@ struct BulkActionTests {
             try await ledger.add(1, to: "second")
             try await ledger.pool.script("update gaia.job set group_name = 'g' where key <> 'child'")
             for key in ["second-1", "child", "first"] { try await ledger.end("key = '\(key)'", as: "discarded") }
-            _ = try await ledger.count(.replay, JobFilter())
+            _ = try await ledger.count(.retry, JobFilter())
             #expect(
                 try await ledger.lines("select key from gaia.bulk_job order by place") == [
-                    "child", "first", "second-1",
+                    "first", "second-1", "child",
                 ])
         }
     }
 
-    @Test("The retry of a run restores the order of a group that a bulk action has cancelled")
+    @Test("The retry of a run restores the order of a group that was cancelled with it")
     func retriedRun() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.seedBacklog("b", "c", "a", group: "order")
             try await ledger.pool.script("update gaia.job set run = 'r'")
-            _ = try await ledger.start(.cancel, JobFilter(run: "r"))
-            try await ledger.lead()
+            _ = try await ledger.store.cancelRun("r", reason: "stop")
             #expect(try await ledger.store.retryRun("r").retried == 3)
-            #expect(try await ledger.lines("select key from gaia.scheduled_job order by due_at") == ["b", "c", "a"])
+            #expect(try await ledger.lines("select key from gaia.backlog order by position") == ["b", "c", "a"])
         }
     }
 
     @Test(
-        "A restore stops a replay, whose jobs may have run since the backup, and not a cancel",
+        "A restore stops a retry, whose jobs may have run since the backup, and not a cancel",
         arguments: [false, true])
     func restore(isNoticed: Bool) async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.checkTimeline()
             try await ledger.add(2, to: "acme")
             try await ledger.end("key = 'acme-1'", as: "discarded")
-            let (replay, cancel) = try await (ledger.start(.replay, JobFilter()), ledger.start(.cancel, JobFilter()))
+            let (retry, cancel) = try await (ledger.start(.retry, JobFilter()), ledger.start(.cancel, JobFilter()))
             try await ledger.pool.script("update gaia.timeline set database_oid = 1")
             if isNoticed { try await ledger.store.checkTimeline() }
             try await ledger.lead()
-            #expect(try await ledger.progress(replay) == "stopped 0+0/1")
+            #expect(try await ledger.progress(retry) == "stopped 0+0/1")
             #expect(try await ledger.progress(cancel) == "done 1+0/1")
 
             try await ledger.store.checkTimeline()
-            let again = try await ledger.start(.replay, JobFilter())
+            let again = try await ledger.start(.retry, JobFilter())
             try await ledger.lead()
             #expect(try await ledger.progress(again) == "running 1+0/1")
         }
     }
 
-    @Test("A restore also stops the replays that have failed or have only been counted")
-    func restoreOfWaitingReplays() async throws {
+    @Test("A restore also stops the retries that have failed or have only been counted")
+    func restoreOfWaitingRetries() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.checkTimeline()
             try await ledger.add(2, to: "acme")
             try await ledger.end("true", as: "discarded")
-            let (counted, failed) = try await (ledger.count(.replay, JobFilter()), ledger.start(.replay, JobFilter()))
+            let (counted, failed) = try await (ledger.count(.retry, JobFilter()), ledger.start(.retry, JobFilter()))
             try await ledger.lead()
             try await ledger.end("state = 'queued'", as: "discarded")
             for _ in 1...2 { try await ledger.lead() }
@@ -293,26 +292,20 @@ struct BulkActionTests {
         }
     }
 
-    @Test("A job that has failed again is still replayed before its callers and its clean-up job")
+    @Test("Jobs are retried in the order of their failures, but a clean-up job comes last")
     func orderAfterSecondFailure() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
-            try await ledger.add(4, to: "k")
+            try await ledger.add(3, to: "k")
             try await ledger.end("true", as: "discarded")
-            // They have failed in the order of their keys. k-2 has called k-3, which has called k-4.
             try await ledger.pool.script(
-                """
-                update gaia.job
-                set finished_at = now() + right(key, 1)::int * interval '1 second', is_cleanup = key = 'k-1', is_called = key > 'k-2';
-                insert into gaia.step (subsystem, key, name, number, kind, state, token, started_at, child_subsystem, child_key)
-                select 'test', 'k-' || n, 'child', 1, 'call', 'waiting', 1, now(), 'test', 'k-' || n + 1 from generate_series(2, 3) n
-                """)
-            _ = try await ledger.count(.replay, JobFilter())
-            let order = try await ledger.lines("select key from gaia.bulk_job order by place, key")
-            #expect(order == ["k-4", "k-3", "k-2", "k-1"])
+                "update gaia.job set finished_at = now() - right(key, 1)::int * interval '1 second', is_cleanup = key = 'k-3'"
+            )
+            _ = try await ledger.count(.retry, JobFilter())
+            #expect(try await ledger.lines("select key from gaia.bulk_job order by place") == ["k-2", "k-1", "k-3"])
         }
     }
 
-    @Test("An erasure stops a replay whose patch names the person, and no other")
+    @Test("An erasure stops a retry whose patch names the person, and no other")
     func erasedInPatch() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let store = ledger.store
@@ -320,7 +313,7 @@ struct BulkActionTests {
             try await ledger.end("true", as: "discarded")
             for name in ["mina", "minator"] {
                 let id = try await store.addBulkAction(
-                    .replay, on: JobFilter(), by: "ada", patch: RawJSON(#"{"to":"\#(name)"}"#), within: testTimeout)
+                    .retry, on: JobFilter(), by: "ada", patch: RawJSON(#"{"to":"\#(name)"}"#), within: testTimeout)
                 #expect(try await store.startBulkAction(id, by: "ada"))
             }
             _ = try await store.beginErasure(of: "mina", patience: .zero)
@@ -379,7 +372,11 @@ extension Ledger {
     }
 
     fileprivate func count(_ verb: BulkAction.Verb, _ filter: JobFilter) async throws -> String {
-        try await store.addBulkAction(verb, on: filter, by: "ada", within: testTimeout)
+        let id = try await store.addBulkAction(verb, on: filter, by: "ada", within: .zero)
+        // There is no broker to read.
+        try await pool.script("update gaia.bulk_action set unread = '{}'")
+        try await store.countBulkAction(id, within: testTimeout)
+        return id
     }
 
     fileprivate func start(_ verb: BulkAction.Verb, _ filter: JobFilter) async throws -> String {

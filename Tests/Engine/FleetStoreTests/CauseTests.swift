@@ -165,7 +165,7 @@ struct CauseTests {
             _ = try await ledger.complete(
                 "a", owned, .markIndeterminate(JobFailure(.unsafe, code: "unsure", message: "")))
             #expect(try await ledger.store.overview().indeterminateJob == "test/a")
-            try await ledger.pool.script("select gaia.resolve('test', 'a', 'retry')")
+            try await ledger.pool.script("select gaia.retry('test', 'a')")
             #expect(try await ledger.store.overview().indeterminateJobs == 0)
         }
     }

@@ -36,7 +36,7 @@ struct CleanupTests {
             #expect(failures.map(\.job.key) == ["a"] && failures.first?.error?.message == "it broke")
             #expect(try await context.upstream("test/mail").state == .scheduled)
 
-            _ = try await ledger.store.replay([(Ledger.identity("a"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("a"))
             #expect(try await ledger.woken("report", "mail", "tidy") == ["waiting", "waiting", "running"])
         }
     }
@@ -58,14 +58,14 @@ struct CleanupTests {
         }
     }
 
-    @Test("A released clean-up job that has not started waits again after a replay")
-    func replayAfterRelease() async throws {
+    @Test("A released clean-up job that has not started waits again after a retry")
+    func retryAfterRelease() async throws {
         try await Ledger.with { ledger in
             try await Self.example(ledger)
             try await ledger.run("a", to: Self.failure)
             try await ledger.run("b", to: Self.success)
             #expect(try await ledger.woken("tidy") == ["scheduled"])
-            _ = try await ledger.store.replay([(Ledger.identity("a"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("a"))
             #expect(try await ledger.woken("tidy") == ["waiting"])
             #expect(try await ledger.claim(Ledger.request("tidy"), by: ledger.worker()).word == "parked")
             for key in ["a", "report", "mail"] {
@@ -76,14 +76,14 @@ struct CleanupTests {
         }
     }
 
-    @Test("A clean-up job that a pause holds, and that waits again after a replay, is due when it is released")
+    @Test("A clean-up job that a pause holds, and that waits again after a retry, is due when it is released")
     func heldAfterRelease() async throws {
         try await Ledger.with { ledger in
             try await ledger.send("tidy", after: [Upstream("test/a", always: true)])
             try await ledger.run("a", to: Self.failure)
             #expect(try await ledger.woken("tidy") == ["scheduled"])
             #expect(try await ledger.store.hold([Ledger.request("tidy")]).count == 1)
-            _ = try await ledger.store.replay([(Ledger.identity("a"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("a"))
             #expect(try await ledger.woken("tidy") == ["waiting"])
             try await ledger.run("a", to: Self.success)
             #expect(try await ledger.woken("tidy") == ["scheduled"])
@@ -105,14 +105,14 @@ struct CleanupTests {
         }
     }
 
-    @Test("A dependency that was met does not start a clean-up job early, even if the leader has not heard of a replay")
-    func unnoticedReplay() async throws {
+    @Test("A dependency that was met does not start a clean-up job early, even if the leader has not heard of a retry")
+    func unnoticedRetry() async throws {
         try await Ledger.with { ledger in
             try await ledger.send("report", after: ["test/a"])
             try await ledger.send("tidy", after: ["report", "b"].map { Upstream("test/\($0)", always: true) })
             try await ledger.run("a", to: Self.failure)
             #expect(try await ledger.woken("report") == ["blocked"])
-            _ = try await ledger.store.replay([(Ledger.identity("a"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("a"))
             try await ledger.pool.script("delete from gaia.wake")
             try await ledger.run("b", to: Self.success)
             #expect(try await ledger.woken("report", "tidy") == ["waiting", "waiting"])
@@ -164,7 +164,13 @@ struct CleanupTests {
                     '{"type": "test.do.v1", "key": "child", "payload": {"n": 1}}', null, false)
                 """)
             _ = try await ledger.complete("caller", attempt, .suspend)
-            if isCancelled { _ = try await ledger.store.cancel(Ledger.identity("caller"), reason: "no") }
+            if isCancelled {
+                // It runs once more. The child was sent by somebody else, so it is not cancelled.
+                _ = try await ledger.store.cancel(Ledger.identity("caller"), reason: "no")
+                #expect(try await ledger.woken("tidy") == ["waiting"])
+                try await ledger.pool.script(#"update gaia.job set payload = '{"n":1}' where key = 'caller'"#)
+                try await ledger.run("caller", to: .cancel(JobFailure(.permanent, code: "cancelled", message: "no")))
+            }
             #expect(try await ledger.woken("tidy") == ["waiting"])
             try await ledger.run(
                 "child", to: .markIndeterminate(JobFailure(.unsafe, code: "unsure", message: "unsure")))
@@ -191,6 +197,23 @@ struct CleanupTests {
             #expect(
                 try await ledger.woken("future", "past", "unknown", "wrong", "tidy")
                     == ["waiting", "cancelled", "cancelled", "cancelled", "scheduled"])
+        }
+    }
+
+    @Test("The week of an absent job does not end while the job can still be in a long queue")
+    func longQueue() async throws {
+        try await Ledger.with { ledger in
+            try await ledger.send("k", after: ["test/slow"])
+            try await ledger.pool.script(
+                """
+                update gaia.dependency set since = now() - interval '8 days';
+                insert into gaia.queue_wait (subsystem, since, messages, held) values ('test', now() - interval '8 days', 1, 0)
+                """)
+            #expect(try await ledger.woken("k") == ["waiting"])
+            // The queue has only messages that were sent after that week.
+            try await ledger.pool.script(
+                "update gaia.queue_wait set since = now(); select gaia.wake_dependents('test', 'slow')")
+            #expect(try await ledger.woken("k") == ["cancelled"])
         }
     }
 

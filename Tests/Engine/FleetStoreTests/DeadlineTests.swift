@@ -7,7 +7,7 @@ import Testing
 struct DeadlineTests {
     private static let length: Duration = .seconds(3_600)
 
-    @Test("A job has its whole deadline after a pause, and again after each replay")
+    @Test("A job has its whole deadline after a pause, and again after each retry")
     func pause() async throws {
         try await Ledger.with { ledger in
             let (store, worker) = (ledger.store, try await ledger.worker())
@@ -17,7 +17,7 @@ struct DeadlineTests {
                 let owned = try await ledger.own("k", by: worker)
                 #expect(owned.remaining == Self.length)
                 _ = try await ledger.complete("k", owned, .discard(JobFailure(.permanent, code: "no", message: "")))
-                _ = try await store.replay([(Ledger.identity("k"), nil)])
+                _ = try await store.retry(Ledger.identity("k"))
             }
         }
     }

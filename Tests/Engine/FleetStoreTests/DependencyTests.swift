@@ -65,7 +65,7 @@ struct DependencyTests {
         }
     }
 
-    @Test("An expired job blocks its dependents, and waits for its upstream job again when it is replayed")
+    @Test("An expired job blocks its dependents, and waits for its upstream job again when it is retried")
     func expired() async throws {
         try await Ledger.with { ledger in
             let attempt = try await ledger.own("a", by: ledger.worker())
@@ -75,7 +75,7 @@ struct DependencyTests {
                 "update gaia.job set expires_at = now() where key = 'b'; select gaia.expire_jobs(9)")
             #expect(try await ledger.reviewed("b") == "discarded")
             #expect(try await ledger.lines("select state from gaia.dependency order by key") == ["closed", "blocked"])
-            _ = try await ledger.store.replay([(Ledger.identity("b"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("b"))
             #expect(try await ledger.reviewed("b") == "waiting")
             _ = try await ledger.complete("a", attempt, .succeed(output: "1"))
             #expect(try await ledger.reviewed("b") == "due")
@@ -84,7 +84,7 @@ struct DependencyTests {
         }
     }
 
-    @Test("A failed or indeterminate upstream job blocks with one event, until it is replayed or resolved")
+    @Test("A failed or indeterminate upstream job blocks with one event, until it is retried or resolved")
     func blocked() async throws {
         try await Ledger.with { ledger in
             let events = "select data ->> 'upstream' from gaia.outbox where topic = 'job.blocked' and subject = 'c'"
@@ -94,13 +94,13 @@ struct DependencyTests {
             try await ledger.end("b", .markIndeterminate(Self.failure))
             #expect(try await ledger.reviewed("c") == "waiting")
             #expect(try await ledger.lines(events) == ["test/a"])
-            _ = try await ledger.store.replay([(Ledger.identity("a"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("a"))
             _ = try await ledger.store.resolve(Ledger.identity("b"), as: .succeeded(output: nil), reason: "")
             #expect(try await ledger.reviewed("c") == "waiting")
             try await ledger.end("a", .discard(Self.failure))
             #expect(try await ledger.reviewed("c") == "waiting")
             #expect(try await ledger.lines(events) == ["test/a", "test/a"])
-            _ = try await ledger.store.replay([(Ledger.identity("a"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("a"))
             try await ledger.end("a", .succeed(output: "1"))
             #expect(try await ledger.reviewed("c") == "due")
         }
@@ -151,13 +151,13 @@ struct DependencyTests {
             let context = ledger.context("callback", try await ledger.own("callback", by: ledger.worker()))
             #expect(try await context.upstream("test/bad").state == .discarded)
 
-            // The copy is dead-lettered before the replay has noted its success.
+            // The copy is dead-lettered before the retry has noted its success.
             let begin = try await ledger.store.now()
             try await ledger.store.noteDeadLetters(.added, of: bad)
-            try await ledger.store.noteDeadLetters(.replayed(since: begin), of: bad)
+            try await ledger.store.noteDeadLetters(.retried(since: begin), of: bad)
             #expect(try await context.upstream("test/bad").state == .discarded)
 
-            try await ledger.store.noteDeadLetters(.replayed(since: ledger.store.now()), of: bad)
+            try await ledger.store.noteDeadLetters(.retried(since: ledger.store.now()), of: bad)
             try await ledger.add("second callback", after: [Upstream("test/bad", always: true)])
             #expect(try await ledger.reviewed("second callback") == "waiting")
             #expect(try await ledger.record("early").wait == "waiting")
@@ -229,9 +229,9 @@ struct DependencyTests {
     }
 
     @Test(
-        "A replayed job gets its own time to the deadline again, without the time that it waited",
+        "A retried job gets its own time to the deadline again, without the time that it waited",
         arguments: [false, true])
-    func deadlineOfReplay(isIndeterminate: Bool) async throws {
+    func deadlineOfRetry(isIndeterminate: Bool) async throws {
         try await Ledger.with { ledger in
             var request = Ledger.request("b").job
             request.deadline = .seconds(3_600)
@@ -242,8 +242,7 @@ struct DependencyTests {
             try await ledger.end("a", .succeed(output: "1"))
             #expect(try await ledger.reviewed("b") == "due")
             try await ledger.end("b", isIndeterminate ? .markIndeterminate(Self.failure) : .discard(Self.failure))
-            _ = try await ledger.store.replay([(Ledger.identity("b"), nil)])
-            _ = try await ledger.store.resolve(Ledger.identity("b"), as: .retry, reason: "")
+            _ = try await ledger.store.retry(Ledger.identity("b"))
             #expect(try await ledger.record("b").deadlineAt == nil)
             #expect(try await ledger.own("b", by: ledger.worker()).remaining == .seconds(3_600))
         }
@@ -286,7 +285,7 @@ struct DependencyTests {
             #expect(try await ledger.reviewed("b") == "due")
             try await ledger.end("b", .discard(Self.failure))
             #expect(try await kept() == ["a", "b"])
-            _ = try await ledger.store.replay([(Ledger.identity("b"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("b"))
             try await ledger.end("b", .succeed(output: "1"))
             #expect(try await kept() == [])
             #expect(try await ledger.lines("select key from gaia.dependency") == [])

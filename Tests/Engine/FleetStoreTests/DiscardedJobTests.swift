@@ -12,8 +12,8 @@ struct DiscardedJobTests {
         _ = try await ledger.complete(key, owned, .discard(failure))
     }
 
-    @Test("A replayed job runs again under its key from its first attempt, keeps its errors, and is no longer listed")
-    func replay() async throws {
+    @Test("A retried job runs again under its key from its first attempt, keeps its errors, and is no longer listed")
+    func retry() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let worker = try await ledger.worker()
             try await discard(ledger, "k", by: worker, "no")
@@ -22,9 +22,9 @@ struct DiscardedJobTests {
                 """
                 insert into gaia.cancellation (subsystem, key, reason) values ('test', 'k', 'stop');
                 update gaia.job set created_at = now() - interval '30 days',
-                    deadline = '1 day', deadline_at = now() - interval '29 days', replayed_at = null;
+                    deadline = '1 day', deadline_at = now() - interval '29 days', retried_at = null;
                 """)
-            #expect(try await ledger.store.replay([(Ledger.identity("k"), nil)]) == [.replayed])
+            #expect(try await ledger.store.retry(Ledger.identity("k")) == "retried")
             #expect(try await ledger.store.discardedGroups().isEmpty)
             #expect(try await ledger.store.due(atMost: 10).map(\.job.key) == ["k"])
             let owned = try #require(try await ledger.claim(Ledger.request("k"), by: worker).ownership)
@@ -32,11 +32,11 @@ struct DiscardedJobTests {
             #expect(owned.age < .seconds(3_600))
             #expect(owned.remaining.map { $0 > .seconds(80_000) } == true)
             let record = try await ledger.record("k")
-            #expect(record.errors.contains("api.404") && record.errors.contains("replayed"))
-            #expect(try await ledger.store.replay([(Ledger.identity("k"), nil)]) == [.left(.running)])
+            #expect(record.errors.contains("api.404") && record.errors.contains("retried"))
+            #expect(try await ledger.store.retry(Ledger.identity("k")) == "running")
             _ = try await ledger.complete("k", owned, .succeed(output: "1"))
-            #expect(try await ledger.store.replay([(Ledger.identity("k"), nil)]) == [.left(.succeeded)])
-            #expect(try await ledger.store.replay([(Ledger.identity("none"), nil)]) == [.unknown])
+            #expect(try await ledger.store.retry(Ledger.identity("k")) == "succeeded")
+            #expect(try await ledger.store.retry(Ledger.identity("none")) == "unknown")
         }
     }
 
@@ -45,13 +45,13 @@ struct DiscardedJobTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let worker = try await ledger.worker()
             try await discard(ledger, "k", by: worker, "first")
-            _ = try await ledger.store.replay([(Ledger.identity("k"), nil)])
+            _ = try await ledger.store.retry(Ledger.identity("k"))
             try await discard(ledger, "k", by: worker, "second")
             #expect(try await ledger.store.discardedGroups().map(\.message) == ["second"])
         }
     }
 
-    @Test("After a replay with another payload only messages with that payload can claim the job")
+    @Test("After a retry with another payload only messages with that payload can claim the job")
     func changed() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let worker = try await ledger.worker()
@@ -59,7 +59,7 @@ struct DiscardedJobTests {
             let jobs = try await ledger.store.discardedJobs(.job(key: "k", subsystem: "test"), atMost: 1)
             #expect(jobs.map(\.payload) == [#"{"n":1}"#])
             let payload = #"{"m":[1],"n":1}"#
-            #expect(try await ledger.store.replay([(Ledger.identity("k"), payload)]) == [.replayed])
+            #expect(try await ledger.store.retry(Ledger.identity("k"), payload: payload) == "retried")
             #expect(try await ledger.claim(Ledger.request("k"), by: worker).word == "conflict with test.do.v1")
             #expect(try await ledger.claim(Ledger.request("k", payload: payload), by: worker).word == "claimed")
         }

@@ -20,7 +20,7 @@ struct ErasingTests {
         return erased
     }
 
-    @Test("Erased jobs are stopped and fenced, and neither a repeat nor a replay runs them")
+    @Test("Erased jobs are stopped and fenced, and neither a repeat nor a retry runs them")
     func states() async throws {
         try await Ledger.with { ledger in
             let (store, owner) = (ledger.store, try await ledger.worker())
@@ -42,7 +42,7 @@ struct ErasingTests {
             #expect(try await Self.erase("zoe", ledger) == 0)
             #expect(try await store.cancelledJobs(owner).map(\.identity.key) == ["running"])
             _ = try await ledger.complete("running", running, .succeed(output: #""secret""#))
-            try await ledger.pool.script("select gaia.replay('test', 'failed')")
+            try await ledger.pool.script("select gaia.retry('test', 'failed')")
             #expect(try await store.discardedGroups().isEmpty)
             #expect(try await ledger.scheduledJob("child")?.reason == "answer")
             #expect(try await ledger.claim(Self.request("late", for: "zoe"), by: owner).word == "ended as cancelled")
@@ -160,22 +160,19 @@ struct ErasingTests {
         }
     }
 
-    @Test("The result that a replaced job has copied is erased from its caller's step, and does not outlast a replay")
+    @Test("The result that a replaced job has copied is erased, also from its caller's step")
     func copiedResults() async throws {
         try await Ledger.with { ledger in
             let worker = try await ledger.worker()
-            let failure = JobFailure(.permanent, code: "no", message: "secret")
             _ = try await ledger.complete("called", ledger.own("called", by: worker), .succeed(output: #""secret""#))
-            _ = try await ledger.complete("failed", ledger.own("failed", by: worker), .discard(failure))
             let parent = try await ledger.own("parent", by: worker)
             // As gaia.end_replaced leaves them.
             try await ledger.pool.script(
                 """
                 select gaia.record_step('test/parent', \(parent.token), 's');
                 update gaia.step set kind = 'call', child_subsystem = 'test', child_key = 'called', output = '"secret"';
-                update gaia.job set replaced_by = 'ran', people = array[hashtextextended('zoe', 0)], is_called = key = 'called'
-                where key <> 'parent';
-                select gaia.replay('test', 'failed')
+                update gaia.job set replaced_by = 'ran', people = array[hashtextextended('zoe', 0)], is_called = true
+                where key = 'called'
                 """)
             _ = try await Self.erase("zoe", ledger)
             let left =

@@ -61,13 +61,13 @@ struct ExpiryTests {
                     == (expired + ["claimed"]).sorted())
 
             #expect(try await store.schedule([Self.request("delayed")]) == [.duplicate(.discarded)])
-            _ = try await store.replay([(Ledger.identity("delayed"), nil), (Ledger.identity("claimed"), nil)])
+            for key in ["delayed", "claimed"] { try await store.retry(Ledger.identity(key)) }
             for key in ["delayed", "claimed"] { try await ledger.own(key, by: worker) }
 
             try await ledger.pool.script(
                 """
                 select gaia.enqueue('test.do.v1', '{}', 'cancelled', run => 'r', expires_at => now());
-                select gaia.cancel('test', 'cancelled');
+                select gaia.cancel('test', 'cancelled', is_decision => false);
                 select gaia.retry_run('r')
                 """)
             #expect(try await store.expireJobs(term: term, atMost: 100) == 0)

@@ -61,6 +61,7 @@ private struct Slots {
 struct FairShareTests {
     private func with(_ body: @Sendable (inout Slots) async throws -> Void) async throws {
         try await Ledger.with { ledger in
+            try await ledger.store.setMode(.fair, of: "test")
             var slots = try await Slots(ledger)
             try await body(&slots)
         }

@@ -26,7 +26,7 @@ struct HistoryTests {
             publishedAt: age.map { WallClock.milliseconds - $0.milliseconds })
     }
 
-    @Test("The ledger counts each end other than a success once, and a replay changes no count")
+    @Test("The ledger counts each end other than a success once, and a retry changes no count")
     func ends() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let worker = try await ledger.worker()
@@ -41,7 +41,7 @@ struct HistoryTests {
             }
             for key in ["back", "early"] { _ = try await ledger.store.cancel(Ledger.identity(key), reason: "off") }
             #expect(try await ledger.claim(Ledger.request("early"), by: worker).word == "ended as cancelled")
-            try await ledger.pool.script("select gaia.replay('test', 'bad')")
+            try await ledger.pool.script("select gaia.retry('test', 'bad')")
             #expect(try await Self.outcomes(ledger) == OutcomeCounts(discarded: 1, cancelled: 2, indeterminate: 1))
 
             try await ledger.pool.script("select gaia.resolve('test', 'unsure', 'succeeded')")
@@ -175,7 +175,7 @@ struct HistoryTests {
     }
 
     @Test(
-        "The first attempt has waited since the time in the message, a later one has no wait, and a replay starts it again"
+        "The first attempt has waited since the time in the message, a later one has no wait, and a retry starts it again"
     )
     func wait() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
@@ -187,7 +187,7 @@ struct HistoryTests {
             #expect(second.wait == nil)
             #expect(try await ledger.record("k").waited == first.wait)
             _ = try await ledger.complete("k", second, .discard(Self.failure))
-            try await ledger.pool.script("select gaia.replay('test', 'k')")
+            try await ledger.pool.script("select gaia.retry('test', 'k')")
             let third = try #require(try await ledger.claim(request, by: worker).ownership)
             #expect(try #require(third.wait) < .seconds(7_200))
         }

@@ -72,6 +72,17 @@ struct LimitWaitTests {
         }
     }
 
+    @Test("The age does not start with a first attempt that has found a limit used up, and a later one keeps it")
+    func age() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            _ = try await ledger.complete("later", ledger.own("later", by: worker), .snooze(delay: .zero))
+            let wait = settlement(.busy(name: "n", retryAfter: .seconds(600), units: 1))
+            for key in ["first", "later"] { _ = try await ledger.complete(key, ledger.own(key, by: worker), wait) }
+            #expect(try await ledger.lines("select key from gaia.job where aged_from is not null") == ["later"])
+        }
+    }
+
     @Test("A limit that can never have an effect is refused")
     func refused() async throws {
         let limits: [(String, Bool)] = [

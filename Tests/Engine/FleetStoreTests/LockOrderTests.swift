@@ -173,12 +173,12 @@ struct LockOrderTests {
                 _ = try await store.compare(pages: 0..<10_000, wait: .zero, into: &findings)
                 _ = try await store.republish(Ledger.identity(names[0]))
                 try await store.noteMessages(of: names.map(Ledger.identity), for: .seconds(1))
-            case 3: _ = try await store.replay(names.map { (Ledger.identity($0), nil) })
+            case 3: for name in names { try await store.retry(Ledger.identity(name)) }
             case 4: _ = try await store.dropDiscarded(names.map { Ledger.identity($0) })
             case 5:
                 _ = try await store.retainAll(Retention(succeededHours: 0, discardedHours: 0), term: term)
             case 6: _ = try await store.cancel(Ledger.identity(names[0]), reason: "no")
-            case 7: _ = try await store.resolve(Ledger.identity(names[0]), as: .retry, reason: "")
+            case 7: _ = try await store.resolve(Ledger.identity(names[0]), as: .discarded, reason: "")
             case 9: try await store.postpone(Ledger.subsystem, by: .zero, term: term)
             case 10:
                 let waiter = Waiter(identity: Ledger.identity(names[0]), replyTo: "r1", correlationID: "c")
@@ -188,7 +188,7 @@ struct LockOrderTests {
                 // Like a service that enqueues several jobs in one transaction.
                 let calls = names.sorted().map { "select gaia.enqueue('test.do.v1', '{\"n\": 1}', '\($0)');" }
                 do { try await pool.script(calls.joined()) } catch {
-                    // One of them was replayed with its truncated payload.
+                    // One of them was retried with its truncated payload.
                     guard error.sqlState == "23505" || error.sqlState == "40P01" else { throw error }
                 }
             case 8: _ = try await store.retainRest(Retention(succeededHours: 0, discardedHours: 0), term: term)

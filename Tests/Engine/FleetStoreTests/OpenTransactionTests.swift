@@ -26,7 +26,7 @@ struct OpenTransactionTests {
             finished_at = case when key ~ '^old' then now() - interval '1 year' when key !~ '^lost' then now() end
         where key !~ '^(due|held|released)';
         insert into gaia.queue (subsystem, checked_until) values ('test', now());
-        insert into gaia.bulk_action (id, verb, actor) values ('all', 'replay', 'ada');
+        insert into gaia.bulk_action (id, verb, actor) values ('all', 'retry', 'ada');
         select gaia.bulk_count('all', '', null, array_agg(subsystem), array_agg(key)) from gaia.discarded_job;
         update gaia.bulk_action set state = 'running';
         select gaia.limit_set('old1', 1), gaia.limit_close('old1', '1 hour');
@@ -36,7 +36,7 @@ struct OpenTransactionTests {
     @Test(
         "No duty waits for it",
         arguments: [
-            "gaia.cancel('test', key)", "gaia.replay('test', key)", "gaia.resolve('test', key, 'retry')",
+            "gaia.cancel('test', key)", "gaia.retry('test', key)", "gaia.resolve('test', key, 'discarded')",
             "gaia.enqueue('test.do.v1', '{}', key)",
             "gaia.enqueue_after('[\"test/good\"]', 'test.do.v1', '{}', 'new-' || key)",
             "gaia.lock_check(key, gaia.lock_try(key, 'shop', '1 hour'))",

@@ -7,20 +7,21 @@ import Testing
 @Suite("Decisions of operators")
 struct OperatorRequestTests {
     @Test("A decision about one run of a job does not count for its next run", arguments: [false, true])
-    func staleForm(isReplay: Bool) async throws {
+    func staleForm(isRetry: Bool) async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let (worker, job) = (try await ledger.worker(), Ledger.identity("k"))
             let failure = JobFailure(.unsafe, code: "x", message: "no answer")
             var seen: Int64?
             for isFirst in [true, false] {
                 let owned = try await ledger.own("k", by: worker)
-                _ = try await ledger.complete("k", owned, isReplay ? .discard(failure) : .markIndeterminate(failure))
+                _ = try await ledger.complete("k", owned, isRetry ? .discard(failure) : .markIndeterminate(failure))
                 if isFirst { seen = try await ledger.record("k").token }
                 let isDone =
-                    try await isReplay
-                    ? ledger.store.replay([(job, nil)], token: seen) == [.replayed]
-                    : ledger.store.resolve(job, as: .retry, reason: "", token: seen) == nil
+                    try await isRetry
+                    ? ledger.store.retry(job, token: seen) == "retried"
+                    : ledger.store.resolve(job, as: .discarded, reason: "", token: seen) == nil
                 #expect(isDone == isFirst)
+                if isFirst, !isRetry { #expect(try await ledger.store.retry(job) == "retried") }
             }
         }
     }

@@ -34,9 +34,7 @@ struct OrderOptionTests {
         return "accepted"
     }
 
-    @Test(
-        "Jobs get their places in the order of their arrival. A repeat keeps its place, and a job that is not due has none"
-    )
+    @Test("Jobs get their places in the order of their arrival, also if they are not due. A repeat keeps its place")
     func order() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.setMode(.fair, of: "test")
@@ -52,7 +50,28 @@ struct OrderOptionTests {
                 #"select gaia.enqueue_after('["test/a"]', 'test.do.v1', '{}', 'waits-2', group_name => 'g')"#)
             let second = try await ledger.store.schedule(["b", "a"].map { Self.request(Self.job($0)) })
             #expect(second == [.scheduled, .duplicate(.scheduled)])
-            #expect(try await Self.places(ledger) == ["z", "a", "m", "b"])
+            #expect(try await Self.places(ledger) == ["z", "later", "waits", "a", "m", "later-2", "waits-2", "b"])
+        }
+    }
+
+    @Test("A role with only the grants of docs/how-to/database.md can repeat a key with another reply_to")
+    func repeatWithFewRights() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.setMode(.fair, of: "test")
+            let role = "shop_\(UInt32.random(in: 0 ... .max))"
+            // One transaction, so a failure leaves no role behind.
+            try await ledger.pool.script(
+                """
+                create role \(role);
+                grant usage on schema gaia to \(role);
+                grant select, insert on gaia.job to \(role);
+                grant insert on gaia.scheduled_job to \(role);
+                grant execute on function gaia.free_keys, gaia.reserve_places, gaia.add_waiter to \(role);
+                set local role \(role);
+                select gaia.enqueue('test.do.v1', '{}', 'k', reply_to => q, group_name => 'g') from unnest(array['a', 'b', 'b']) q;
+                reset role; drop owned by \(role); drop role \(role)
+                """)
+            #expect(try await Self.texts("select reply_to from gaia.waiter", ledger) == ["b"])
         }
     }
 

@@ -156,9 +156,9 @@ struct LostWorkerTests {
             #expect(try await store.cancel(Ledger.identity("c"), reason: "") == .finished)
             try await ledger.pool.script(
                 "insert into gaia.cancellation (subsystem, key, reason) values ('test', 'c', 'stop')")
-            #expect(try await store.resolve(Ledger.identity("c"), as: .retry, reason: "it never left") == nil)
-            #expect(try await store.resolve(Ledger.identity("a"), as: .retry, reason: "") == "succeeded")
-            #expect(try await store.resolve(Ledger.identity("none"), as: .retry, reason: "") == "unknown")
+            #expect(try await store.retry(Ledger.identity("c")) == "retried")
+            #expect(try await store.resolve(Ledger.identity("a"), as: .discarded, reason: "") == "succeeded")
+            #expect(try await store.resolve(Ledger.identity("none"), as: .discarded, reason: "") == "unknown")
             #expect(try await ledger.claim(unrepeatable("a"), by: next).result?.output == #"{"n":1}"#)
             #expect(try await ledger.claim(unrepeatable("b"), by: next).result?.state == .discarded)
             #expect(try await ledger.scheduledJob("c")?.reason == "scheduled")

@@ -42,6 +42,31 @@ struct RetentionTests {
         }
     }
 
+    @Test("A run stays until the time of all its jobs is over. Then it is deleted, and cannot be retried meanwhile")
+    func wholeRun() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (worker, term) = (try await ledger.worker(), try await ledger.store.beginTerm(name: "d"))
+            let failure = JobFailure(.permanent, code: "p", message: "")
+            _ = try await ledger.complete("a", ledger.own("a", by: worker), .discard(failure))
+            _ = try await ledger.complete("b", ledger.own("b", by: worker), .succeed(output: "1"))
+            let short = Retention(succeededHours: 1, discardedHours: 1)
+            let age = "update gaia.job set created_at = now() - interval '1 day', finished_at = now() - interval '1 day'"
+            try await ledger.pool.script("update gaia.job set run = 'r'; \(age) where key = 'a'")
+            #expect(try await ledger.store.retainAll(short, term: term) == 0)
+            #expect(try await ledger.lines("select key from gaia.job where outlived") == ["a"])
+            #expect(try await ledger.lines("select action from gaia.retry_plan('test', 'a')") == ["run"])
+
+            // An answer that is not sent yet keeps one job a little longer.
+            try await ledger.pool.script(
+                "\(age); insert into gaia.scheduled_job (subsystem, key, due_at, reason) values ('test', 'a', now(), 'answer')"
+            )
+            #expect(try await ledger.store.retainAll(short, term: term) == 1)
+            #expect(try await ledger.store.retry(Ledger.identity("a")) == "outlived")
+            try await ledger.pool.script("delete from gaia.scheduled_job")
+            #expect(try await ledger.store.retainAll(short, term: term) == 1)
+        }
+    }
+
     /// Two hours pass, and details are kept for one.
     private func passTime(_ ledger: Ledger, rules: String = "test details=1h") async throws {
         try await ledger.pool.script(
@@ -143,7 +168,7 @@ struct RetentionTests {
             }
             try await expect(["doubtful", "failed", "in-run", "upstream"])
             try await ledger.pool.script(
-                "select gaia.replay('test', 'failed'), gaia.resolve('test', 'doubtful', 'succeeded')")
+                "select gaia.retry('test', 'failed'), gaia.resolve('test', 'doubtful', 'succeeded')")
             try await expect(["failed", "in-run", "upstream"])
             try await succeed(Ledger.request("failed"), ledger)
             try await expect(["in-run"])

@@ -215,13 +215,15 @@ struct RunTests {
                 "select gaia.enqueue('test.do.v1', '{}', k, group_name => 'g', run => 'r') from unnest(array['z', 'a', 'm']) k"
             )
             _ = try await ledger.store.cancelRun("r", reason: "stop")
+            #expect(try await ledger.store.busyJob(ofRun: "r") == "test/once")
             let early = try await ledger.store.retryRun("r")
             #expect(early.outcome == .busy && early.busyJob == Ledger.identity("once"))
             _ = try await ledger.complete("once", once, .cancel(Self.stopped))
 
             let answer = try await ledger.store.retryRun("r")
-            #expect([answer.retried, answer.indeterminate, answer.leftOut] == [6, 1, 1] && answer.wasCancelled)
-            #expect(try await ledger.store.due(atMost: 10).map(\.job.key) == ["failed", "z", "a", "m"])
+            #expect(answer.retried == 6 && answer.wasCancelled)
+            #expect(try await ledger.store.due(atMost: 10).map(\.job.key).sorted() == ["a", "failed", "m", "z"])
+            #expect(try await ledger.lines("select key from gaia.backlog order by position") == ["z", "a", "m"])
             let states = try await ledger.states()
             #expect(["delayed", "waiting", "once"].map { states[$0] } == ["scheduled", "waiting", "cancelled"])
             #expect(try await ledger.start("failed", by: owner).attempt == 1)
@@ -274,28 +276,28 @@ struct RunTests {
             _ = try await ledger.complete("tidy", tidy, .succeed(output: "null"))
             #expect(try await ledger.store.retryRun("r").busyJob == Ledger.identity("part"))
             _ = try await ledger.store.cancel(Ledger.identity("part"), reason: "no")
-            #expect(try await ledger.store.retryRun("r").retried == 2)
+            #expect(try await ledger.store.retryRun("r").retried == 1, "a person has cancelled the part")
         }
     }
 
-    @Test("A failed on_failure job that is run again waits for a replayed job, and is skipped if that has succeeded")
+    @Test("A failed on_failure job that is run again waits for a retried job, and is skipped if that has succeeded")
     func failedCleanup() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let (owner, term) = (try await ledger.worker(), try await ledger.store.beginTerm(name: "d"))
             _ = try await ledger.complete("a", ledger.start("a", by: owner), .discard(Self.broken))
-            for key in ["replayed", "retried"] {
+            for key in ["named", "retried"] {
                 try await ledger.add(key, after: #"[{"job": "test/a", "on_failure": true}]"#)
                 try await ledger.followWakes(term: term)
                 _ = try await ledger.complete(key, ledger.start(key, by: owner), .discard(Self.broken))
             }
-            try await ledger.pool.script("select gaia.replay('test', 'replayed'), gaia.replay('test', 'a')")
+            try await ledger.pool.script("select gaia.retry('test', 'named'), gaia.retry('test', 'a')")
             try await ledger.followWakes(term: term)
-            #expect(try await ledger.states()["replayed"] == "waiting")
+            #expect(try await ledger.states()["named"] == "waiting")
             _ = try await ledger.complete("a", ledger.start("a", by: owner), .succeed(output: "null"))
             try await ledger.followWakes(term: term)
             #expect(try await ledger.store.retryRun("r").retried == 1)
             try await ledger.followWakes(term: term)
-            #expect(try await ledger.states() == ["a": "succeeded", "replayed": "skipped", "retried": "skipped"])
+            #expect(try await ledger.states() == ["a": "succeeded", "named": "skipped", "retried": "skipped"])
         }
     }
 

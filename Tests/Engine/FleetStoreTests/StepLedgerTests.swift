@@ -71,6 +71,13 @@ struct StepLedgerTests {
         ).joined()
     }
 
+    /// Checks that a cancelled job runs once more, and gets the cancellation at its wait.
+    private static func expectUndo(_ key: String, at wait: StepWrite, in ledger: Ledger) async throws {
+        #expect(try await due(key, in: ledger) == "0")
+        let attempt = try await Attempt(key, in: ledger)
+        #expect(try await attempt.write("a", wait) == .cancelled(reason: "no"))
+    }
+
     private static func signal(_ payload: Int, in ledger: Ledger) async throws {
         try await ledger.pool.script("select gaia.signal('test/k', 'go', '\(payload)', 's\(payload)')")
     }
@@ -241,16 +248,16 @@ struct StepLedgerTests {
         }
     }
 
-    @Test("A request to cancel a job ends it, even if the job arrives and begins to wait before the commit")
+    @Test("A request to cancel a job reaches it, even if the job arrives and begins to wait before the commit")
     func slowCancel() async throws {
         try await Ledger.with { ledger in
-            try await ledger.pool.overlap("select gaia.cancel('test', 'k')") {
+            try await ledger.pool.overlap("select gaia.cancel('test', 'k', 'no')") {
                 let attempt = try await Attempt("k", in: ledger)
                 try await attempt.write("a", .signal("go", within: nil))
                 try await attempt.end()
             }
             #expect(try await ledger.store.cancelWaiting(term: ledger.store.beginTerm(name: "d"), atMost: 10) == 1)
-            #expect(try await ledger.record("k").state == "cancelled")
+            try await Self.expectUndo("k", at: .signal("go", within: nil), in: ledger)
         }
     }
 
@@ -266,13 +273,25 @@ struct StepLedgerTests {
         }
     }
 
-    @Test("A job that waits is due at its deadline")
+    @Test("The leader discards a job that waits at its deadline, also if the wait began just after it")
     func deadline() async throws {
         try await Ledger.with { ledger in
-            let attempt = try await Attempt(Ledger.request("k", deadline: .hours(3)), in: ledger)
-            try await attempt.write("a", .signal("go", within: nil))
-            try await attempt.end()
-            #expect(try await Self.due("k", in: ledger) == "3")
+            for key in ["early", "late"] {
+                let attempt = try await Attempt(Ledger.request(key, deadline: .hours(3)), in: ledger)
+                try await attempt.write("a", .signal("go", within: nil))
+                if key == "early" { try await attempt.end() }
+                let pass = """
+                    update gaia.job set deadline_at = deadline_at - interval '3 hours', expires_at = expires_at - interval '3 hours';
+                    select gaia.expire_jobs(9)
+                    """
+                try await ledger.pool.script(pass)
+                if key == "late" {
+                    try await attempt.end()
+                    try await ledger.pool.script(pass)
+                }
+                let record = try await ledger.record(key)
+                #expect(record.state == "discarded" && record.errors.contains("deadline"), "\(key)")
+            }
         }
     }
 
@@ -285,8 +304,8 @@ struct StepLedgerTests {
                 if key == "before" { _ = try await ledger.store.cancel(Ledger.identity(key), reason: "no") }
                 try await attempt.end()
             }
-            #expect(try await ledger.store.cancel(Ledger.identity("after"), reason: "no") == .cancelled)
-            #expect(try await ledger.claim(Ledger.request("before"), by: ledger.worker()).word == "ended as cancelled")
+            #expect(try await ledger.store.cancel(Ledger.identity("after"), reason: "no") == .requested)
+            for key in ["before", "after"] { try await Self.expectUndo(key, at: .sleep(.days(1)), in: ledger) }
         }
     }
 
@@ -302,11 +321,13 @@ struct StepLedgerTests {
             _ = try await ledger.store.beginEpoch(worker: worker.worker, lease: .seconds(60))
             #expect(try await survivor.write("a", .start()) == .started)
 
-            for (name, decision) in [("a", "succeeded"), ("b", "retry")] {
+            for (name, decision, answer) in [
+                ("a", "resolve('test', 'k', 'succeeded', step => 'a')", "resolved"),
+                ("b", "retry('test', 'k', repeat => '{b}')", "retried"),
+            ] {
                 #expect(try await Attempt("k", in: ledger).write(name, .start()) == .stale)
                 #expect(try await ledger.record("k").errors.contains("'\(name)' may have run before"))
-                let resolve = "select gaia.resolve('test', 'k', '\(decision)', step => '\(name)')"
-                #expect(try await ledger.lines(resolve) == ["resolved"])
+                #expect(try await ledger.lines("select gaia.\(decision)") == [answer])
             }
             let last = try await Attempt("k", in: ledger)
             #expect(try await last.write("a", .start()) == .succeeded(output: "null"))
@@ -386,7 +407,7 @@ struct StepLedgerTests {
         }
     }
 
-    @Test("A replay does not reopen a failed call whose child would wait behind the caller in its group")
+    @Test("After a retry, a failed call is refused if its child would wait behind the caller in its group")
     func reopenedInGroup() async throws {
         try await Ledger.with { ledger in
             let failure = Settlement.discard(JobFailure(.permanent, code: "broken", message: ""))
@@ -394,13 +415,15 @@ struct StepLedgerTests {
             let parent = try await Attempt("k", in: ledger)
             try await parent.write("a", Self.call(key: "child"))
             try await parent.end(failure)
-            try await ledger.pool.script(
-                "update gaia.job set group_name = 'g'; select gaia.replay('test', 'child'), gaia.replay('test', 'k')")
-            #expect(try await ledger.lines("select state from gaia.step") == ["failed"])
+            try await ledger.pool.script("select gaia.retry('test', 'k')")
+            let second = try await Attempt("k", in: ledger)
+            try await ledger.pool.script("update gaia.job set group_name = 'g'")
+            #expect(try await second.refusal("a", Self.call(key: "child")).contains("use another group"))
+            #expect(try await ledger.record("child").state == "discarded")
         }
     }
 
-    @Test("A call that a replay reopens hears of a child that ends in an open transaction")
+    @Test("A call that a retry reopens hears of a child that ends in an open transaction")
     func reopenedCall() async throws {
         try await Ledger.with { ledger in
             let failure = JobFailure(.permanent, code: "broken", message: "")
@@ -409,17 +432,13 @@ struct StepLedgerTests {
             try await Attempt.child("child", in: ledger).end(.discard(failure))
             try await first.write("a", Self.call(key: "child"))
             try await first.end(.discard(failure))
-            try await ledger.pool.script("select gaia.replay('test', 'child'), gaia.follow_wakes(100)")
-            try await ledger.pool.withConnection { application in
-                try await application.script("begin; select gaia.cancel('test', 'child')")
-                try await ledger.pool.script("select gaia.replay('test', 'k')")
-                let second = try await Attempt("k", in: ledger)
-                #expect(try await second.write("a", Self.call(key: "child")) == .waiting)
-                try await second.end()
-                #expect(try await Self.due("k", in: ledger) == "never")
-                try await application.script("commit")
+            try await ledger.pool.script("select gaia.retry('test', 'child'), gaia.follow_wakes(100)")
+            try await ledger.pool.script("select gaia.retry('test', 'k')")
+            let second = try await Attempt("k", in: ledger)
+            try await ledger.pool.overlap("select gaia.cancel('test', 'child')") {
+                let answer = try await second.write("a", Self.call(key: "child"))
+                if case .failed = answer {} else { Issue.record("the call has not failed: \(answer)") }
             }
-            #expect(try await Self.due("k", in: ledger) == "0")
         }
     }
 

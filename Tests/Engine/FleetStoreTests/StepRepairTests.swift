@@ -23,10 +23,10 @@ struct StepRepairTests {
             let store = ledger.store
             try await store.playAttempt("k", ["a": .start(), "b": .start()], then: .unsure)
             await expectRefusal(saying: "gaia job resolve test/k --step a") {
-                _ = try await store.resolve(job, as: .retry, reason: "")
+                _ = try await store.resolve(job, as: .succeeded(output: nil), reason: "")
             }
             await expectRefusal(saying: "name 'a' or 'b'") {
-                _ = try await store.resolve(job, as: .retry, reason: "", step: "c")
+                _ = try await store.resolve(job, as: .succeeded(output: nil), reason: "", step: "c")
             }
             await expectRefusal(saying: "the limit is") {
                 let large = "\"\(String(repeating: "x", count: StepLimit.outputBytes))\""
@@ -34,7 +34,8 @@ struct StepRepairTests {
             }
             #expect(try await store.resolve(job, as: .succeeded(output: "7"), reason: "", step: "a") == nil)
             #expect(try await ledger.record("k").state == "indeterminate")
-            #expect(try await store.resolve(job, as: .retry, reason: "", step: "b") == nil)
+            #expect(try await store.retry(job) == "step-indeterminate")
+            #expect(try await store.retry(job, repeating: ["b"]) == "retried")
             #expect(try await steps(ledger) == ["a succeeded"])
 
             let answers = try await store.playAttempt(
@@ -45,46 +46,45 @@ struct StepRepairTests {
         }
     }
 
-    @Test("An earlier request to cancel a job still holds after its step is resolved", arguments: [true, false])
-    func cancelled(hasSucceeded: Bool) async throws {
+    @Test("An earlier request to cancel a job still holds after its step is resolved")
+    func cancelled() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.playAttempt("k", ["a": .start()], then: .unsure)
             try await ledger.pool.script(
                 "insert into gaia.cancellation (subsystem, key, reason) values ('test', 'k', 'no')")
-            let resolution: Resolution = hasSucceeded ? .succeeded(output: nil) : .retry
-            #expect(try await ledger.store.resolve(job, as: resolution, reason: "", step: "a") == nil)
+            #expect(try await ledger.store.resolve(job, as: .succeeded(output: nil), reason: "", step: "a") == nil)
             #expect(try await ledger.record("k").state == "cancelled")
             #expect(try await ledger.scheduledJob("k")?.reason == "answer")
         }
     }
 
-    @Test("A replay of a discarded job does not repeat a step that is still indeterminate")
+    @Test("A retry of a discarded job does not repeat a step that is still indeterminate")
     func discarded() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.playAttempt("k", ["a": .start()], then: .unsure)
             #expect(try await ledger.store.resolve(job, as: .discarded, reason: "") == nil)
-            #expect(try await ledger.store.replay([(job, nil)]) == [.replayed])
-            let answer = try await ledger.claim(Ledger.request("k"), by: ledger.worker())
-            #expect(answer.word == "ended as indeterminate")
+            #expect(try await ledger.store.retry(job) == "step-indeterminate")
         }
     }
 
     @Test(
-        "A replay keeps the steps unless the payload has changed or a step is named",
-        arguments: [
-            (nil, nil, 3), (#"{ "n": 1 }"#, nil, 3), (#"{"n":2}"#, nil, 0), (nil, "b", 1), (#"{"n":2}"#, "c", 2),
-        ] as [(String?, String?, Int)])
-    func replay(payload: String?, from: String?, kept: Int) async throws {
+        "A retry keeps the steps that it does not name, also with another payload, and its plan says so",
+        arguments: [(nil, []), (#"{"n":2}"#, []), (nil, ["b"]), (#"{"n":2}"#, ["a", "c"])] as [(String?, [String])])
+    func retry(payload: String?, repeated: [String]) async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.playAttempt(
                 "k", ["a": .result("1"), "b": .result("2"), "c": .result("3")], then: .broken)
-            await expectRefusal(saying: "'a', 'b', 'c'") { _ = try await ledger.store.replay([(job, nil)], from: "d") }
-            #expect(try await ledger.store.replay([(job, payload)], from: from) == [.replayed])
-            #expect(try await steps(ledger) == ["a", "b", "c"].prefix(kept).map { "\($0) succeeded" })
+            await expectRefusal(saying: "'d'") { _ = try await ledger.store.retry(job, repeating: ["d"]) }
+            let kept = ["a", "b", "c"].filter { !repeated.contains($0) }
+            let plan = try await ledger.store.retryPlan(job, payload: payload, repeating: repeated)
+            #expect(plan.runsJobs && plan.repeatsEffects == !repeated.isEmpty)
+            #expect(plan.first { $0.action == .keep }?.examples.sorted() == kept)
+            #expect(try await ledger.store.retry(job, payload: payload, repeating: repeated) == "retried")
+            #expect(try await steps(ledger) == kept.map { "\($0) succeeded" })
         }
     }
 
-    @Test("A replay from a signal drops that signal, and later steps read theirs again")
+    @Test("A retry that repeats a wait drops its signal, and later steps keep theirs")
     func signals() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let waits: KeyValuePairs<String, StepWrite> = [
@@ -92,15 +92,15 @@ struct StepRepairTests {
             ]
             try await ledger.pool.script("select gaia.signal('test/k', 'a', '1'), gaia.signal('test/k', 'b', '2')")
             try await ledger.store.playAttempt("k", waits, then: .broken)
-            _ = try await ledger.store.replay([(job, nil)], from: "a")
-            #expect(try await ledger.record("k").summary.signals.map(\.name) == ["b"])
+            _ = try await ledger.store.retry(job, repeating: ["a"])
+            #expect(try await ledger.record("k").summary.signals.isEmpty)
             try await ledger.pool.script("select gaia.signal('test/k', 'a', '3')")
             let answers = try await ledger.store.playAttempt("k", waits, then: .succeed(output: "0"))
             #expect(answers == [.succeeded(output: "3"), .succeeded(output: "2")])
         }
     }
 
-    @Test("After a replay, a failed call asks its child again")
+    @Test("After a retry, a failed call asks its child again")
     func failedCall() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let store = ledger.store
@@ -111,8 +111,8 @@ struct StepRepairTests {
             try await store.playAttempt("k", ["ship": .child("kid")], then: .broken)
             #expect(try await steps(ledger) == ["ship failed"])
 
-            _ = try await store.replay([(job, nil)])
-            try await ledger.pool.script("select gaia.run_again('{test}', '{kid}', 'again')")
+            #expect(try await store.retry(Ledger.identity("kid")) == "retried")
+            #expect(try await store.retry(job) == "retried")
             #expect(try await store.playAttempt("k", ["ship": .child("kid")], then: .suspend) == [.waiting])
         }
     }

@@ -208,7 +208,7 @@ struct TickTests {
     @Test("A cancelled job is in the way of a tick again when its run is retried")
     func retriedPredecessor() async throws {
         try await Bench.with(Bench.schedule(overlap: .skip)) { bench in
-            _ = try await bench.store.cancel(bench.run(), reason: "no")
+            _ = try await bench.store.cancelRun(bench.run().key, reason: "no")
             _ = try await bench.store.retainRest(Retention(), term: bench.term)
             try await bench.ledger.pool.script("select gaia.retry_run(run) from gaia.job")
             try await bench.makeDue()
@@ -280,8 +280,8 @@ struct TickTests {
         }
     }
 
-    @Test("A replayed job is in the way again, also after newer jobs and a round of retention")
-    func replayed() async throws {
+    @Test("A retried job is in the way again, also after newer jobs and a round of retention")
+    func retried() async throws {
         try await Bench.with(Bench.schedule(overlap: .skip)) { bench in
             let failed = try await bench.run("a")
             try await bench.set("discarded")
@@ -289,7 +289,7 @@ struct TickTests {
             try await bench.set("succeeded", where: "key like '%b'")
             _ = try await bench.store.retainRest(Retention(), term: bench.term)
             #expect(try await bench.texts("select key from gaia.cron_job") == [failed.key])
-            #expect(try await bench.texts("select gaia.replay('test', '\(failed.key)')") == ["replayed"])
+            #expect(try await bench.texts("select gaia.retry('test', '\(failed.key)')") == ["retried"])
             try await bench.makeDue()
             #expect(try await bench.lead() == [.skipped(.overlap)])
             #expect(try await bench.store.skippedTicks(of: "n").map(\.job) == [failed])

@@ -29,6 +29,7 @@ struct AttemptStepsTests {
                 case .record(let output, _): ("record", .succeeded(output: output))
                 case .start: ("start", .started)
                 case .forget: ("forget", .forgotten)
+                case .fail(let error): ("fail", .failed(error: error))
                 case .sleep, .signal, .call: (write.kind.rawValue, .waiting)
                 }
             if case .call(let document) = write { documents.withLock { $0.append(document) } }
@@ -39,6 +40,7 @@ struct AttemptStepsTests {
         /// Runs a handler, and describes its outcome.
         func run(
             hasSteps: Bool = false, isStopping: Bool = false, interruption: Interruption? = nil,
+            undoReason: String? = nil,
             middleware: [any JobMiddleware] = [], _ handler: @escaping @Sendable (JobContext) async throws -> Int
         ) async throws -> String {
             let steps = AttemptSteps(self, hasSteps: hasSteps || !finished.isEmpty) { isStopping }
@@ -52,7 +54,7 @@ struct AttemptStepsTests {
             do { outcome = Outcome(output: try await job(context), bytesMax: 100) } catch {
                 outcome = Outcome(error: error, of: job)
             }
-            return switch steps.end(outcome, after: interruption, timeout: .seconds(1)) {
+            return switch steps.end(outcome, after: interruption, timeout: .seconds(1), undoReason: undoReason) {
             case .succeeded(let output): output
             case .failed(let failure): "\(failure.kind.name) \(failure.code)"
             case .snoozed: "snoozed"
@@ -205,6 +207,64 @@ struct AttemptStepsTests {
         #expect(script.log.value == ["start a", "call b"])
     }
 
+    @Test("The error of a sibling does not interrupt an at-most-once step")
+    func shielded() async throws {
+        let script = Script()
+        let outcome = try await script.run { context in
+            try await withThrowingTaskGroup(of: Void.self) { group in
+                group.addTask {
+                    try await context.step("charge", isRepeatable: false) {
+                        script.log.update { $0.append("body") }
+                        try await script.log.wait(for: "the cancellation") { $0.contains("cancelled") }
+                        try Task.checkCancellation()
+                    }
+                }
+                try await script.log.wait(for: "the body") { $0.contains("body") }
+                group.cancelAll()
+                script.log.update { $0.append("cancelled") }
+            }
+            throw Broken()
+        }
+        #expect(outcome == "transient Broken")
+        #expect(script.log.value == ["start charge", "body", "cancelled", "record charge"])
+    }
+
+    @Test("An error is recorded when the handler goes on, and later attempts get it without the body")
+    func caught() async throws {
+        let first = Script()
+        _ = try await first.run { context in
+            await #expect(throws: Broken.self) { try await context.step("a") { () -> Int in throw Broken() } }
+            await #expect(throws: JobSnooze.self) {
+                try await context.step("b") { () -> Int in throw JobSnooze(for: .zero) }
+            }
+            return try await context.step("c") { 1 }
+        }
+        #expect(first.log.value == ["fail a", "record c"])
+
+        let later = Script(finished: [
+            "a": (.step, .failed(error: #"{"kind": "transient", "code": "c", "message": "m", "class": "Broken"}"#)),
+            "b": (.step, .failed(error: #"{"kind": "permanent", "code": "declined", "message": "m"}"#)),
+        ])
+        #expect(try await later.run { try await $0.step("a") { 1 } } == "permanent step.failed")
+        #expect(try await later.run { try await $0.step("b") { 1 } } == "permanent declined")
+        let outcome = try await later.run { context in
+            await #expect(throws: JobFailure.self) { try await context.step("b") { 1 } }
+            return try await context.step("b") { 2 }
+        }
+        #expect(outcome == "2")
+    }
+
+    @Test("A job that was cancelled in a wait can undo its steps, and cannot succeed")
+    func undoing() async throws {
+        let script = Script(finished: ["a": (.signal, .cancelled(reason: "stop"))])
+        #expect(try await script.run(undoReason: "stop") { try await $0.signal("a", as: Int.self) } == "cancelled")
+        let outcome = try await script.run(undoReason: "stop") { context in
+            await #expect(throws: JobCancellation.self) { try await context.signal("a", as: Int.self) }
+            return try await context.step("refund") { 1 }
+        }
+        #expect(outcome == "cancelled" && script.log.value.last == "record refund")
+    }
+
     @Test("A wait lets the steps beside it end, and all concurrent waits are registered")
     func concurrent() async throws {
         let script = Script()
@@ -271,13 +331,13 @@ struct AttemptStepsTests {
         let script = Script(answers: ["call a": .succeeded(output: "1")])
         let outcome = try await script.run(middleware: [Watcher()]) { context in
             try await context.call("a", Ship())
-            return try await context.call("b", Ship()) { ($0.key, $0.attemptsMax) = ("own", 3) }
+            return try await context.call("b", Ship()) { ($0.key, $0.attemptsMax, $0.priority) = ("own", 3, 0) }
         }
         #expect(outcome == "suspended")
         #expect(
             script.documents.withLock(\.self) == [
                 #"{"type":"shop.ship.v1","payload":{"count":1},"subject":"ada"}"#,
-                #"{"type":"shop.ship.v1","key":"own","payload":{"count":1},"max_attempts":3,"subject":"ada"}"#,
+                #"{"type":"shop.ship.v1","key":"own","payload":{"count":1},"max_attempts":3,"subject":"ada","priority":0}"#,
             ])
     }
 }

@@ -126,7 +126,7 @@ struct OrderTests {
             #expect(reply.outcome == "indeterminate")
             #expect(try await fleet.job("k")?.state == "indeterminate")
             try await fleet.addWorker([careful])
-            #expect(try await fleet.store.resolve(identity, as: .retry, reason: "it never left the house") == nil)
+            #expect(try await fleet.store.retry(identity) == "retried")
             let result = try await fleet.mailbox.wait(for: "the second result") { contents in
                 contents.results.contains { $0.outcome == "succeeded" }
             }

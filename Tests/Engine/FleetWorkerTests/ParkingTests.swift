@@ -117,7 +117,7 @@ struct ParkingTests {
             #expect(dead.key == "message" && dead.reason == "unknown-type")
             #expect(dead.explanation.hasPrefix("no worker of another release took it within 2 s"))
             let again = try #require(dead.original)
-            #expect(again.properties.headers[JobHeader.parkedAt] == nil, "a replay waits again")
+            #expect(again.properties.headers[JobHeader.parkedAt] == nil, "a retry waits again")
             #expect(try await fleet.mailbox.result(of: "stored").errorCode == "unknown-type")
         }
     }

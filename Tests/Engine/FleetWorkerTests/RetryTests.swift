@@ -168,31 +168,32 @@ struct RetryTests {
         }
     }
 
-    @Test("If a handler ignores cancellation, its job is settled, and its slot is free when the handler ends")
+    @Test("If a handler ignores cancellation, its worker reports it, and its retry starts only when it has ended")
     func stubborn() async throws {
         let (recorder, gate) = (Recorder(), Gate())
-        let narrow: @Sendable (inout WorkerConfiguration) -> Void = { $0.slotsDefault = 1 }
         let stubborn = Work.definition(recorder, timeout: .milliseconds(100)) { work, context in
-            if context.attempt == 1 { await gate.passIgnoringCancellation() }
+            if context.attempt == 1 {
+                await gate.passIgnoringCancellation()
+                try Task.checkCancellation()
+            }
             return work.text
         }
-        try await TestFleet.use(
-            dispatchers: 1, definitions: [stubborn], configure: narrow
-        ) { fleet in
+        try await TestFleet.use(dispatchers: 1, definitions: [stubborn]) { fleet in
+            defer { gate.open() }
             try await fleet.enqueue(Work("a"), key: "k")
             try await recorder.awaitRun(of: "k")
-            try await eventually("the job to be settled without its handler") {
-                try await fleet.job("k")?.errors.contains("timeout") == true
+            try await eventually("the worker to report the handler") {
+                try await fleet.store.workers().flatMap(\.notStopping) == ["test/k"]
             }
-            // The worker's only slot is in use, so the retry has to wait although it is due.
-            try await eventually("the retry to be staged") { try await fleet.job("k")?.state == "queued" }
+            #expect(try await fleet.job("k")?.state == "running")
             #expect(recorder.runs.count == 1)
             gate.open()
             let reply = try await fleet.mailbox.reply("k")
             #expect(reply.outcome == "succeeded")
             // On a busy machine a later attempt can run out of time too.
             #expect(recorder.runs.count >= 2 && reply.attempt == recorder.runs.count)
-            #expect(recorder.runs.allSatisfy { $0.end == .returned })
+            #expect(try await fleet.job("k")?.errors.contains("timeout") == true)
+            try await eventually("the report to end") { try await fleet.store.workers().flatMap(\.notStopping).isEmpty }
         }
     }
 

@@ -118,6 +118,19 @@ struct WorkerCoreTests {
         #expect(worker.at(29.8, .tick).end == .overrun(1))
     }
 
+    @Test("A job whose handler ignores its cancellation gets no outcome, and a drain still ends in time")
+    func notStopping() throws {
+        var worker = Worker()
+        let run = try #require(try worker.run(["k"]).first)
+        #expect(worker.at(1, .cancelled(run.identity, reason: "no")).cancelled.count == 1)
+        worker.at(2, .stop(immediately: false))
+        #expect(worker.core.running.notStopping(at: worker.began + .seconds(5.9)).isEmpty)
+        #expect(worker.core.running.notStopping(at: worker.began + .seconds(6)).count == 1)
+        #expect(worker.at(17.8, .tick).end == nil)
+        #expect(worker.core.running.active == 1)
+        #expect(worker.at(18, .tick).end == .timedOut)
+    }
+
     @Test("Handlers have the same time to end when the leader has ended the epoch")
     func overrunEnded() throws {
         var worker = Worker()
@@ -348,14 +361,17 @@ struct WorkerCoreTests {
         #expect(worker.core.publishing.total == 0)
     }
 
-    @Test("A job that runs too long is cancelled; if its handler ignores that, the job is settled without it")
+    @Test("A job that runs too long is cancelled; it is settled only when its handler has stopped")
     func expiry() throws {
         var worker = Worker()
         let run = try #require(try worker.run(["k"], remaining: .seconds(2)).first)
         #expect(worker.at(1.9, .tick).cancelled.isEmpty)
         #expect(worker.at(2.1, .tick).cancelled.count == 1)
-        #expect(worker.at(7, .tick).requests.allSatisfy { if case .complete = $0 { false } else { true } })
-        let settled = worker.at(7.3, .tick).requests
+        #expect(worker.at(7.3, .tick).requests.allSatisfy { if case .complete = $0 { false } else { true } })
+        #expect(worker.core.running.active == 1)
+        #expect(worker.core.running.notStopping(at: worker.began + .seconds(7.3)).count == 1)
+        let stopped = Outcome.failed(JobFailure(.transient, code: "cancelled", message: ""))
+        let settled = worker.at(7.5, .ended(run, stopped)).requests
         guard let complete = settled.first(where: { if case .complete = $0 { true } else { false } }),
             case .complete(let settledRuns) = complete
         else {

@@ -49,7 +49,7 @@ struct AlarmPageTests {
                 try await visitor.open("/problems", showing: "is indeterminate")
 
                 try await visitor.open("/messages", showing: "no-json")
-                try await visitor.act("Replay", "Published 1 message again")
+                try await visitor.act("Retry", "Published 1 message again")
                 try await eventually("it to return") { try await web.fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
                 try await visitor.open("/messages", showing: "no-json")
                 try await visitor.act("Drop", "Deleted 1 message")

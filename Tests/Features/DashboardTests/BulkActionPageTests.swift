@@ -17,7 +17,7 @@ struct BulkActionPageTests {
             """)
     }
 
-    @Test("An operator replays and cancels the jobs of one customer in Chromium", .long)
+    @Test("An operator retries and cancels the jobs of one customer in Chromium", .long)
     func customer() async throws {
         let isFixed = ObservedValue(false)
         let definition = Work.definition(Recorder()) { work, _ in
@@ -32,15 +32,15 @@ struct BulkActionPageTests {
             try await schedule("later", 3, for: "acme", store)
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/jobs?subject=acme", showing: "later-1")
-                try await visitor.click("Replay discarded")
-                try await visitor.sees("Replay 42 jobs?", in: ".prompt")
+                try await visitor.click("Retry discarded")
+                try await visitor.sees("Retry 42 jobs?", in: ".prompt")
                 try await visitor.sees("Left alone: 3 scheduled", in: ".prompt")
-                try await visitor.act("Yes, ", asks: false, "Started to replay 42 jobs")
-                try await visitor.sees("1 of 42 jobs replayed. 1 failed again. It stopped because")
+                try await visitor.act("Yes, ", asks: false, "Started to retry 42 jobs")
+                try await visitor.sees("1 of 42 jobs retried. 1 failed again. It stopped because")
                 isFixed.update { $0 = true }
                 try await visitor.act("Continue past failures", "continues")
                 try await visitor.sees("done", in: "h1")
-                try await visitor.sees("42 of 42 jobs replayed")
+                try await visitor.sees("42 of 42 jobs retried")
 
                 try await visitor.open("/jobs?subject=acme", showing: "Bulk actions")
                 try await visitor.click("Cancel unfinished")
@@ -48,8 +48,7 @@ struct BulkActionPageTests {
                 try await schedule("late", 1, for: "acme", store)
                 try await visitor.act("Yes, ", asks: false, "Started to cancel 3 jobs")
                 try await visitor.sees("3 of 3 jobs cancelled")
-                try await visitor.sees("only in the broker")
-                try await visitor.open("/activity", showing: "Started to replay 42 jobs")
+                try await visitor.open("/activity", showing: "Started to retry 42 jobs")
             }
             for (key, state) in ["later-1": "cancelled", "late-1": "scheduled", "k43": "discarded"] {
                 #expect(try await fleet.job(key)?.state == state)

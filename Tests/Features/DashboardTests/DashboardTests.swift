@@ -59,7 +59,7 @@ struct DashboardTests {
         }
     }
 
-    @Test("An operator reads the steps of a job, and resolves, replays and wakes it in Chromium", .long)
+    @Test("An operator reads the steps of a job, and resolves, retries and wakes it in Chromium", .long)
     func steps() async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             let store = web.fleet.store
@@ -78,8 +78,8 @@ struct DashboardTests {
                 try await visitor.sees("[7]", in: "[aria-label=Steps]")
 
                 try await visitor.open("/job?id=test/failed", showing: "Repeat steps")
-                try await visitor.fill("from", "b")
-                try await visitor.act("Replay from", "The job was replayed")
+                try await visitor.fill("repeat", "b")
+                try await visitor.act("Retry and repeat", "The job was retried")
                 #expect(try await web.fleet.job("failed")?.summary.steps.map(\.name) == ["a"])
 
                 try await visitor.open("/jobs?state=sleeping", showing: "asleep")
@@ -203,7 +203,7 @@ struct DashboardTests {
             visitor.value("$('[href*=script]').getAttribute('href')"), showing: "It was discarded after 1 of 5")
         try await visitor.value(
             "$('details').open = true, $('textarea').value = $('textarea').value.replace('fail', '')")
-        try await visitor.act("Replay with", "with a new payload")
+        try await visitor.act("Retry with", "with a new payload")
         try await visitor.sees("It succeeded")
         let fixed = try #require(try await fleet.job(Self.hostile))
         #expect(try RawJSON(fixed.payload)["text"]?.string == Self.hostile)
@@ -214,7 +214,7 @@ struct DashboardTests {
                 == "1000004")
         try await visitor.act("Drop", "removed from the failures")
         try await visitor.fill("patch", #"{"text": "small"}"#)
-        try await visitor.act("Replay with", "with a new payload")
+        try await visitor.act("Retry with", "with a new payload")
         try await visitor.sees("It succeeded")
 
         try await fleet.enqueue([Job(type: Work.type, key: "no-json", payload: Array(Self.hostile.utf8))])
@@ -226,19 +226,19 @@ struct DashboardTests {
     private func failures(_ visitor: Visitor, _ fleet: TestFleet, _ isFixed: ObservedValue<Bool>) async throws {
         try await run(fleet, "fail", (1...10).map { "group-\($0)" })
         try await visitor.open("/failures", showing: "broken")
-        try await visitor.click("Replay")
-        try await visitor.sees("Replay 10 jobs?", in: ".prompt")
+        try await visitor.click("Retry")
+        try await visitor.sees("Retry 10 jobs?", in: ".prompt")
         try await visitor.sees("broken", in: ".prompt")
         isFixed.update { $0 = true }
         try await visitor.value("$('.prompt [name=limit]').value = 7")
-        try await visitor.act("Yes, ", asks: false, "Started to replay 7 jobs")
+        try await visitor.act("Yes, ", asks: false, "Started to retry 7 jobs")
         try await visitor.sees("done", in: "h1")
         // Without a worker, the first wave cannot end.
         try await fleet.stopFirstWorker()
         try await visitor.open("/failures", showing: "broken")
-        try await visitor.act("Replay", "Started to replay 3 jobs")
+        try await visitor.act("Retry", "Started to retry 3 jobs")
         try await visitor.sees("Wave 1 waits for 1 job")
-        try await visitor.act("Stop", asks: false, "Stopped. 1 of 3 jobs replayed")
+        try await visitor.act("Stop", asks: false, "Stopped. 1 of 3 jobs retried")
         try await visitor.open("/failures", showing: "broken")
         try await visitor.open(
             visitor.value("$('main [href^=\"/failure?\"]').getAttribute('href')"), showing: "Drop all")
@@ -367,7 +367,7 @@ struct DashboardTests {
             let (store, anybody) = (web.fleet.store, FormClient(http: web.http, site: web.url))
             try await run(web.fleet, "fail secret", (1...7).map { "k\($0)" })
             let group = try await store.discardedGroups()[0].name
-            let id = try await store.addBulkAction(.replay, on: JobFilter(cause: group), by: "ada", within: testTimeout)
+            let id = try await store.addBulkAction(.retry, on: JobFilter(cause: group), by: "ada", within: testTimeout)
             let confirmed = "verb=start+bulk+action&id=\(id)"
 
             let (secret, pull) = try await (web.addToken("bo", "view"), web.addToken("robot", "enqueue:test"))
@@ -406,13 +406,13 @@ struct DashboardTests {
             }
             #expect(try await owner.get("/action?\(confirmed)").status == 303)
             #expect(try await owner.get("/jobs?after=nonsense").status == 400)
-            #expect(try await owner.get("/bulk?id=\(id)").text.contains("Yes, replay 7 jobs"))
+            #expect(try await owner.get("/bulk?id=\(id)").text.contains("Yes, retry 7 jobs"))
             #expect(try await store.actions(atMost: 1).isEmpty)
 
             isFixed.update { $0 = true }
             #expect(try await owner.post("/action", confirmed).status == 303)
             try web.servers[0].process.signal(SIGKILL)
-            try await eventually("the replay to end") { try await store.bulkAction(id)?.state == .done }
+            try await eventually("the retry to end") { try await store.bulkAction(id)?.state == .done }
             #expect(try await store.discardedGroups().isEmpty)
             try web.servers[1].process.signal(SIGTERM)
             #expect(await web.servers[1].process.exitStatus(within: testTimeout) == .exited(0))

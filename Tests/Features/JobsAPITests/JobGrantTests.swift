@@ -203,12 +203,12 @@ struct JobGrantTests {
             #expect(try await viewer("GET", "/v1/jobs?subject=secret").json["jobs"] == .array([]))
             #expect(try await user("GET", "/v1/jobs?subject=s").text.contains(#""total":0"#))
             #expect(try await owner("GET", "/v1/jobs?subject=s").text.contains(#""total":1"#))
-            let patched = try await viewer("POST", "/v1/jobs/test/k/replay", #"{"patch": {"text": "a"}}"#)
+            let patched = try await viewer("POST", "/v1/jobs/test/k/retry", #"{"patch": {"text": "a"}}"#)
             #expect(patched.isProblem(403, "enqueue:test.work.v1"), "\(patched)")
-            let replayed = try await viewer("POST", "/v1/jobs/test/k/replay", "{}")
-            #expect(replayed.status == 200 && !replayed.text.contains("secret"), "\(replayed)")
+            let retried = try await viewer("POST", "/v1/jobs/test/k/retry", "{}")
+            #expect(retried.status == 200 && !retried.text.contains("secret"), "\(retried)")
             #expect(
-                try await web.fleet.store.actions(atMost: 5).map(\.outcome) == ["The job was replayed.", "Refused."])
+                try await web.fleet.store.actions(atMost: 5).map(\.outcome) == ["The job was retried.", "Refused."])
         }
     }
 

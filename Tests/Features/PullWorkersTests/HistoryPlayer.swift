@@ -173,7 +173,7 @@ struct HistoryPlayer {
         let interruption = try await store.cancelledJobs(owner).first.map { Interruption.cancelled($0.reason) }
         var random = SystemRandomNumberGenerator()
         let settlement = Settlement(
-            outcome.after(interruption, timeout: .zero, suspension: nil, unfinished: unfinished),
+            outcome.after(interruption, timeout: .zero, suspension: nil, unfinished: unfinished, undoReason: nil),
             attempt: owned.attempt, attemptsMax: owned.attemptsMax,
             policy: RetryPolicy(), using: &random)
         _ = try await pull.ledger.complete(key, owned, settlement)

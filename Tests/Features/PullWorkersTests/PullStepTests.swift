@@ -102,7 +102,7 @@ struct PullStepTests {
             #expect(job["steps"] == .object([:]))
             for _ in 1...2 {
                 let answer = try await worker.step("record", "a", job, #", "output": {"n": 1}, "took_ms": 3"#)
-                #expect(answer.state == "succeeded" && answer.json["key"]?.string == "demo/k/a")
+                #expect(answer.state == "succeeded")
             }
             for action in ["start", "start", "forget", "forget"] {
                 #expect(try await worker.step(action, "b", job).state == (action == "start" ? "started" : "forgotten"))

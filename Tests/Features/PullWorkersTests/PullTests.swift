@@ -60,7 +60,7 @@ struct PullTests {
             #expect(try await end("fail", #", "message": "m""#) == "1 retrying")
             #expect(try await end("fail", #", "message": "m\u0000", "code": "last""#) == "2 discarded")
             #expect(try await mailbox.reply("k").errorCode == "last")
-            try await pull.fleet.place.withPool { try await $0.script("select gaia.replay('demo', 'k')") }
+            try await pull.fleet.place.withPool { try await $0.script("select gaia.retry('demo', 'k')") }
             #expect(try await end("fail", #", "message": "m", "kind": "unsafe""#) == "1 indeterminate")
             try await pull.enqueue("p")
             #expect(try await end("fail", #", "message": "m", "kind": "permanent""#) == "1 discarded")
@@ -182,7 +182,23 @@ struct PullTests {
             return watch.expired([claim], at: start + .seconds(second)).map(\.1.code)
         }
         let steps: [(Int, Int64)] = [(0, 0), (2, 0), (4, 1), (90, 1), (91, 1), (92, 1), (100, 2)]
-        #expect(steps.map(check) == [[], [], [], [], [], ["timeout"], ["deadline"]])
+        #expect(steps.map(check) == [[], [], [], [], [], ["timeout"], []])
+    }
+
+    @Test("After its deadline, a claim ends only when its worker has been silent about it for 10 s")
+    func lateClaim() {
+        func end(lastReport: Int) -> Int? {
+            var watch = ClaimWatch()
+            let start = ContinuousClock.now
+            return (0...100).first { second in
+                let claim = TimedClaim(
+                    id: ClaimID(JobIdentity(subsystem: "s", key: "k"), token: 1),
+                    owner: WorkerEpoch(worker: 1, epoch: 1), reportedAt: "\(min(second, lastReport))",
+                    limit: .seconds(600), deadline: .seconds(20))
+                return watch.expired([claim], at: start + .seconds(second)).map(\.1.code) == ["deadline"]
+            }
+        }
+        #expect([end(lastReport: 0), end(lastReport: 50), end(lastReport: 100)] == [30, 60, nil])
     }
 
     @Test("A subsystem has one kind of worker at a time, and a switch in either direction loses no job", .long)

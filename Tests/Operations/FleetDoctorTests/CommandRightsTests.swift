@@ -218,7 +218,7 @@ private struct Bench {
         case "RUN": return try await waitingRun(isCancelled: command.hasPrefix("gaia run retry"))
         case "ACTION":
             return try await fleet.store.addBulkAction(
-                .cancel, on: JobFilter(key: waitingJob()), by: "test", within: testTimeout)
+                .drop, on: JobFilter(key: discardedJob()), by: "test", within: testTimeout)
         case "MESSAGE": return try await deadMessage()
         default: return word
         }
@@ -245,7 +245,7 @@ private struct Bench {
         return job.key
     }
 
-    /// Creates a job that is discarded and succeeds if it is replayed.
+    /// Creates a job that is discarded and succeeds if it is retried.
     private func discardedJob() async throws -> String {
         let key = "discarded-\(UUID().uuidString)"
         answer.update { $0 = 404 }

@@ -37,6 +37,14 @@ struct AlarmTests {
         expect(found, .bad, "Jobs wait in the backlog of api, but no live worker runs api.new.v1.", "start a worker")
     }
 
+    @Test("A handler that does not stop has an alarm that names its job and its worker")
+    func notStopping() {
+        var stuck = worker()
+        stuck.notStopping = ["api/k"]
+        let found = alarms(snapshot(ledger([stuck])))
+        expect(found, .warning, "The handler of api/k does not stop on w.", "gaia job explain api/k")
+    }
+
     @Test("500 remote workers follow the Swift workers, and their silence is one warning")
     func sessions() {
         func fleet(leaseSeconds: Double) -> FleetSnapshot {

@@ -94,15 +94,15 @@ struct DeadTests {
                 #expect(
                     explained.status == .exited(0) && explained.output.contains("dead-lettered"), "\(explained.output)")
             }
-            #expect(try await gaia(fleet, "replay", "large", "--canary", "0").status == 0)
-            let replayed = try await fleet.place.take(1, from: FleetBroker.unroutableQueue)[0]
-            #expect(replayed.properties.headers["h"] != nil && replayed.properties.headers["x-death"] == nil)
+            #expect(try await gaia(fleet, "retry", "large", "--canary", "0").status == 0)
+            let retried = try await fleet.place.take(1, from: FleetBroker.unroutableQueue)[0]
+            #expect(retried.properties.headers["h"] != nil && retried.properties.headers["x-death"] == nil)
             for key in ["nul", "plain"] { #expect(try await gaia(fleet, "drop", key, "--yes").status == 0) }
             #expect(try await groups(fleet).isEmpty)
         }
     }
 
-    @Test("A replay of a group starts with one job, and stops if it fails again", .long)
+    @Test("A retry of a group starts with one job, and stops if it fails again", .long)
     func canaries() async throws {
         let status = ObservedValue(404)
         try await use(answer: { _ in status.value }) { fleet, target in
@@ -116,27 +116,28 @@ struct DeadTests {
             #expect(items.count == 10 && items.allSatisfy { $0.at != nil && $0.worker == "worker" && $0.attempt == 1 })
 
             for options in [["--canary", "2"], ["--payload", "{}"]] {
-                #expect(try await gaia(fleet, "replay", group.group, options[0], options[1]).status == 64)
+                #expect(try await gaia(fleet, "retry", group.group, options[0], options[1]).status == 64)
             }
-            #expect(try await gaia(fleet, "replay", group.group, "--patch", #"{"url":5}"#).status == 65)
-            #expect(try await gaia(fleet, "replay", group.group, "--from", "unknown").status == 66)
-            let stopped = try await gaia(fleet, "replay", group.group)
+            #expect(try await gaia(fleet, "retry", group.group, "--patch", #"{"url":5}"#).status == 64)
+            #expect(try await gaia(fleet, "retry", group.group, "--repeat", "a").status == 64)
+            #expect(try await gaia(fleet, "retry", group.group, "--dry-run").output.contains("Retry 10 jobs"))
+            let stopped = try await gaia(fleet, "retry", group.group)
             #expect(stopped.status == 1 && stopped.output.contains("failed again"))
             #expect(target.requests.count == 11, "the first wave and no more")
             #expect(try await groups(fleet).map(\.count) == [10])
 
             status.update { $0 = 200 }
-            let repaired = try await gaia(fleet, "replay", group.group, "--patch", #"{"method":"PUT"}"#)
-            #expect(repaired.status == 0 && repaired.output.contains("10 jobs replayed"))
+            let repaired = try await gaia(fleet, "retry", group.group, "--patch", #"{"method":"PUT"}"#)
+            #expect(repaired.status == 0 && repaired.output.contains("10 jobs retried"))
             try await fleet.mailbox.wait(for: "all to succeed") { contents in
                 Set(contents.results.filter { $0.outcome == "succeeded" }.compactMap(\.key)) == Set(keys)
             }
             #expect(try await groups(fleet).isEmpty)
             #expect(target.requests.count == 21)
             for key in keys { #expect(try await fleet.job(key)?.payload.contains(#""method":"PUT""#) == true) }
-            // A second replay finds no jobs.
-            #expect(try await gaia(fleet, "replay", group.group).status == 66)
-            #expect(try await gaia(fleet, "replay", "k-1").status == 66)
+            // A second retry finds no jobs.
+            #expect(try await gaia(fleet, "retry", group.group).status == 66)
+            #expect(try await gaia(fleet, "retry", "k-1").status == 66)
             #expect(target.requests.count == 21)
         }
     }
@@ -157,23 +158,24 @@ struct DeadTests {
         }
     }
 
-    @Test("A payload can be changed for the replay, and is checked by its type")
+    @Test("A payload can be changed for the retry, and is checked by its type")
     func changed() async throws {
         try await use(answer: { $0.number == 1 ? 404 : 200 }) { fleet, target in
             try await fleet.enqueue([call(target, "k")])
             #expect(try await fleet.mailbox.reply("k").outcome == "discarded")
             for (option, value, code, words) in [
-                ("--patch", #"{"url":5}"#, Int32(65), "gaia types api.request.v1"),
+                ("--patch", #"{"url":5}"#, Int32(64), "url"),
                 ("--patch", "[]", 64, "JSON object"),
-                ("--payload", "nonsense", 64, "--payload"), ("--payload", "{}", 65, "'url'"),
+                ("--payload", "nonsense", 64, "--payload"), ("--payload", "{}", 64, "'url'"),
             ] {
-                let refused = try await gaia(fleet, "replay", "api/k", option, value)
+                let refused = try await gaia(fleet, "retry", "api/k", option, value)
                 #expect(refused.status == code && refused.output.contains(words), "\(refused.output)")
             }
-            let taken = try await gaia(fleet, "replay", "api/k", "--patch", #"{"method":"PUT"}"#)
+            let taken = try await gaia(fleet, "retry", "api/k", "--patch", #"{"method":"PUT"}"#)
             #expect(taken.status == 0, "\(taken.output)")
+            try await eventually("the job to succeed") { try await fleet.job("k")?.state == "succeeded" }
             let job = try #require(try await fleet.job("k"))
-            #expect(job.state == "succeeded" && job.payload.contains(#""method":"PUT""#))
+            #expect(job.payload.contains(#""method":"PUT""#))
         }
     }
 
@@ -203,12 +205,12 @@ struct DeadTests {
             #expect(Set(found.map(\.cause)) == ["invalid-json", "unroutable", "poison"])
             func name(_ cause: String) throws -> String { try #require(found.first { $0.cause == cause }).group }
 
-            let again = try await gaia(fleet, "replay", try name("poison"))
+            let again = try await gaia(fleet, "retry", try name("poison"))
             #expect(again.status == 0, "\(again.output)")
             #expect(try await fleet.mailbox.reply("poisoned").outcome == "succeeded")
-            let nowhere = try await gaia(fleet, "replay", "lost")
+            let nowhere = try await gaia(fleet, "retry", "lost")
             #expect(nowhere.status == 1 && nowhere.output.contains("dead-lettered again"), "\(nowhere.output)")
-            let flawed = try await gaia(fleet, "replay", try name("invalid-json"))
+            let flawed = try await gaia(fleet, "retry", try name("invalid-json"))
             #expect(flawed.status == 1 && flawed.output.contains("dead-lettered again"), "\(flawed.output)")
 
             let preview = try await gaia(fleet, "drop", "flawed")

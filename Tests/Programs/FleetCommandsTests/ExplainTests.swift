@@ -72,7 +72,7 @@ struct ExplainTests {
             try await fleet.enqueue(Work("off"), key: "off")
             for (key, cause, words) in [
                 ("good", "succeeded", "in attempt 1"),
-                ("fail", "discarded", "gaia dead replay test/fail"),
+                ("fail", "discarded", "gaia job retry test/fail"),
                 ("doubt", "indeterminate", "gaia job resolve test/doubt"), ("off", "cancelled", "the bell rang"),
             ] {
                 _ = try await fleet.mailbox.reply(key)
@@ -159,12 +159,16 @@ struct ExplainTests {
             try await eventually("progress to be written") { try await fleet.job("deaf")?.progress != nil }
             let busy = try await explain(fleet, "deaf")
             #expect(busy.cause == "running" && busy.sentence.contains("25 % done (a quarter)"), "\(busy)")
-            // The worker gives up on a cancelled handler after a few seconds. It reads only recent requests, so with an
+            // The worker reports a cancelled handler after a few seconds. It reads only recent requests, so with an
             // old one the job stays as it is, however long the command takes.
             try await fleet.store.pool.script(
                 "insert into gaia.cancellation values ('test', 'deaf', now() - interval '1 hour', 'enough')")
             let told = try await explain(fleet, "deaf")
             #expect(told.cause == "cancelling" && told.sentence.contains("enough"), "\(told)")
+            try await fleet.store.pool.script("update gaia.cancellation set requested_at = now()")
+            try await eventually("the handler to be reported") {
+                try await explain(fleet, "deaf").cause == "not-stopping"
+            }
             gate.open()
             for key in ["first", "second"] { _ = try await fleet.mailbox.reply(key) }
         }

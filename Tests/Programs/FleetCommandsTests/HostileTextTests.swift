@@ -34,7 +34,7 @@ struct HostileTextTests {
         } + [
             ["dead", "list"], ["dead", "list", "--json"], ["dead", "show", key("failed")],
             ["dead", "show", key("failed"), "--json"], ["dead", "show", key("bad")],
-            ["dead", "show", key("bad"), "--json"], ["dead", "replay", key("failed"), "--within", "5s"],
+            ["dead", "show", key("bad"), "--json"], ["dead", "retry", key("failed"), "--within", "5s"],
             ["status"], ["status", "--json"], ["top", "--once"], ["lock", "list"], ["lock", "list", "--json"],
             ["limit", "list"], ["limit", "list", "--json"], ["pause"], ["pause", "--json"],
             ["enqueue", "--type", "test.work.v1", "--payload", #"{"text":"fail"}"#, "--wait"],

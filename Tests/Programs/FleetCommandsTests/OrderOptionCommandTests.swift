@@ -31,8 +31,9 @@ struct OrderOptionCommandTests {
             #expect(try await gaia(fleet, one + options, status: 1).contains(Self.advice))
 
             try await fleet.store.setMode(.fair, of: "test")
-            try await gaia(fleet, cron + options)
-            #expect(try await gaia(fleet, ["cron", "show", "n", "--json"]).contains("debounce_max_ms"))
+            try await gaia(fleet, cron + options, status: 64)
+            try await gaia(fleet, cron + Array(options.dropLast(2)))
+            #expect(try await gaia(fleet, ["cron", "show", "n", "--json"]).contains("group_failure"))
             #expect(try await gaia(fleet, one + options + ["--wait"]).contains("succeeded"))
             let shown = try await gaia(fleet, ["job", "show", "one"])
             #expect(shown.contains("g (on failure: skip)") && shown.contains("1ms, at most 10ms"), "\(shown)")

@@ -37,9 +37,9 @@ struct PastedAdviceTests {
             "a\necho b", "%s\u{1B}[8m'\u{202E}1", "-\u{9B}",
         ] {
             let isDashed = value.hasPrefix("-")
-            let option: PrintableText = "\(shell: "gaia replay --from \(value)")"
+            let option: PrintableText = "\(shell: "gaia retry --from \(value)")"
             commands.append(
-                (option.description, isDashed ? ["replay", "--from=\(value)"] : ["replay", "--from", value]))
+                (option.description, isDashed ? ["retry", "--from=\(value)"] : ["retry", "--from", value]))
             let argument: PrintableText = "\(shell: "gaia signal \(value) NAME --payload JSON")"
             let words = isDashed ? ["--payload", "JSON", "--", value, "NAME"] : [value, "NAME", "--payload", "JSON"]
             commands.append((argument.description, ["signal"] + words))
@@ -59,17 +59,18 @@ struct PastedAdviceTests {
 
             // The command that prints the advice, the job's key, and the arguments that the advice must have.
             let cases: [([String], String, [String])] = [
-                (["explain"], "plain", ["dead", "replay", "JOB"]),
-                (["explain"], "steps", ["job", "replay", "JOB"]),
+                (["explain"], "plain", ["job", "retry", "JOB"]),
+                (["explain"], "steps", ["job", "retry", "JOB"]),
                 (["explain"], "asleep", ["job", "run-now", "JOB"]),
-                (["explain"], "open", ["job", "signal", "JOB", "--payload", "JSON", "--", name]),
+                (["explain"], "open", ["job", "signal", "JOB", "--", name]),
                 (
                     ["explain"], "unsure",
                     ["job", "resolve", "JOB", "--step=\(name)", "--as", "succeeded"]
                 ),
+                (["explain"], "unsure", ["job", "retry", "JOB", "--repeat=\(name)", "--yes"]),
                 (
-                    ["resolve", "--as", "retry"], "unsure",
-                    ["job", "resolve", "JOB", "--step=\(name)", "--as", "retry"]
+                    ["resolve", "--as", "succeeded"], "unsure",
+                    ["job", "resolve", "JOB", "--step=\(name)", "--as", "succeeded"]
                 ),
                 (["run-now"], "open", ["job", "signal", "JOB", "--", name]),
             ]

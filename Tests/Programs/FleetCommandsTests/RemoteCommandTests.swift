@@ -68,7 +68,7 @@ struct RemoteCommandTests {
 
             let actions = try await web.fleet.store.actions(atMost: 100).reversed()
             let overHTTP = [
-                "cancel test/later", "replay test/failed", "pause test", "set limit api.host.*", "close limit mail",
+                "cancel test/later", "retry test/failed", "pause test", "set limit api.host.*", "close limit mail",
                 "set schedule a/b", "pause schedule a/b", "resume test", "resume test", "run schedule a/b",
                 "remove schedule a/b", "open limit mail", "remove limit api.host.*",
             ]
@@ -100,8 +100,8 @@ struct RemoteCommandTests {
         try await remote("job cancel test/later")
         try await fleet.enqueue(["failed", "dropped"].map { try Job(Work("fail"), key: $0, replyTo: "reply") })
         for key in ["failed", "dropped"] { #expect(try await fleet.mailbox.reply(key).outcome == "discarded") }
-        try await remote(#"dead replay test/failed --patch {"text":"fixed"}"#)
-        try await eventually("the replay to succeed") { try await fleet.job("failed")?.state == "succeeded" }
+        try await remote(#"dead retry test/failed --patch {"text":"fixed"}"#)
+        try await eventually("the retry to succeed") { try await fleet.job("failed")?.state == "succeeded" }
     }
 
     @Test("The only cause is listed with all its subgroups, and commands that cannot act on it say why", .long)

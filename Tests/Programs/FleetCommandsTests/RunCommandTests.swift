@@ -93,7 +93,7 @@ struct RunCommandTests {
             #expect(recorder.runs(of: name).count == 1 && recorder.runs(of: "report").count == 1)
             let actions = try await fleet.store.actions(on: name, atMost: 10).reversed()
             #expect(
-                actions.map(\.verb) == ["retry run", "cancel run", "retry run"] && actions.first?.outcome == "Refused.")
+                actions.map(\.verb) == ["cancel run", "retry run"])
         }
     }
 

@@ -19,7 +19,7 @@ struct StepCommandTests {
         }
     }
 
-    @Test("An operator sees, resolves, replays and wakes jobs with steps", .long, arguments: [false, true])
+    @Test("An operator sees, resolves, retries and wakes jobs with steps", .long, arguments: [false, true])
     func operate(overHTTP: Bool) async throws {
         try await HTTPFleet.use(workers: 0) { web in
             let store = web.fleet.store
@@ -38,13 +38,16 @@ struct StepCommandTests {
             try await gaia("job steps unsure --step load", saying: large)
             try await gaia("job steps unsure --step none", status: 66)
             try await gaia("job explain unsure", saying: "gaia job resolve test/unsure --step charge")
-            try await gaia("job resolve unsure --as retry", status: 65, saying: "--step charge")
+            try await gaia("job resolve unsure --as succeeded", status: 65, saying: "--step charge")
             try await gaia("job resolve unsure --step charge --as succeeded --output [7]", saying: "the job goes on")
             try await gaia("job steps unsure", saying: "step 'charge' succeeded", ": [7]")
 
-            try await gaia("job explain failed", saying: "step 'b' succeeded: 42", "--from")
-            try await gaia("job replay failed --from c", status: 65, saying: "'a', 'b'")
-            try await gaia("job replay failed --from b")
+            try await gaia("job explain failed", saying: "step 'b' succeeded: 42", "gaia job retry test/failed")
+            try await gaia("job retry failed --repeat c", status: 65, saying: "'c'")
+            try await gaia("job retry failed --dry-run", saying: "Runs again: 1 job", "Keeps: 2 steps")
+            try await gaia("job retry failed --repeat b", status: 65, saying: "Repeats: 1 step (b)", "--yes")
+            try await gaia("job retry failed --repeat b --yes")
+            try await gaia("job retry failed", status: 65, saying: "cannot be retried")
             #expect(try await web.fleet.job("failed")?.summary.steps.map(\.name) == ["a"])
 
             try await gaia("job list --state sleeping", saying: "test/asleep")
@@ -72,7 +75,7 @@ struct StepCommandTests {
                 let output = try await gaia(line, saying: "load")
                 #expect(!output.contains("secret"), "\(output)")
             }
-            try await gaia("job resolve k --as retry", status: 78, saying: "operate")
+            try await gaia("job resolve k --as discarded", status: 78, saying: "operate")
         }
     }
 }

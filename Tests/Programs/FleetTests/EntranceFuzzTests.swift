@@ -239,7 +239,7 @@ struct EntranceFuzzTests {
             ["type", "jsonb", "key", "interval", "text", "text", "text", "integer", "interval", "backoff", "integer"]
         ),
         ("enqueue", ["type", "jsonb", "key"]), ("enqueue", ["type", "jsonb", "key", "interval"]),
-        ("cancel", ["subsystem", "key", "text"]), ("replay", ["subsystem", "key", "text"]),
+        ("cancel", ["subsystem", "key", "text"]), ("retry", ["subsystem", "key", "text"]),
         ("resolve", ["subsystem", "key", "decision", "text", "text"]),
         ("limit_set", ["text", "float8", "float8", "integer"]), ("limit_close", ["text", "interval", "text"]),
         ("limit_open", ["text"]), ("limit_remove", ["text"]), ("lock_try", ["text", "text", "interval"]),

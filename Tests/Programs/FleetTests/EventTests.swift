@@ -16,7 +16,7 @@ struct EventTests {
         }
     }
 
-    @Test("Each event and each result of a Swift worker has its own id and a time, also after a replay")
+    @Test("Each event and each result of a Swift worker has its own id and a time, also after a retry")
     func swiftWorker() async throws {
         let (firstSeen, gate) = (Gate(), Gate())
         let failing = JobDefinition(Work.self) { (_: Work, context: JobContext) async throws -> Void in
@@ -34,7 +34,7 @@ struct EventTests {
             try await fleet.mailbox.wait(for: "more progress") { $0.events.count >= 2 }
             gate.open()
             #expect(try await fleet.mailbox.result(of: "k").errorCode == "a\u{FFFD}")
-            try await fleet.store.pool.script("select gaia.replay('test', 'k')")
+            try await fleet.store.pool.script("select gaia.retry('test', 'k')")
             for _ in 1...2 { try await fleet.enqueue(Work(number: -1), key: "invalid") }
             let contents = try await fleet.mailbox.wait(for: "both ends, and both rejections") { contents in
                 Set(contents.results.map(\.id)).count == 2

@@ -155,7 +155,7 @@ struct FairModeTests {
         }
     }
 
-    @Test("A failed job blocks its group until it is replayed, and no other group")
+    @Test("A failed job blocks its group until it is retried, and no other group")
     func failures() async throws {
         try await withFleet { fleet in
             let (blocks, skips) = (JobGroup("b"), JobGroup("s", onFailure: .skip))
@@ -166,7 +166,7 @@ struct FairModeTests {
             try await fleet.mailbox.reply("s2")
             try await fleet.awaitBacklog(1, where: "state = 'blocked'")
             #expect(!keys.contains("b2"))
-            _ = try await fleet.store.replay([(identity("b1"), nil)])
+            _ = try await fleet.store.retry(identity("b1"))
             try await fleet.mailbox.reply("b2")
             #expect(keys.filter { $0.hasPrefix("b") } == ["b1", "b1", "b2"])
         }

@@ -166,7 +166,7 @@ struct SecretTests {
             }
             for (body, status) in [(#"{"patch":{"text":"b"}}"#, 403), ("{}", 200)] {
                 let answer = try await web.http.send(
-                    "POST", "\(web.url)/v1/jobs/test/k/replay", body: body, authorization: "Bearer \(token)")
+                    "POST", "\(web.url)/v1/jobs/test/k/retry", body: body, authorization: "Bearer \(token)")
                 #expect(answer.status == status && !answer.text.contains("hunter2"), "\(answer)")
             }
             #expect(try await web.fleet.job("k")?.payload.contains("hunter2") == true)

@@ -49,7 +49,7 @@ extension FleetStore {
                 """
                 begin;
                 select gaia.enqueue('test.do.v1', '{}', 'k'), gaia.enqueue_after('["test/old"]', 'test.do.v1', '{}', 'later');
-                select gaia.cancel('test', 'old'), gaia.replay('test', 'failed'), gaia.resolve('test', 'unsafe', 'retry');
+                select gaia.cancel('test', 'old'), gaia.retry('test', 'failed'), gaia.retry('test', 'unsafe');
                 select gaia.limit_open('old'), gaia.limit_remove('old'), gaia.signal('test/k', 'go');
                 select gaia.lock_check('k', gaia.lock_try('k', 'shop', '1 hour')), gaia.limit_set('k', 5), gaia.limit_close('k', '1 hour');
                 select \(call)

@@ -30,7 +30,7 @@ struct HTTPAPIContractTests {
                 ("/v1/jobs/{subsystem}/{key}", "delete", ["200", "202", "404", "409", "500"]),
                 ("/v1/jobs", "get", ["200", "500"]), ("/v1/job-records", "get", ["200", "500"]),
                 ("/v1/job-explanations", "get", ["200", "404", "500"]),
-                ("/v1/jobs/{subsystem}/{key}/replay", "post", ["200", "404", "409", "415", "422", "500"]),
+                ("/v1/jobs/{subsystem}/{key}/retry", "post", ["200", "404", "409", "415", "422", "500"]),
                 ("/v1/jobs/{subsystem}/{job}/signals", "post", ["200", "202", "404", "409", "415", "422", "500"]),
                 ("/v1/bulk-actions/{id}/start", "post", ["200", "404", "409", "415", "422", "500"]),
                 ("/v1/schedules", "get", ["200", "500"]),

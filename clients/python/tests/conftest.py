@@ -1,15 +1,11 @@
 """A real fleet with a virtual host and a database of its own. Each test gets its own subsystem."""
 
 import os
-import secrets
 from collections.abc import Iterator
 from pathlib import Path
-from urllib.parse import urlsplit
 
-import psycopg
 import pytest
-import urllib3
-from rig import Processes, Rig, Servers
+from rig import Rig, Servers, private_servers
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -23,30 +19,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.fixture(scope="session")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
-    name = f"python_{secrets.token_hex(6)}"
-    broker, database = urlsplit(os.environ["GAIA_TEST_AMQP_URL"]), urlsplit(os.environ["GAIA_TEST_DATABASE_URL"])
-
-    def manage(method: str, path: str, body: object = None) -> None:
-        headers = urllib3.make_headers(basic_auth=f"{broker.username}:{broker.password}")
-        url = f"{os.environ['GAIA_TEST_MANAGEMENT_URL']}/api/{path}"
-        assert urllib3.request(method, url, json=body, headers=headers, timeout=120).status < 300
-
-    def execute(statement: str) -> None:
-        with psycopg.connect(database.geturl(), autocommit=True) as connection:
-            connection.execute(statement.encode())
-
-    manage("PUT", f"vhosts/{name}", {})
-    execute(f"create database {name}")
-    processes = Processes(tmp_path_factory.mktemp("servers"))
-    try:
-        manage("PUT", f"permissions/{name}/{broker.username}", {"configure": ".*", "write": ".*", "read": ".*"})
-        servers = Servers(processes, broker._replace(path=f"/{name}").geturl(), database._replace(path=f"/{name}").geturl())
-        with servers.connection:
-            yield servers
-    finally:
-        processes.kill()
-        manage("DELETE", f"vhosts/{name}")
-        execute(f"drop database {name} with (force)")
+    with private_servers(tmp_path_factory.mktemp("servers")) as servers:
+        yield servers
 
 
 @pytest.fixture

@@ -8,11 +8,13 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import urlsplit
 
 import psycopg
+import urllib3
 
 from gaia_fleet import Fleet, Handle
 
@@ -74,10 +76,10 @@ class Processes:
 
 
 class Servers:
-    def __init__(self, processes: Processes, amqp_url: str, database_url: str) -> None:
+    def __init__(self, processes: Processes, amqp_url: str, database_url: str, **settings: str) -> None:
         self.program, self.database_url = os.environ["GAIA_TEST_BINARY"], database_url
         self.plain = {name: value for name, value in os.environ.items() if not name.startswith("GAIA_")}
-        self.environment = self.plain | {"GAIA_AMQP_URL": amqp_url, "GAIA_DATABASE_URL": database_url}
+        self.environment = self.plain | {"GAIA_AMQP_URL": amqp_url, "GAIA_DATABASE_URL": database_url} | settings
         self.gaia("migrate")
         self.connection = psycopg.connect(database_url, autocommit=True)
         self.gaia("topology", "apply")
@@ -100,6 +102,36 @@ class Servers:
         until(lambda: is_listening(port) or process.poll() is not None)
         assert process.poll() is None, processes.log(process)
         return process
+
+
+@contextlib.contextmanager
+def private_servers(folder: Path, **settings: str) -> Iterator[Servers]:
+    """A dispatcher and a `gaia web`, with a virtual host and a database of their own."""
+    name = f"python_{secrets.token_hex(6)}"
+    broker, database = urlsplit(os.environ["GAIA_TEST_AMQP_URL"]), urlsplit(os.environ["GAIA_TEST_DATABASE_URL"])
+
+    def manage(method: str, path: str, body: object = None) -> None:
+        headers = urllib3.make_headers(basic_auth=f"{broker.username}:{broker.password}")
+        url = f"{os.environ['GAIA_TEST_MANAGEMENT_URL']}/api/{path}"
+        assert urllib3.request(method, url, json=body, headers=headers, timeout=120).status < 300
+
+    def execute(statement: str) -> None:
+        with psycopg.connect(database.geturl(), autocommit=True) as connection:
+            connection.execute(statement.encode())
+
+    manage("PUT", f"vhosts/{name}", {})
+    execute(f"create database {name}")
+    processes = Processes(folder)
+    try:
+        manage("PUT", f"permissions/{name}/{broker.username}", {"configure": ".*", "write": ".*", "read": ".*"})
+        urls = broker._replace(path=f"/{name}").geturl(), database._replace(path=f"/{name}").geturl()
+        servers = Servers(processes, *urls, **settings)
+        with servers.connection:
+            yield servers
+    finally:
+        processes.kill()
+        manage("DELETE", f"vhosts/{name}")
+        execute(f"drop database {name} with (force)")
 
 
 class Rig:

@@ -78,7 +78,7 @@ def test_the_nightly_run_reports_a_failed_part_and_can_be_retried_and_cancelled(
     until(lambda: rig.fleet.handle("nightly/cron/nightly/run-1/partial").result(PATIENCE) is None)
 
     site.missing = ""
-    rig.gaia("run", "retry", "cron/nightly/run-1")
+    rig.gaia("run", "retry", "cron/nightly/run-1", "--repeat", "nightly/cron/nightly/run-1/partial", "--yes")
     wait_until("cron/nightly/run-1", "succeeded", reports=2)
     assert ([page["words"] for page in site.reports[1]["pages"]], site.reports[1]["failed"]) == ([3] * 20, [])
     assert json.loads((rig.folder / "report.json").read_text()) == site.reports[1]

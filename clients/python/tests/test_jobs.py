@@ -123,7 +123,7 @@ def test_errors_end_a_job_as_in_a_swift_worker(rig: Rig) -> None:
     with pytest.raises(JobError, match="is discarded: no"):
         jobs["fail", "permanent"].result()
     rig.open()
-    rig.gaia("job", "replay", jobs["fail", "permanent"].id)
+    rig.gaia("job", "retry", jobs["fail", "permanent"].id)
     assert jobs["fail", "permanent"].result(PATIENCE) == "mended"
 
 

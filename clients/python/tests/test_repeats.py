@@ -18,8 +18,8 @@ from gaia_fleet import Fleet
 
 Request = tuple[str, str, object]
 
-# The first two change nothing that lasts. The third takes its Idempotency-Key as the key of its job.
-WITHOUT_ID = {"searchMemories", "countBulkAction", "runRouteJob"}
+# All but the last change nothing that lasts. The last takes its Idempotency-Key as the key of its job.
+WITHOUT_ID = {"searchMemories", "countBulkAction", "planJobRetry", "planRunRetry", "runRouteJob"}
 
 
 @dataclass
@@ -110,19 +110,19 @@ class Cases:
 
     def cancel(self) -> Case:
         self.send(run=self.name, delay_ms=3_600_000)
-        return Case(("DELETE", self.job, None), self.of_job("state = 'cancelled'"), ("POST", f"/v1/runs/{self.name}/retry", {}))
+        return Case(("DELETE", self.job, None), self.of_job("state = 'cancelled'"), ("POST", f"{self.job}/retry", {}))
 
     def cancelRun(self) -> Case:
         case = self.cancel()
-        return Case(("POST", f"/v1/runs/{self.name}/cancel", {}), case.state, case.opposite)
+        return Case(("POST", f"/v1/runs/{self.name}/cancel", {}), case.state, ("POST", f"/v1/runs/{self.name}/retry", {}))
 
     def retryRun(self) -> Case:
         return self.reverse(self.cancelRun())
 
-    def replay(self) -> Case:
+    def retry(self) -> Case:
         self.send()
         self.fail()
-        return Case(("POST", f"{self.job}/replay", {}), self.of_job("state = 'discarded'"), self.fail)
+        return Case(("POST", f"{self.job}/retry", {}), self.of_job("state = 'discarded'"), self.fail)
 
     def resolve(self) -> Case:
         def fail_in_step() -> None:
@@ -130,10 +130,14 @@ class Cases:
             assert self.worker.ask("step", job, name="pay", action="start").json["state"] == "started"
             self.worker.report("fail", job, message="no")
 
+        def fail_again() -> None:
+            self.client.ok("POST", f"{self.job}/retry", {"repeat": ["pay"], "confirm": True})
+            fail_in_step()
+
         self.send()
         fail_in_step()
-        request = ("POST", f"{self.job}/resolve", {"decision": "retry", "step": "pay"})
-        return Case(request, self.of_job("state = 'indeterminate'"), fail_in_step)
+        request = ("POST", f"{self.job}/resolve", {"decision": "discarded"})
+        return Case(request, self.of_job("state = 'indeterminate'"), fail_again)
 
     def runNow(self) -> Case:
         self.send(delay_ms=3_600_000)
@@ -166,7 +170,7 @@ class Cases:
         for key in "kl":
             self.send(key)
             self.fail()
-        id = self.client.ok("POST", "/v1/bulk-actions", {"verb": "replay", "filter": {"type": self.type}})["id"]
+        id = self.client.ok("POST", "/v1/bulk-actions", {"verb": "retry", "filter": {"type": self.type}})["id"]
         path = f"/v1/bulk-actions/{id}"
         until(lambda: self.client.ok("GET", path)["state"] == "ready")
         return Case(("POST", f"{path}/start", {}), f"select state from gaia.bulk_action where id = '{id}'")
@@ -211,7 +215,7 @@ class Cases:
 
 # These change nothing that SQL can see, so they have tests of their own.
 OWN_TESTS = {"publishEvent", "spendUnits"}
-SHORT = {"pause", "enqueue", "cancel", "replay", "resolve", "forget", "storeMemory"}
+SHORT = {"pause", "enqueue", "cancel", "retry", "resolve", "forget", "storeMemory"}
 NAMES = [name for name in vars(Cases) if name not in ("reverse", "send", "fail", "of_job") and not name.startswith("_")]
 
 
@@ -307,12 +311,12 @@ def test_only_a_change_to_the_same_thing_makes_a_request_late(rig: Rig) -> None:
     assert operator.send("PUT", f"/v1/pauses/{name}", {}, id=first).json["code"] == "late_request"
 
 
-def test_a_replay_is_late_after_a_bulk_replay(rig: Rig) -> None:
+def test_a_retry_is_late_after_a_bulk_retry(rig: Rig) -> None:
     cases = Cases(rig, Client(rig.servers.url, rig.servers.token))
-    replay, early = cases.replay().request, request_id()
-    rig.gaia("bulk", "add", "replay", "--type", cases.type, "--yes")
+    retry, early = cases.retry().request, request_id()
+    rig.gaia("bulk", "add", "retry", "--type", cases.type, "--yes")
     cases.fail()
-    assert cases.client.send(*replay, id=early).json["code"] == "late_request"
+    assert cases.client.send(*retry, id=early).json["code"] == "late_request"
 
 
 def test_a_repeat_publishes_no_event_and_spends_no_unit(rig: Rig, webs: tuple[Client, Client, DatabaseProxy]) -> None:

@@ -40,17 +40,21 @@ def test_cancelling_and_deadlines_stop_handlers(rig: Rig) -> None:
     until(lambda: rig.events().count("end") == rig.events().count("start"))
 
 
-def test_a_handler_that_ignores_its_cancellation_keeps_its_slot(rig: Rig) -> None:
-    rig.worker("--slots", "1")
-    job = rig.send("plain", {"how": "deaf"})
+@pytest.mark.parametrize("reason", ["cancel", pytest.param("deadline", marks=pytest.mark.long)])
+def test_a_handler_that_does_not_stop_keeps_its_job_and_its_group_and_has_an_alarm(rig: Rig, reason: str) -> None:
+    rig.worker()
+    job = rig.send("plain", {"how": "deaf"}, group="g", deadline=timedelta(seconds=1 if reason == "deadline" else 3600))
     rig.wait_for("start")
-    later = rig.send("echo", key="later")
-    job.cancel()
-    assert ended(job)[0] == "cancelled"
-    assert record(later)["state"] != "running"
+    later = rig.send("echo", key="later", group="g")
+    if reason == "cancel":
+        job.cancel()
+    else:
+        wait_on_server_clock(rig, 15_000)
+    until(lambda: "was asked to stop" in rig.gaia("job", "explain", job.id))
+    assert (record(job)["state"], rig.events()) == ("running", ["start"])
     rig.open()
     later.result(PATIENCE)
-    assert rig.events() == ["start", "end", "later"]
+    assert (ended(job)[0], rig.events()) == ("succeeded", ["start", "end", "later"])
 
 
 def test_a_job_whose_task_is_cancelled_before_it_begins_runs_later(rig: Rig) -> None:

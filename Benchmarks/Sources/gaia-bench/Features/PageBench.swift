@@ -63,7 +63,7 @@ struct PageBench: Benchmark {
         try await store.pool.script("truncate gaia.history_entry")
         let group = try await store.discardedGroups()[0].name
         let job = try await store.discardedJobs(.group(group), atMost: 1)[0].identity
-        let bulk = try await store.addBulkAction(.replay, on: JobFilter(subject: "customer-42"), by: "bench")
+        let bulk = try await store.addBulkAction(.retry, on: JobFilter(subject: "customer-42"), by: "bench")
         let searches = [
             "key=abc", "state=discarded", "state=running", "key=a&subject=nobody", "subject=customer-",
             "subject=customer-42", "subject=customer-42&exact=true", "subject=customer-4&state=discarded", "run=run-0",

@@ -68,6 +68,10 @@ with stored as materialized (
     order by subsystem, key
     on conflict do nothing
     returning 1
+), placed as (
+    -- A delayed job has its place in its group at once.
+    select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number)) from stored
+    having bool_or(not_before > now())
 ), erased as (
     -- The job of an erased person ends when it is stored.
     select gaia.publish_now(subsystem, key) from stored where finished_at is not null
@@ -75,7 +79,8 @@ with stored as materialized (
 select cardinality(gaia.admit(subsystem, keys)) as admitted
 from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) s
 -- The backlog is locked last. Other workers hold that lock for longer than `SQL.impatient` allows.
-where (select count(*) from noted) + (select count(*) from erased) >= 0 and (select set_config('lock_timeout', '1s', true)) is not null;
+where (select count(*) from noted) + (select count(*) from erased) + (select count(*) from placed) >= 0
+  and (select set_config('lock_timeout', '1s', true)) is not null;
 
 -- name: commitLazily
 -- This transaction does not wait for the disk. If a crash loses a pick or a settlement, gaia.sweep_backlog repairs that.
@@ -91,7 +96,7 @@ from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $
 -- $1 worker, $2 epoch, $3 request id
 select b.subsystem, b.key, b.taken_at, j.type, j.payload, j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer,
     j.backoff, j.priority, j.group_name, j.group_skips, j.claimed_at is null as is_new,
-    greatest(0, date_part('epoch', now() - greatest(b.since, j.replayed_at, j.due_at)) * 1000)::int8 as age_ms, j.run
+    greatest(0, date_part('epoch', now() - greatest(b.since, j.retried_at, j.due_at)) * 1000)::int8 as age_ms, j.run
 from gaia.backlog b
 cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j
 where b.worker = $1 and b.epoch = $2 and b.request = $3

@@ -22,7 +22,7 @@ with arrived as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempt, attempts_max, token, worker, epoch, payload, payload_hash, reply_to,
         correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, run, finished_at,
-        errors, queued_at, started_at)
+        errors, queued_at, started_at, aged_from)
     select a.subsystem, a.key, a.type, case when a.is_cancelled then 'cancelled' else 'running' end,
         case when a.is_cancelled then 0 else 1 end, a.attempts_max, greatest(1, (select gaia.token_floor())), $1, $2, a.payload,
         sha256(convert_to(a.payload, 'UTF8')), a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now(),
@@ -30,12 +30,15 @@ with arrived as (
         case when a.is_cancelled then now() end,
         case when a.is_cancelled then jsonb_build_array(gaia.error_of(a.subsystem, a.key, 'cancelled', 0, null, a.run))
             else '[]' end,
-        gaia.publish_time(a.published_at), now()
+        gaia.publish_time(a.published_at), now(), now()
     from arrived a, me
+    -- The worker may not have heard of a pause yet. A job that it has claimed without an answer goes on.
+    where not (select exists (select from gaia.pause)) or $18::text[] <> '{}'
+       or not exists (select from gaia.pause p where p.scope in ('*', a.subsystem, a.type))
     order by a.subsystem, a.key
     on conflict (subsystem, key) do update
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-        finished_at, errors, queued_at, started_at) = (
+        finished_at, errors, queued_at, started_at, aged_from) = (
             select * from gaia.claim_of(
                 j, $1, $2,
                 -- The run of the stored job counts, and not the one that a repeat names.
@@ -53,9 +56,10 @@ with arrived as (
       and gaia.backlog_allows(j.subsystem, j.key, j.group_name, $1, $2)
     returning j.subsystem, j.key, j.attempt, j.attempts_max, j.token,
         (extract(epoch from j.deadline_at - now()) * 1000)::int8 as deadline_ms, j.state,
-        (extract(epoch from now() - greatest(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms, j.crashes, j.finished_at,
+        (extract(epoch from now() - j.aged_from) * 1000)::int8 as age_ms, j.crashes, j.finished_at,
         case when j.state <> 'running' then ((j.errors -> -1) - array['at', 'lost'])::text end as error,
-        j.reply_to, j.correlation_id, j.steps > 0 as has_steps, j.run,
+        j.reply_to, j.correlation_id, j.steps > 0 as has_steps, j.run, j.revisions::text as revisions,
+        case when j.is_undoing then gaia.undo_reason(j) end as undo_reason,
         gaia.first_wait(j.created_at, j.queued_at, j.started_at, j.claimed_at) as wait_us,
         -- xmax is set on a row that was updated.
         j.xmax = 0 as is_new
@@ -76,7 +80,8 @@ with arrived as (
     order by t.subsystem, t.key, w.reply_to, w.correlation_id
     on conflict do nothing
 )
-select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run, wait_us
+select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run, wait_us,
+    revisions, undo_reason
 from taken;
 
 -- name: classify
@@ -203,7 +208,7 @@ returning key;
 with requests as materialized (
     select subsystem, key, reason
     from gaia.cancellation
-    where requested_at > now() - interval '10 minutes'
+    where requested_at > now() - interval '10 minutes' and not ended_job
 )
 select j.subsystem, j.key, c.reason
 from requests c
@@ -260,7 +265,7 @@ with named as (
     update gaia.job j
     set state = 'queued', attempt = j.attempt - 1,
         -- If this claim started the deadline, the next one starts it again.
-        deadline_at = nullif(j.deadline_at, j.claimed_at + j.deadline)
+        deadline_at = nullif(j.deadline_at, j.claimed_at + j.deadline), aged_from = nullif(j.aged_from, j.claimed_at)
     from named n
     where j.subsystem = n.subsystem and j.key = n.key and j.state = 'running' and j.token = n.token
     returning j.subsystem, j.key

@@ -92,7 +92,7 @@ with held as materialized (
     order by subsystem, key
     on conflict do nothing
 )
-select gaia.cancel(h.subsystem, h.key, c.reason) as answer
+select gaia.cancel(h.subsystem, h.key, c.reason, false) as answer
 from held h
 join gaia.cancellation c on c.subsystem = h.subsystem and c.key = h.key
 order by h.subsystem, h.key;
@@ -153,7 +153,8 @@ with waiting as materialized (
     limit $3
 )
 -- For a running job, gaia.cancel would only ask its worker.
-select case state when 'running' then gaia.rescue(subsystem, array[key])::text else gaia.cancel(subsystem, key, reason) end as answer
+select case state when 'running' then gaia.rescue(subsystem, array[key])::text else gaia.cancel(subsystem, key, reason, false) end
+    as answer
 from waiting
 order by subsystem, key;
 

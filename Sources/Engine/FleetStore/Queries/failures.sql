@@ -1,4 +1,4 @@
--- Jobs that were discarded or rejected, and their replay.
+-- Jobs that were discarded or rejected, and their retry.
 
 -- name: lockJob
 -- Comes before `SQL.refuse` in its transaction. If that statement waited for the lock itself, it would miss the worker or the row of
@@ -204,22 +204,27 @@ join gaia.job j on j.subsystem = u.subsystem and j.key = u.key;
 -- name: now
 select now();
 
--- name: replay
--- Runs discarded jobs again. Locks all jobs before it locks anything else that belongs to them. A job that was added meanwhile
--- counts as unknown.
--- $1 subsystems, $2 keys, $3 new payloads or nulls, $4 only jobs with this fencing token, or null; $5 the first step or null
-with named as materialized (
-    select * from unnest($1::text[], $2::text[], $3::text[]) as u (subsystem, key, payload) order by subsystem, key
-), locked as materialized (
-    select j.subsystem, j.key
-    from gaia.job j
-    join named n on n.subsystem = j.subsystem and n.key = j.key
-    where j.token = coalesce($4::int8, j.token)
-    order by j.subsystem, j.key
-    for no key update of j
-)
-select n.subsystem, n.key,
-    case when l.key is null then 'unknown' else gaia.replay(n.subsystem, n.key, n.payload, $5) end as answer
-from named n
-left join locked l on l.subsystem = n.subsystem and l.key = n.key
-where (select count(*) from locked) >= 0;
+-- name: retry
+-- $1 subsystem, $2 key, $3 a new payload or null, $4 the steps to repeat, $5 the fencing token that the operator saw, or null
+select case when $5::int8 <> (select token from gaia.job where subsystem = $1 and key = $2 for no key update) then 'changed'
+    else gaia.retry($1, $2, $3, $4::text[]) end as answer;
+
+-- name: retryPlan
+-- What the retry of a job or of a run would do, with one row for each action and reason.
+-- $1 subsystem, $2 key and $3 a new payload, or nulls; $4 a run or null; $5 what to repeat
+select action, reason, step is not null as is_step, count(*) as count, (array_agg(coalesce(step, job)))[1:3] as examples,
+    min(other) as other
+from (
+    select * from gaia.retry_plan($1::text, $2::text, $3::text, $5::text[]) where $4::text is null
+    union all
+    select * from gaia.retry_run_plan($4::text, $5::text[]) where $4::text is not null
+) line
+group by 1, 2, 3
+order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2;
+
+-- name: stoppedJob
+-- What decides the advice for a job that has not succeeded. $1 subsystem, $2 key
+select j.state = 'indeterminate' as is_indeterminate, o.reason, o.other,
+    array(select name from gaia.step s where s.key = j.key and s.subsystem = j.subsystem and s.state = 'started' order by number) as started
+from gaia.job j, gaia.retry_objection(j, false) o
+where j.subsystem = $1 and j.key = $2 and j.state in ('discarded', 'cancelled', 'indeterminate');

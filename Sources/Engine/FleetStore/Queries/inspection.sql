@@ -81,12 +81,13 @@ limit $3::int8;
 select j.state, j.attempt, j.attempts_max, gaia.known_time(j.not_before, j.steps) as not_before, j.not_before <= now() as may_run,
     (extract(epoch from gaia.known_time(j.not_before, j.steps) - now()) * 1000)::int8 as wait_ms,
     gaia.step_wait_of(j.subsystem, j.key) as step_wait,
-    j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.replayed_at,
+    j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.retried_at,
     j.deadline_at, j.deadline_at <= coalesce(j.finished_at, now()) as is_late,
-    j.replaced_by,
+    j.replaced_by, j.is_undoing is true as is_undoing, gaia.blocks_group(j) is true as blocks_group,
     j.crashes, j.type, j.repeatable, case when j.message_seen_at <= now() then j.message_seen_at end as message_seen_at,
     j.message_seen_at < (select checked_until from gaia.queue k where k.subsystem = j.subsystem) as is_lost,
     w.name as worker, w.state as worker_state,
+    coalesce(w.epoch = j.epoch and w.state <> 'gone' and j.subsystem || '/' || j.key = any (w.not_stopping), false) as is_not_stopping,
     coalesce(w.epoch = j.epoch and w.state <> 'gone', false) as is_owned,
     w.has_lock is false or exists (select from gaia.advisory_lock k where k.class = $3::bigint and k.key = w.id % 4294967296) as is_connected,
     g.reason as scheduled_reason, g.due_at as scheduled_at, g.due_at <= now() as is_due,
@@ -140,7 +141,7 @@ select id, name, host, process_id, version, state, subsystems, unserved::text as
     (extract(epoch from lease_until - now()) * 1000)::int8 as lease_ms,
     (extract(epoch from lease_until - renewed_at) * 1000)::int8 as lease_whole_ms,
     extract(epoch from started_at)::float8 as started, extract(epoch from renewed_at)::float8 as reported,
-    extract(epoch from now())::float8 as now, load::text as load,
+    extract(epoch from now())::float8 as now, load::text as load, not_stopping,
     -- A worker that drained ended its lease itself, at that moment.
     case when state = 'gone' and lease_until <> gone_at then extract(epoch from now() - gone_at)::float8 end as lost_seconds
 from gaia.worker w

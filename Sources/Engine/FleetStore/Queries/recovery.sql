@@ -114,6 +114,7 @@ select subsystem, lost, unchecked from found;
 -- How far each queue was compared, and how many jobs it has lost lately.
 select subsystem, checked_until, case when lost_at > now() - interval '1 hour' then lost_jobs else 0 end as lost_jobs
 from gaia.queue
+where subsystem <> 'ordered'
 order by subsystem;
 
 -- name: messagesSeen
@@ -204,14 +205,16 @@ select current_setting('transaction_read_only') = 'off'
 
 -- name: server
 -- A text that changes with each failover, restore or restart. And a time, if a marker waits for this worker to report its
--- messages. It is a moment ago, because messages from before the marker can still be on their way.
+-- messages. It is a moment ago, because messages from before the marker can still be on their way. Then the subsystems of
+-- gaia.unread_queue.
 -- $1 worker
 select s::text, (
     select moment
     from gaia.worker w, gaia.queue q, (select now() - interval '500 milliseconds' as moment) m
     where w.id = $1 and q.subsystem = any (w.subsystems) and q.passed_until > coalesce(q.checked_until, '-infinity')
       and q.passed_at <= moment and (w.reported_at between q.passed_at and now()) is not true
-    limit 1)
+    limit 1),
+    array(select subsystem from gaia.unread_queue)
 from gaia.server s;
 
 -- name: checkTimeline

@@ -18,6 +18,8 @@ with outcome as (
         errors = case when o.error is null then j.errors
             else gaia.with_error(j.errors, o.error::jsonb || jsonb_build_object('at', gaia.time_text(now()))) end,
         attempt = j.attempt - case when o.spends then 0 else 1 end,
+        -- A first attempt that was handed back, or has found a limit used up, does not start the age.
+        aged_from = case when o.state = 'queued' then nullif(j.aged_from, j.claimed_at) else j.aged_from end,
         not_before = case when o.state in ('retrying', 'scheduled') then now() + o.delay_ms * interval '1 millisecond' end,
         finished_at = case when o.state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then now() end
     from outcome o
@@ -122,7 +124,7 @@ order by a.due_at;
 
 -- name: resultsPublished
 -- Ends a round of `SQL.resultsDue`. A result that the broker has confirmed has no pause: its scheduled row and its waiters are
--- deleted. The others are due again after their pause. A row with a new time stays as it is, because the job was replayed.
+-- deleted. The others are due again after their pause. A row with a new time stays as it is, because the job was retried.
 -- This statement waits for no lock, so it needs no order.
 -- $1 term; $2 subsystems, $3 keys, $4 due times, $5 pauses in ms
 with unchanged as materialized (

@@ -66,9 +66,8 @@ with now_leading as (
         select c.ctid
         from gaia.cancellation c
         where c.requested_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
-          -- It takes effect when the job is due, or when an operator lets it continue.
-          and (select j.finished_at is null or j.state = 'indeterminate' from gaia.job j
-            where j.subsystem = c.subsystem and j.key = c.key) is not true
+          -- Otherwise it goes with its job.
+          and not exists (select from gaia.job j where j.subsystem = c.subsystem and j.key = c.key)
         for update of c skip locked))
     returning 1
 ), run_cancellations as (
@@ -127,10 +126,8 @@ with now_leading as (
         select r.ctid
         from gaia.cron_job r
         where exists (select from now_leading)
-          -- A retry of its run can continue a cancelled job.
-          and coalesce((
-            select j.state = 'succeeded' or j.state = 'cancelled' and gaia.is_left_out(j) from gaia.job j
-            where j.subsystem = r.subsystem and j.key = r.key), true)
+          and not gaia.is_unfinished(r.subsystem, r.key) and not exists (
+              select from gaia.job j where j.run = r.key and j.state <> 'succeeded' and not gaia.is_not_needed(j.state, j.errors) offset 0)
         for update of r skip locked))
 ), cron_skips as (
     delete from gaia.cron_skip

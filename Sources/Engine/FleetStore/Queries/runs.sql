@@ -36,7 +36,7 @@ select run, gaia.microseconds(at) as microseconds, matches, has_more from judged
 -- name: runSummaries
 -- One row for each run and state, or one without a state for a run without jobs.
 -- $1 names, $2 how many jobs to count for each
-select n.run, s.state, s.jobs, s.finished_at, r.requested_at, r.reason, r.includes_cleanup,
+select n.run, s.state, s.jobs, s.finished_at, s.is_outlived, r.requested_at, r.reason, r.includes_cleanup,
     (select created_at from gaia.job where run = n.run order by created_at limit 1) as started_at,
     n.is_cut
 from (
@@ -44,9 +44,9 @@ from (
 ) n
 left join lateral (select * from gaia.run_cancellation where hash = gaia.run_hash(n.run) offset 0) r on true
 left join lateral (
-    select state, count(*) as jobs, max(finished_at) as finished_at
+    select state, count(*) as jobs, max(finished_at) as finished_at, bool_and(outlived is true) as is_outlived
     from (
-        select gaia.state_in_run(j) as state, finished_at from gaia.job j
+        select gaia.state_in_run(j) as state, finished_at, outlived from gaia.job j
         where run = n.run order by created_at desc, subsystem desc, key desc limit $2
     ) counted
     group by state
@@ -62,20 +62,21 @@ with page as (
         order by created_at, subsystem, key limit $5::int8)
     union all
     (select subsystem, key from (
-            select subsystem, key, state, finished_at from gaia.job
+            select subsystem, key, finished_at, case when state in ('discarded', 'indeterminate') then gaia.state_in_run(j) end as state
+            from gaia.job j
             where $6 is not null and run = $1 order by created_at desc, subsystem desc, key desc limit $6) counted
         where state in ('discarded', 'indeterminate') order by finished_at, subsystem, key limit $5)
 )
 select j.*, array(
     select upstream_subsystem || '/' || upstream_key from gaia.dependency d
-    where d.subsystem = j.subsystem and d.key = j.key and not d.is_call
+    where d.subsystem = j.subsystem and d.key = j.key and not d.is_call and d.plan_token is null
     order by upstream_subsystem, upstream_key limit $7::int8) as after
 from page p
 cross join lateral (
     select subsystem, key, type, gaia.state_in_run(j) as state, attempt, is_cleanup, is_called, producer, created_at, finished_at,
         gaia.microseconds(created_at) as microseconds, e.error ->> 'code' as error_code, left(e.error ->> 'message', 1000) as error_message
     from gaia.job j, lateral (
-        select case when state <> 'succeeded' and errors -> -1 ->> 'kind' <> 'replayed' then errors -> -1 end as error) e
+        select case when state <> 'succeeded' and errors -> -1 ->> 'kind' <> 'retried' then errors -> -1 end as error) e
     where subsystem = p.subsystem and key = p.key
     offset 0
 ) j
@@ -98,5 +99,9 @@ with due as materialized (
 select s.cancelled from due, gaia.sweep_run(request, false) s;
 
 -- name: retryRun
--- $1 run
-select * from gaia.retry_run($1);
+-- $1 run, $2 the clean-up jobs to repeat
+select * from gaia.retry_run($1, $2::text[]);
+
+-- name: busyJobOfRun
+-- A job that must end before its run can be retried, or null. $1 run
+select gaia.busy_job($1);

@@ -55,7 +55,7 @@ select subsystem, key from made;
 
 -- name: reservePlaces
 -- Ends the transaction of `SQL.schedule`. Gives the jobs that it has added their places in their groups.
--- $1 subsystems, $2 keys of the jobs that are due now, in the order of their arrival
+-- $1 subsystems, $2 keys, in the order of their arrival
 select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number))
 from unnest($1::text[], $2::text[]) with ordinality as w (subsystem, key, number)
 where (select j.xmin = pg_current_xact_id()::xid from gaia.job j where j.subsystem = w.subsystem and j.key = w.key);

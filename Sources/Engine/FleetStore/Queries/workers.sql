@@ -12,9 +12,9 @@ returning id, epoch;
 
 -- name: renewWorker
 -- Renews a lease. No row: the epoch has ended, and other workers may have claimed its jobs.
--- $1 worker, $2 epoch, $3 lease in ms, $4 busy slots, $5 state, $6 load by subsystem
+-- $1 worker, $2 epoch, $3 lease in ms, $4 busy slots, $5 state, $6 load by subsystem, $7 jobs whose handlers do not stop
 update gaia.worker
-set lease_until = now() + $3 * interval '1 millisecond', renewed_at = now(), busy = $4, state = $5, load = $6::jsonb
+set lease_until = now() + $3 * interval '1 millisecond', renewed_at = now(), busy = $4, state = $5, load = $6::jsonb, not_stopping = $7
 where id = $1 and epoch = $2 and state <> 'gone'
 returning epoch;
 
@@ -39,7 +39,7 @@ select epoch from gaia.worker where id = $1;
 -- $1 worker, $2 epoch, $3 lease in ms
 update gaia.worker
 set epoch = epoch + 1, state = 'live', gone_at = null, lease_until = now() + $3 * interval '1 millisecond',
-    renewed_at = now(), busy = 0, doubted_until = nullif(doubted_until, '-infinity')
+    renewed_at = now(), busy = 0, not_stopping = '{}', doubted_until = nullif(doubted_until, '-infinity')
 where id = $1 and epoch = $2
 returning epoch;
 

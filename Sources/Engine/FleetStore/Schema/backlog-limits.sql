@@ -35,10 +35,15 @@ begin
         or exists (select from gaia.limit_closed where name between 'sub' and 'typf' and name ~ pattern and until > now());
 end $$;
 
+-- The subsystems whose messages must be in the ledger before a bulk action can count: at least those that were sent before `cutoff`.
+create or replace view gaia.unread_queue as
+select unnest(unread) as subsystem, cutoff from gaia.bulk_action where has_rows and state = 'counting';
+
 -- Whether all jobs of a subsystem go through the backlog. In other subsystems only those do that have to wait there.
 create or replace function gaia.uses_backlog(the_subsystem text) returns boolean
 language sql stable as $$
     select exists (select from gaia.subsystem where name = the_subsystem and mode = 'fair') or gaia.has_limits(the_subsystem)
+        or exists (select from gaia.unread_queue where subsystem = the_subsystem)
 $$;
 
 -- The name of the limit of a subsystem, or of one of its types or subjects.

@@ -44,7 +44,7 @@ language sql stable as $$
 $$;
 
 -- Gives jobs that were just stored their places in their groups, in this order. It takes no lock, so an application can call it in
--- its own transaction. Other jobs, also delayed ones, get their places from gaia.admit.
+-- its own transaction. A job holds up the later ones of its group from then on, also during its delay and while it waits for other jobs.
 create or replace function gaia.reserve_places(subsystems text[], keys text[]) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -56,12 +56,43 @@ begin
         cross join lateral (
             select subsystem, key, type, subject, priority, group_name from gaia.job
             where subsystem = n.subsystem and key = n.key and group_name is not null and claimed_at is null and finished_at is null
-              and coalesce(not_before <= now(), true)
             offset 0
         ) j
         order by n.number
     ) placed
     on conflict do nothing;
+end $$;
+
+-- Gives locked jobs that run again their old places in their groups. They come before all later jobs that have not started.
+create or replace function gaia.rejoin_groups(subsystems text[], keys text[]) returns void
+language plpgsql as $$
+declare
+    one record;
+    clock gaia.backlog_clock;
+begin
+    for one in
+        select j.subsystem, array_agg(j.key) as keys, array_agg(distinct j.group_name) as groups
+        from unnest(subsystems, keys) n (subsystem, key), lateral (
+            select * from gaia.job where subsystem = n.subsystem and key = n.key and group_name is not null and finished_at is null offset 0) j
+        group by j.subsystem order by j.subsystem
+    loop
+        clock := gaia.lock_backlog(one.subsystem);
+        insert into gaia.backlog as b (subsystem, key, type, subject, priority, group_name, state, position, turn)
+        select subsystem, j.key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
+        from unnest(one.keys) n (key), lateral (
+            select *, coalesce(group_position, nextval('gaia.backlog_position')) as place from gaia.job
+            where subsystem = one.subsystem and key = n.key offset 0) j
+        on conflict on constraint backlog_pkey do update
+        set state = 'new', position = excluded.position, not_before = null, is_replaceable = false, replaced_by = null,
+            -- The jobs that it has replaced are found by its turn.
+            turn = case when b.state = 'replaced' or b.turn = b.position then excluded.position else b.turn end
+        where b.state <> 'taken';
+        update gaia.backlog b set state = 'behind'
+        where key = any (array(select gaia.group_head(one.subsystem, name) from unnest(one.groups) name)) and subsystem = one.subsystem
+          and state || '' in ('ready', 'away', 'blocked')
+          and (select not gaia.has_begun(j) from gaia.job j where j.subsystem = b.subsystem and j.key = b.key);
+        perform gaia.open_lanes(clock, gaia.advance_groups(one.subsystem, one.groups));
+    end loop;
 end $$;
 
 -- Makes sure that the lanes of these jobs are not empty, if the jobs are ready. Tells the workers, also of jobs that are away.
@@ -145,7 +176,7 @@ begin
     set state = case when not w.is_latest then 'replaced' when b.state = 'ready' then 'away' else b.state end,
         is_replaceable = w.is_latest, turn = w.turn, since = w.since,
         not_before = case when w.is_latest then (
-            select least(clock_timestamp() + j.debounce, w.since + j.debounce_max)
+            select least(coalesce(j.due_at, j.created_at) + j.debounce, w.since + j.debounce_max)
             from gaia.job j where j.subsystem = b.subsystem and j.key = b.key) end
     from waiting w
     where b.ctid = w.row_id and w.has_changed;
@@ -165,29 +196,31 @@ declare
     debounced text[];
 begin
     with takeable as materialized (
-        select j.*, n.number, exists (
-            select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0)
-            or j.run_reason is not null as is_cancelled
+        select j.*, n.number, not j.is_undoing and (
+            exists (select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0)
+            or j.run_reason is not null) as is_cancelled
         from unnest(keys) with ordinality as n (key, number)
         cross join lateral (
             select subsystem, key, type, subject, gaia.backlog_priority(j) as priority, group_name, state,
-                least(now(), case when state = 'queued' and claimed_at is null and replayed_at is null then nullif(queued_at, '-infinity') end)
+                least(now(), case when state = 'queued' and claimed_at is null and retried_at is null then nullif(queued_at, '-infinity') end)
                     as ready_at,
-                debounce is not null and claimed_at is null as is_replaceable, gaia.run_cancel_reason(run, is_cleanup) as run_reason
+                debounce is not null and claimed_at is null and retried_at is null as is_replaceable, is_undoing,
+                gaia.run_cancel_reason(run, is_cleanup) as run_reason, least(now(), not_before) as since
             from gaia.job j
             where subsystem = the_subsystem and key = n.key and gaia.is_takeable(j)
             for no key update skip locked
         ) j
     ), entered as (
-        insert into gaia.backlog as b (subsystem, key, type, subject, priority, group_name, state, position, turn, is_replaceable, ready_at)
+        insert into gaia.backlog as b (
+            subsystem, key, type, subject, priority, group_name, state, position, turn, is_replaceable, ready_at, since)
         select subsystem, key, type, coalesce(subject, ''), priority, group_name,
-            case when group_name is null then 'ready' else 'behind' end, place, place, is_replaceable, ready_at
+            case when group_name is null then 'ready' else 'behind' end, place, place, is_replaceable, ready_at, since
         from (
             select *, nextval('gaia.backlog_position') as place from takeable where not is_cancelled or state = 'running' order by number
         ) placed
         on conflict on constraint backlog_pkey do update
         set state = case b.state when 'new' then excluded.state else 'ready' end, priority = excluded.priority, ready_at = now(),
-            is_replaceable = b.state = 'new' and excluded.is_replaceable
+            is_replaceable = b.state = 'new' and excluded.is_replaceable, since = case b.state when 'new' then excluded.since else b.since end
         where b.state in ('new', 'blocked') or b.state = 'away' and b.not_before is null
         returning b.key, b.group_name, b.state, b.is_replaceable
     )
@@ -208,7 +241,7 @@ begin
     if cancelled <> '{}' then
         perform gaia.cancel(the_subsystem, n.key, coalesce(
             (select reason from gaia.cancellation where subsystem = the_subsystem and key = n.key),
-            (select gaia.run_cancel_reason(run, is_cleanup) from gaia.job where subsystem = the_subsystem and key = n.key)))
+            (select gaia.run_cancel_reason(run, is_cleanup) from gaia.job where subsystem = the_subsystem and key = n.key)), false)
         from unnest(cancelled) as n (key);
     end if;
     if debounced is not null then
@@ -221,32 +254,28 @@ begin
     return admitted;
 end $$;
 
--- Ends replaced jobs with the result of the job that ran in their place. An indeterminate job has no result before it is resolved.
+-- Ends replaced jobs with the result of the job that has succeeded in their place.
 create or replace function gaia.end_replaced(the_subsystem text) returns void
 language plpgsql as $$
 declare
     keys text[];
 begin
     with due as materialized (
-        select j.row_id, b.replaced_by, ran.state, ran.output, ran.errors -> -1 as error, ran.claimed_at, ran.people
+        select j.row_id, b.replaced_by, ran.output, ran.claimed_at, ran.people
         from gaia.backlog b
         left join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.replaced_by offset 0) ran on true
         cross join lateral (
-            select ctid as row_id from gaia.job
-            where subsystem = b.subsystem and key = b.key and finished_at is null
-              and coalesce(ran.state in ('succeeded', 'discarded', 'cancelled'), true)
+            select ctid as row_id from gaia.job where subsystem = b.subsystem and key = b.key and finished_at is null
             for no key update skip locked
         ) j
         where b.subsystem = the_subsystem and b.replaced_by is not null
         limit 1000
     ), ended as (
         update gaia.job j
-        set state = coalesce(d.state, 'cancelled'), replaced_by = d.replaced_by, output = d.output, token = j.token + 1,
-            not_before = null, claimed_at = d.claimed_at, finished_at = now(),
+        set state = 'succeeded', replaced_by = d.replaced_by, output = d.output, token = j.token + 1, not_before = null,
+            claimed_at = d.claimed_at, finished_at = now(),
             -- An erasure must find the copy of the result.
-            people = j.people || d.people,
-            errors = case when d.state = 'succeeded' then j.errors
-                else gaia.with_error(j.errors, coalesce(d.error, gaia.error_of(j.subsystem, j.key, 'cancelled', 0, null))) end
+            people = j.people || d.people
         from due d
         where j.ctid = d.row_id
         returning j.key
@@ -255,10 +284,6 @@ begin
     if keys is null then
         return;
     end if;
-    -- An operator replays the job that ran, and not the older ones.
-    delete from gaia.discarded_job
-    where ctid = any (array(
-        select (select ctid from gaia.discarded_job where subsystem = the_subsystem and key = n.key) from unnest(keys) as n (key)));
     delete from gaia.backlog where key = any (keys) and subsystem = the_subsystem;
     perform gaia.publish_now(the_subsystem, key) from unnest(keys) as n (key);
 end $$;
@@ -273,9 +298,11 @@ language plpgsql as $$
 declare
     clock constant gaia.backlog_clock := gaia.lock_backlog(the_subsystem);
     settled record;
+    revived text[];
 begin
     with seen as materialized (
         select b.*, j.token, j.worker as owner, j.epoch as owner_epoch, j.new_priority, j.finished_at, j.not_before is null as is_due,
+            j.state is not distinct from 'succeeded' as has_succeeded,
             -- The slot was used from the claim to the completion.
             case when j.claimed_at >= b.taken_at then j.claimed_at - b.taken_at else '0' end as idle,
             case when j.state is null or j.finished_at is not null and (b.state = 'replaced' or not j.blocks) then 'deleted'
@@ -319,14 +346,17 @@ begin
         array_agg(key) filter (where state = 'taken' and finished_at is not null and not is_published) as unpublished,
         array_agg(group_name) filter (where group_name is not null and becomes in ('deleted', 'behind')) as groups,
         max(token) filter (where group_name is not null and becomes = 'deleted') as token,
-        jsonb_object_agg(turn, key) filter (
-            where turn <> position and state <> 'replaced' and (becomes = 'deleted' or finished_at is not null)) as replacing,
+        jsonb_object_agg(turn, key) filter (where was_successor and has_succeeded) as replacing,
+        array_agg(turn) filter (where was_successor and not has_succeeded) as given_back,
         array_agg(subject) filter (where is_freed) as subjects, array_agg(priority) filter (where is_freed) as priorities,
         array_agg(taken_at) filter (where is_freed) as starts,
         array_agg(least(finished_at, clock_timestamp()) - idle) filter (where is_freed) as ends,
         array_agg(limit_name) filter (where limit_name is not null and becomes <> state) as limit_names
     into settled
-    from (select *, state = 'taken' and becomes <> 'taken' as is_freed from seen) s;
+    from (
+        select *, state = 'taken' and becomes <> 'taken' as is_freed,
+            turn <> position and state <> 'replaced' and becomes = 'deleted' as was_successor
+        from seen) s;
 
     if settled.subjects is not null then
         perform gaia.charge(clock, settled.subjects, settled.priorities, settled.starts, settled.ends);
@@ -339,6 +369,16 @@ begin
         where state = 'replaced' and turn = any (array(select jsonb_object_keys(settled.replacing)::bigint))
           and subsystem || '' = the_subsystem;
         perform gaia.end_replaced(the_subsystem);
+    end if;
+    if settled.given_back is not null then
+        -- Only a success counts for the jobs that were replaced. After any other end they wait again, and the latest replaces the others.
+        with changed as (
+            update gaia.backlog set state = 'behind', turn = position, is_replaceable = true
+            where state = 'replaced' and turn = any (settled.given_back) and subsystem || '' = the_subsystem and replaced_by is null
+            returning key
+        )
+        select array_agg(key) into revived from changed;
+        perform gaia.debounce(the_subsystem, settled.groups, revived), pg_notify('gaia_backlog', the_subsystem);
     end if;
     if settled.limit_names is not null then
         update gaia.limit_wait set opens_at = paid_until
@@ -413,7 +453,11 @@ begin
                   and ((b.worker, b.epoch) = (j.worker, j.epoch) or b.taken_at not between now() - patience and now() + patience
                       or not gaia.epoch_lives(b.worker, b.epoch))
               else not gaia.epoch_lives(b.worker, b.epoch)
-                  or greatest(b.taken_at, j.finished_at) not between now() - patience and now() + patience end
+                  or greatest(b.taken_at, j.finished_at) not between now() - patience and now() + patience
+                      -- An erasure ends a job while its handler still runs. The next job of its group waits for that handler.
+                      and not exists (
+                        select from gaia.worker w where w.id = b.worker and b.subsystem || '/' || b.key = any (w.not_stopping) offset 0)
+              end
         limit 1000
     ) s;
     select array_agg(key) filter (where is_over) as keys, case when count(*) = 1000 then max(position) else 0 end as position into blocked
@@ -433,7 +477,7 @@ begin
     if stale.keys is not null or blocked.keys is not null then
         perform gaia.settle(the_subsystem, stale.keys || blocked.keys, stale.taken_ats, false);
     end if;
-    perform gaia.end_replaced(the_subsystem);
+    perform gaia.end_replaced(the_subsystem), gaia.break_group_cycles(the_subsystem);
     if hash is distinct from clock.limits_hash then
         perform gaia.forget_waits(the_subsystem);
     end if;
@@ -452,6 +496,6 @@ begin
 end $$;
 
 revoke execute on function
-    gaia.lock_backlog, gaia.reserve_places, gaia.open_lanes, gaia.advance_groups, gaia.debounce, gaia.admit, gaia.end_replaced,
-    gaia.settle, gaia.charge, gaia.sweep_backlog
+    gaia.lock_backlog, gaia.reserve_places, gaia.rejoin_groups, gaia.open_lanes, gaia.advance_groups, gaia.debounce, gaia.admit,
+    gaia.end_replaced, gaia.settle, gaia.charge, gaia.sweep_backlog
 from public;

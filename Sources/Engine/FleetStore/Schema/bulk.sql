@@ -1,4 +1,4 @@
--- Bulk actions: replay, cancel or drop the jobs that match a filter.
+-- Bulk actions: retry, cancel or drop the jobs that match a filter.
 --
 --   counting ─▶ ready ─▶ running ─▶ done
 --       │         │       │ ▲  └──▶ stopped
@@ -28,53 +28,27 @@ language sql stable as $$
     select strpos(patch, to_json(person)::text) > 0 or strpos(patch, to_json('user:' || person)::text) > 0
 $$;
 
--- Why an action leaves a job alone: 'clean-up', 'dropped', 'run-cancelled', 'no-step', 'unpatchable' or the job's state. Null if none.
+-- Why an action leaves a job alone: 'clean-up', 'dropped', 'unpatchable', the job's state, or a reason of gaia.retry_objection. Null if none.
 create or replace function gaia.bulk_objection(a gaia.bulk_action, j gaia.job) returns text
 language sql stable as $$
     select case
         when a.verb = 'cancel' then
             case when j.finished_at is not null then j.state when j.is_cleanup and not a.includes_cleanup then 'clean-up' end
-        when j.state <> 'discarded' then j.state
-        -- Also a job that an operator has resolved, or that a debounced job has replaced.
-        when not exists (select from gaia.discarded_job d where d.subsystem = j.subsystem and d.key = j.key) then 'dropped'
-        -- Its claim would cancel it, and its error would leave the failures.
-        when a.verb = 'replay' and j.run is not null and gaia.run_cancel_reason(j.run, j.is_cleanup) is not null then 'run-cancelled'
-        when a.from_step is not null and not exists (
-            select from gaia.step s where s.key = j.key and s.subsystem = j.subsystem and s.name = a.from_step) then 'no-step'
-        when a.patch is not null and gaia.patched(j.payload, a.patch) is null then 'unpatchable'
+        when a.verb = 'drop' then case when j.state <> 'discarded' then j.state when gaia.is_given_up(j) then 'dropped' end
+        else coalesce(
+            (gaia.retry_objection(j, false)).reason,
+            case when a.patch is not null and gaia.patched(j.payload, a.patch) is null then 'unpatchable' end)
     end
 $$;
 
--- The order of a replay: by the time of the failure, or for the jobs of a group by when they were enqueued. Clean-up jobs come last.
--- The failures alone would not do, since a job that has failed again is newer than the jobs that it has made fail.
-create or replace function gaia.replay_place(is_cleanup boolean, grouped_at timestamptz, failed_at timestamptz) returns bigint[]
-language sql stable as $$
-    select array[
-        coalesce(gaia.microseconds(least(grouped_at, case when not is_cleanup then failed_at end)), ~(1::bigint << 63)),
-        gaia.microseconds(failed_at)]
-$$;
-
--- A child comes before the jobs that have failed with it, directly or through other calls. The more of them it has, the earlier.
-create or replace function gaia.child_place(child gaia.job) returns bigint[]
-language sql stable as $$
-    with recursive caller (subsystem, key, grouped_at, failed_at) as (
-        select child.subsystem, child.key, case when child.group_name is not null then child.created_at end, child.finished_at
-        union
-        select j.* from caller c,
-            lateral (select * from gaia.step where child_key = c.key and child_subsystem = c.subsystem offset 0) s,
-            lateral (
-                select subsystem, key, case when group_name is not null then created_at end, finished_at from gaia.job
-                where subsystem = s.subsystem and key = s.key and state = 'discarded' offset 0) j)
-    select gaia.replay_place(child.is_cleanup, min(grouped_at), min(failed_at)) || (1 - count(*)) from (select * from caller limit 101) c
-$$;
-
--- The order of an action. A job is cancelled before the jobs whose end would let it start.
+-- The order of an action. A job is cancelled before the jobs whose end would let it start. Jobs are retried in the order of their failures,
+-- or for a group in that of their sending. Clean-up jobs come last.
 create or replace function gaia.bulk_place(verb text, j gaia.job) returns bigint[]
 language sql stable as $$
     select case
-        when verb <> 'cancel' and j.is_called then gaia.child_place(j)
-        when verb <> 'cancel' then
-            gaia.replay_place(j.is_cleanup, case when j.group_name is not null then j.created_at end, j.finished_at) || 0::bigint
+        when verb <> 'cancel' then array[
+            j.is_cleanup::integer, gaia.microseconds(case when j.group_name is null then j.finished_at else j.created_at end),
+            coalesce(j.group_position, 0)]
         when j.group_name is not null then coalesce(
             (select array[2, -position] from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem), '{0}')
         else array[
@@ -114,7 +88,7 @@ begin
     end if;
     with matched as materialized (
         select j.* from unnest(subsystems, keys) n (subsystem, key), lateral (
-            select subsystem, key, type, state, subject, coalesce(replayed_at, created_at) as since,
+            select subsystem, key, type, state, subject, coalesce(retried_at, created_at) as since,
                 gaia.bulk_objection(a, j) as objection, gaia.bulk_place(a.verb, j) as place
             from gaia.job j where subsystem = n.subsystem and key = n.key offset 0) j
     ), taken as materialized (
@@ -131,7 +105,7 @@ begin
     into a.jobs, a.is_cut, a.longer_subjects, a.types, a.states, a.left_alone;
     if next_cursor is null or a.is_cut then
         a.state := 'ready';
-        if a.verb <> 'replay' and a.jobs <= followed_max then
+        if a.verb <> 'retry' and a.jobs <= followed_max then
             a.downstream := gaia.count_downstream(
                 array(select subsystem || '/' || key from gaia.bulk_job where action = a.id), followed_max);
         end if;
@@ -147,7 +121,7 @@ begin
     where id = a.id;
 end $$;
 
--- What a replay makes of a job of its wave: 'passed', 'failed', 'busy', or 'unknown' if it shows nothing about the cause.
+-- What a retry makes of a job of its wave: 'passed', 'failed', 'busy', or 'unknown' if it shows nothing about the cause.
 create or replace function gaia.wave_verdict(a gaia.bulk_action, j gaia.job) returns text
 language sql stable as $$
     select case
@@ -156,16 +130,16 @@ language sql stable as $$
         when j.finished_at is not null then 'failed'
         -- Until a job has passed, one failed attempt shows that the cause is not fixed. Later, some of many attempts fail by chance.
         when j.state = 'retrying' and (a.passed = 0 or a.continues) then 'failed'
-        -- It can be behind a job that a later wave replays.
+        -- It can be behind a job that a later wave retries.
         when j.state = 'queued' and j.group_name is not null and gaia.progress_of(j.subsystem, j.key) = 'stopped' then 'unknown'
         -- A step can wait for days.
         when j.state = 'scheduled' and (
-            select wait = 'sleeping' and j.not_before > now() + '1 minute' or wait is not null and j.replayed_at < now() - interval '1 minute'
+            select wait = 'sleeping' and j.not_before > now() + '1 minute' or wait is not null and j.retried_at < now() - interval '1 minute'
             from gaia.wait_of(j.subsystem, j.key, j.not_before) wait) then 'passed'
         else 'busy' end
 $$;
 
--- Acts on the next jobs of a running action: a wave of a replay when the last one has ended, and otherwise a batch. It waits for no
+-- Acts on the next jobs of a running action: a wave of a retry when the last one has ended, and otherwise a batch. It waits for no
 -- job's row. Returns whether it has got further.
 create or replace function gaia.bulk_advance(the_id text, the_term bigint) returns boolean
 language plpgsql as $$
@@ -180,6 +154,7 @@ declare
     rows_done tid[] := '{}';
     subsystems text[] := '{}';
     keys text[] := '{}';
+    payloads text[] := '{}';
     -- Groups with a locked job, as SUBSYSTEM/GROUP. Their other jobs must wait for it, to keep the order.
     held text[] := '{}';
 begin
@@ -190,8 +165,8 @@ begin
         return false;
     end if;
     old := a;
-    -- The database has gone back in time, so jobs that look discarded may have been replayed, and have had their effect.
-    if a.verb = 'replay' and (gaia.may_have_ended(~(1::bigint << 63))
+    -- The database has gone back in time, so jobs that look discarded may have been retried, and have had their effect.
+    if a.verb = 'retry' and (gaia.may_have_ended(~(1::bigint << 63))
         or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > a.created_at)) then
         update gaia.bulk_action set state = 'stopped', changed_at = now() where id = a.id;
         insert into gaia.operator_action (actor, verb, target, outcome)
@@ -215,7 +190,7 @@ begin
     if a.state = 'running' and a.wave = '{}' then
         -- Waves of 1, 5, 25 … jobs.
         room := least(batch_max, a.jobs - a.changed - a.skipped,
-            case when a.verb = 'replay' then 1 + 4 * case when a.continues then a.changed else a.passed end end);
+            case when a.verb = 'retry' then 1 + 4 * case when a.continues then a.changed else a.passed end end);
         for one in select ctid, * from gaia.bulk_job where action = a.id order by place, subsystem, key limit 4 * batch_max loop
             exit when cardinality(keys) = room or a.changed + a.skipped = a.jobs;
             select * into j from gaia.job where subsystem = one.subsystem and key = one.key for no key update skip locked;
@@ -227,27 +202,19 @@ begin
                 end if;
             end if;
             continue when j.subsystem || '/' || j.group_name = any (held);
-            if coalesce(j.replayed_at, j.created_at) is distinct from one.since or gaia.bulk_objection(a, j) is not null then
+            if coalesce(j.retried_at, j.created_at) is distinct from one.since or gaia.bulk_objection(a, j) is not null then
                 a.skipped := a.skipped + 1;
             else
-                if a.verb = 'cancel' and j.run is not null and j.group_name is not null then
-                    update gaia.job set group_position = (select position from gaia.backlog where key = j.key and subsystem = j.subsystem)
-                    where subsystem = j.subsystem and key = j.key;
-                end if;
-                if a.verb = 'cancel' and not gaia.cancel_at_once(j.subsystem, j.key, a.reason) then
+                if a.verb = 'cancel' and not gaia.cancel_at_once(j.subsystem, j.key, a.reason, is_decision => true) then
                     held := held || (j.subsystem || '/' || j.group_name);
                     continue;
-                elsif a.verb = 'cancel' and j.state <> 'running' then
-                    -- Workers read all recent requests, and this one has done its work.
-                    delete from gaia.cancellation where subsystem = j.subsystem and key = j.key;
                 elsif a.verb = 'drop' then
                     delete from gaia.discarded_job where subsystem = j.subsystem and key = j.key;
-                elsif a.patch is not null or a.from_step is not null then
-                    perform gaia.replay(j.subsystem, j.key, gaia.patched(j.payload, a.patch), a.from_step);
                 end if;
                 a.changed := a.changed + 1;
                 subsystems := subsystems || j.subsystem;
                 keys := keys || j.key;
+                payloads := payloads || gaia.patched(j.payload, a.patch);
             end if;
             rows_done := rows_done || one.ctid;
         end loop;
@@ -255,18 +222,8 @@ begin
             a.state := 'done';
         end if;
         delete from gaia.bulk_job where ctid = any (rows_done);
-        if a.verb = 'replay' and keys <> '{}' then
-            if a.patch is null and a.from_step is null then
-                perform gaia.run_again(subsystems, keys, 'run again by an operator, with the bulk action ' || a.id);
-            else
-                -- They were replayed one by one. The leader must stage them in that order.
-                update gaia.scheduled_job s set due_at = now() - (cardinality(keys) - n.number) * interval '1 microsecond'
-                from unnest(subsystems, keys) with ordinality n (subsystem, key, number)
-                where s.ctid = (select ctid from gaia.scheduled_job where subsystem = n.subsystem and key = n.key);
-            end if;
-            -- A clean-up job must not run beside the jobs before it, nor undo the work of one that has succeeded after all.
-            perform gaia.wait_again(array_agg(s), array_agg(k)) from unnest(subsystems, keys) n (s, k)
-            where (select finished_at is null from gaia.job where subsystem = s and key = k);
+        if a.verb = 'retry' and keys <> '{}' then
+            perform gaia.run_again(subsystems, keys, false, '{}', 'run again by an operator, with the bulk action ' || a.id, payloads);
             a.wave := array(select s || '/' || k from unnest(subsystems, keys) n (s, k));
             a.waves := a.waves + 1;
         elsif a.changed + a.skipped = a.jobs then
@@ -297,7 +254,7 @@ begin
     update gaia.bulk_action set state = case state when 'failed' then 'stopped' else 'abandoned' end
     where has_rows and (state in ('counting', 'ready') and changed_at < now() - interval '1 hour'
         or state = 'failed' and changed_at < now() - interval '7 days');
-    -- A replay from before a failover or a restore must not be offered for continuing. gaia.bulk_advance stops it, and says why.
+    -- A retry from before a failover or a restore must not be offered for continuing. gaia.bulk_advance stops it, and says why.
     perform gaia.bulk_advance(id, the_term) from gaia.bulk_action
     where has_rows and state = 'failed'
       and created_at < (select max(noticed_at) from gaia.timeline where cause in ('failover', 'restore'));

@@ -86,14 +86,20 @@ language sql stable as $$
         where subsystem = the_subsystem and key = the_key and state in ('scheduled', 'queued', 'running', 'retrying'))
 $$;
 
--- A job of the schedule that has not ended, as SUBSYSTEM/KEY. Null if there is none.
+-- A job of one of the schedule's runs that has not ended, as SUBSYSTEM/KEY. Null if there is none. A run that needs an operator has
+-- failed, and holds up no tick, unless the tick's own job has not ended.
 create or replace function gaia.cron_predecessor(the_name text) returns text
-language sql stable as $$
-    select subsystem || '/' || key from gaia.cron_job
-    where name = the_name and gaia.is_unfinished(subsystem, key)
-    order by subsystem desc, key desc
-    limit 1
-$$;
+language plpgsql stable as $$
+begin
+    return (
+        select max(j.job) from gaia.cron_job c, lateral (
+            select subsystem || '/' || key as job from gaia.job where subsystem = c.subsystem and key = c.key and finished_at is null
+            union all
+            select subsystem || '/' || key from gaia.job
+            where run = c.key and finished_at is null and not gaia.needs_operator(subsystem, key)
+            limit 1) j
+        where c.name = the_name);
+end $$;
 
 -- Creates a job of a schedule, which starts a run that is named like its key. Returns false if another producer's job has the key.
 create or replace function gaia.cron_enqueue(c gaia.cron, the_key text, the_tick timestamptz) returns boolean
@@ -166,7 +172,7 @@ begin
 end $$;
 
 -- Updates the rows of gaia.cron_result that are due, for about 100 ms, so that no tick is late. A run has no moment at which it ends:
--- a job can still be in the broker, or be replayed. So the leader looks again, with growing pauses, as long as the run has jobs.
+-- a job can still be in the broker, or be retried. So the leader looks again, with growing pauses, as long as the run has jobs.
 create or replace function gaia.judge_cron_runs(the_term bigint) returns integer
 language plpgsql set enable_seqscan = off set jit = off as $$
 declare

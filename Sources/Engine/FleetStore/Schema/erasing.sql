@@ -169,7 +169,7 @@ create or replace trigger cron_people before insert or update of type, subject, 
 for each row execute function gaia.screen_schedule();
 
 -- Notes whom a job declares, and removes those who are erased. A job that is for others too goes on without them. Any other is
--- cancelled unless it has succeeded, so that nobody can replay it. It runs with the owner's rights, for every role that can enqueue.
+-- cancelled unless it has succeeded, so that nobody can retry it. It runs with the owner's rights, for every role that can enqueue.
 create or replace function gaia.screen_job() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -272,8 +272,7 @@ begin
     with erased as (
         -- A replaced job has the result of another job, and that job's people.
         update gaia.job j
-        set payload = j.payload, people = null, output = case when j.replaced_by is null or j.output is null then j.output else 'null' end,
-            errors = case when j.replaced_by is null then j.errors else gaia.without_messages(j.errors) end
+        set payload = j.payload, people = null, output = case when j.replaced_by is null or j.output is null then j.output else 'null' end
         from unnest(subsystems, keys, states) as o (subsystem, key, state)
         where j.subsystem = o.subsystem and j.key = o.key
         returning j.subsystem, j.key, j.state, o.state as old_state, j.replaced_by is not null and j.is_called as is_copied
@@ -292,7 +291,7 @@ begin
         select subsystem, key, '(erased)' from erased e
         where (state, old_state) = ('cancelled', 'running')
            or exists (select from gaia.cancellation c where c.subsystem = e.subsystem and c.key = e.key offset 0)
-        on conflict (subsystem, key) do update set reason = excluded.reason, requested_at = now()
+        on conflict (subsystem, key) do update set reason = excluded.reason, requested_at = now(), ended_job = false
     ), failures as (
         delete from gaia.discarded_job d using erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'cancelled'
     )

@@ -171,6 +171,7 @@ declare
     -- Most jobs end this soon after their creation. They are then due at the first look.
     slack constant interval := least(span / 2, '30 seconds');
     places tid[];
+    kept_runs text[];
     verdicts record;
 begin
     select array_agg(place) filter (where before < weight_max),
@@ -193,6 +194,17 @@ begin
     if places is null then
         return;
     end if;
+    -- A run is one unit. Its jobs stay until the time of each of them is over.
+    with marked as (
+        update gaia.job set outlived = true
+        where ctid = any (places) and run is not null and not outlived and state <> 'indeterminate' and finished_at < now() - key_span
+        returning ctid
+    )
+    select places || array(select ctid from marked) into places;
+    kept_runs := array(
+        select run from (select distinct run from gaia.job where ctid = any (places) and outlived) r
+        where exists (select from gaia.job j where j.run = r.run and not j.outlived offset 0));
+
     select array_agg(place) filter (where verdict = 'early') as early, array_agg(place) filter (where verdict = 'needed') as needed,
         array_agg(place) filter (where verdict = 'key') as keys, array_agg(place) filter (where verdict = 'details') as details
     into verdicts
@@ -201,6 +213,7 @@ begin
             when state not in ('succeeded', 'discarded', 'cancelled') or finished_at >= now() - span then 'early'
             when (select n.is_needed from gaia.job_need n where n.place = j.ctid) then 'needed'
             when finished_at >= now() - key_span then 'details'
+            when run = any (kept_runs) then case when state = 'succeeded' and not details_removed then 'details' else 'needed' end
             when (select n.is_key_needed from gaia.job_need n where n.place = j.ctid) is not true then 'key'
             when details_removed then 'needed'
             else 'details' end as verdict

@@ -1,4 +1,4 @@
--- Functions for services and operators: enqueue, cancel, replay and resolve jobs. Each takes effect when the caller's transaction
+-- Functions for services and operators: enqueue, cancel and resolve jobs. Each takes effect when the caller's transaction
 -- commits.
 
 -- Enqueues a job in the caller's transaction. The job is published after the commit, and never if the transaction is rolled back.
@@ -55,6 +55,17 @@ begin
     end if;
 end $$;
 
+-- Has the result of a job sent to one more queue, now or when the job ends. It locks no job, because the caller's transaction can be long.
+-- It runs with the owner's rights, for every role that can enqueue.
+create or replace function gaia.add_waiter(the_subsystem text, the_key text, the_queue text, the_id text) returns void
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id) values (the_subsystem, the_key, the_queue, the_id)
+    on conflict do nothing;
+    perform gaia.wake_later(the_subsystem, the_key);
+end $$;
+revoke execute on function gaia.add_waiter from public;
+
 -- Does what gaia.enqueue does, without the check that the fleet knows the type.
 create or replace function gaia.enqueue_known(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
@@ -103,6 +114,10 @@ begin
     end if;
     if run is not null then
         perform gaia.check_run(run);
+        if debounce is not null then
+            raise exception 'a debounced job cannot be part of a run, because a job of another run can replace it; remove one of the two'
+                using errcode = 'invalid_parameter_value';
+        end if;
     end if;
     if priority is distinct from 0 or num_nonnulls(group_name, group_failure, debounce, debounce_max) > 0 then
         perform gaia.check_order(priority, group_name, group_failure, debounce, debounce_max);
@@ -154,6 +169,11 @@ begin
         is_same := false;
     end;
     if is_same then
+        if reply_to <> '' and (reply_to, coalesce(correlation_id, key))
+            is distinct from (existing.reply_to, coalesce(existing.correlation_id, key)) or reply_to <> '' and existing.finished_at is not null
+        then
+            perform gaia.add_waiter(the_subsystem, key, reply_to, coalesce(correlation_id, key));
+        end if;
         return 'duplicate';
     end if;
     raise exception 'the key ''%'' belongs to another job of the subsystem %', key, the_subsystem
@@ -163,139 +183,47 @@ end $$;
 
 -- Cancels a job in any state. Other services can call it too, in their own transactions.
 --   select gaia.cancel('api', 'order-17', 'the customer left');
--- Returns 'cancelled' (the job had not started), 'requested' (it runs; its worker cancels it), 'noted' (there is no such job yet;
--- it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
-create or replace function gaia.cancel(the_subsystem text, the_key text, the_reason text default 'cancelled') returns text
+-- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it waits in a step and runs once more to undo its steps),
+-- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
+-- The fleet passes false for `is_decision` if the job only shares the fate of its run, its caller or an upstream job.
+create or replace function gaia.cancel(the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true)
+returns text
 language plpgsql as $$
+#variable_conflict use_variable
 declare
-    found_state text;
+    j gaia.job;
+    answer text;
 begin
     if the_subsystem is null or the_key is null then
         raise exception 'the subsystem or the key is null; give both' using errcode = 'null_value_not_allowed';
     end if;
-    the_reason := coalesce(the_reason, 'cancelled');
-    select state into found_state from gaia.job
-    where subsystem = the_subsystem and key = the_key for no key update;
-    if found_state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then
+    the_reason := left(coalesce(the_reason, 'cancelled'), 500);
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if j.finished_at is not null then
         return 'finished';
     end if;
-    insert into gaia.cancellation (subsystem, key, reason, ended_job)
-    values (the_subsystem, the_key, left(the_reason, 500), coalesce(found_state <> 'running', false))
-    on conflict (subsystem, key) do nothing;
-    if found_state is null or found_state = 'running' then
-        return case when found_state is null then 'noted' else 'requested' end;
+    if j.waited_token = j.token and j.state <> 'running' and not j.is_undoing then
+        j.is_undoing := gaia.begin_undo(j, the_reason);
     end if;
-    update gaia.job
-    set state = 'cancelled', token = token + 1, not_before = null, finished_at = now(),
-        -- A retry of its run needs the end of its delay.
-        due_at = coalesce(case when claimed_at is null then gaia.delay_end(not_before) end, due_at),
-        errors = gaia.with_error(errors, jsonb_build_object('kind', 'cancelled', 'code', 'cancelled', 'message',
-            left(the_reason, 500), 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
-    where subsystem = the_subsystem and key = the_key;
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'answer')
-    on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null;
-    return 'cancelled';
-end $$;
-
--- Runs discarded or cancelled jobs again under their own keys, from their first attempts and in this order. The caller has locked them.
--- Their errors and their steps are kept, and `note` is added to the errors. Their ages and their deadlines start again, and
--- they no longer expire.
-create or replace function gaia.run_again(subsystems text[], keys text[], note text, the_payload text default null) returns void
-language plpgsql as $$
-declare
-    one record;
-begin
-    update gaia.job
-    set token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null, replayed_at = now(),
-        due_at = null, deadline_at = null, expires_at = null, replaced_by = null,
-        -- A job from SQL can have been cancelled before its payload was normalised.
-        state = case when payload_hash is null and the_payload is null then 'scheduled' else 'queued' end,
-        not_before = case when payload_hash is null and the_payload is null then now() end,
-        payload = coalesce(the_payload, payload),
-        payload_hash = case when payload_hash is not null or the_payload is not null
-            then sha256(convert_to(coalesce(the_payload, payload), 'UTF8')) end,
-        -- A replaced job has the error of another job, which an erasure could no longer find.
-        errors = gaia.with_error(
-            case when replaced_by is null or people is null then errors else gaia.without_messages(errors) end,
-            jsonb_build_object(
-                'kind', 'replayed', 'code', 'replayed', 'message', note, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
-    where ctid = any (array(
-        select (select ctid from gaia.job where subsystem = n.subsystem and key = n.key) from unnest(subsystems, keys) n (subsystem, key)));
-    for one in
-        select * from unnest(subsystems, keys) n (subsystem, key)
-        where (select steps > 0 from gaia.job where subsystem = n.subsystem and key = n.key)
-    loop
-        -- A failed call asks its child again, which may be replayed too, before or after this job. If not, the call fails again.
-        update gaia.step s set state = 'waiting', output = null, finished_at = null, awaited_by = null
-        where key = one.key and subsystem = one.subsystem and state = 'failed'
-          and exists (
-            select from gaia.job c
-            where c.subsystem = s.child_subsystem and c.key = s.child_key
-              -- A child in the same group would wait behind its caller.
-              and (c.subsystem = one.subsystem and c.state <> 'succeeded'
-                and c.group_name = (select group_name from gaia.job where subsystem = one.subsystem and key = one.key)) is not true
-            offset 0);
-        perform gaia.count_steps(one.subsystem, one.key);
-    end loop;
-    delete from gaia.discarded_job
-    where ctid = any (array(
-        select (select ctid from gaia.discarded_job where subsystem = n.subsystem and key = n.key)
-        from unnest(subsystems, keys) n (subsystem, key)));
-    -- An old request to cancel a job would end it again.
-    delete from gaia.cancellation
-    where ctid = any (array(
-        select (select ctid from gaia.cancellation where subsystem = n.subsystem and key = n.key)
-        from unnest(subsystems, keys) n (subsystem, key)));
-    -- A microsecond apart, so that the leader stages them in this order. An erasure may just have ended a job.
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    select subsystem, key, now() - (cardinality(keys) - number) * interval '1 microsecond', (
-        select case when finished_at is null then 'scheduled' else 'answer' end from gaia.job where subsystem = n.subsystem and key = n.key)
-    from unnest(subsystems, keys) with ordinality n (subsystem, key, number)
-    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
-end $$;
-
--- Runs a discarded job again. A job in any other state is not changed, so that no effect is repeated. Its recorded steps are kept. With
--- `from_step`, that step and all later ones run again; otherwise all do if the payload has changed.
---   select gaia.replay('shop', 'order-17', from_step => 'approved');
--- Returns 'replayed', the job's state, or 'unknown'. An unknown step is an error: invalid_parameter_value (22023).
-create or replace function gaia.replay(the_subsystem text, the_key text, the_payload text default null, from_step text default null)
-returns text
-language plpgsql as $$
-declare
-    j gaia.job;
-    first_number integer;
-begin
-    if json_typeof(the_payload::json) <> 'object' then
-        raise exception 'the payload of a job must be a JSON object' using errcode = 'invalid_parameter_value';
+    answer := case when j.key is null then 'noted' when j.state = 'running' or j.is_undoing then 'requested' else 'cancelled' end;
+    if is_decision or answer <> 'cancelled' then
+        insert into gaia.cancellation as c (subsystem, key, reason, is_decision, ended_job)
+        values (the_subsystem, the_key, the_reason, is_decision, answer = 'cancelled' or j.is_undoing is true)
+        on conflict on constraint cancellation_pkey do update
+        set is_decision = c.is_decision or excluded.is_decision, ended_job = excluded.ended_job
+        where excluded.is_decision > c.is_decision or excluded.ended_job > c.ended_job;
     end if;
-    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
-    if j.state is distinct from 'discarded' then
-        return coalesce(j.state, 'unknown');
+    if answer = 'cancelled' then
+        update gaia.job
+        set state = 'cancelled', token = token + 1, not_before = null, finished_at = now(),
+            -- A retry needs the end of its delay.
+            due_at = coalesce(case when claimed_at is null then gaia.delay_end(not_before) end, due_at),
+            errors = gaia.with_error(errors, jsonb_build_object(
+                'kind', 'cancelled', 'code', 'cancelled', 'message', the_reason, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
+        where subsystem = the_subsystem and key = the_key;
+        perform gaia.publish_now(the_subsystem, the_key);
     end if;
-    if from_step is not null then
-        select number into first_number from gaia.step where key = the_key and subsystem = the_subsystem and name = from_step;
-        if not found then
-            raise exception '%/% has no step ''%''; %', the_subsystem, the_key, left(from_step, 200), coalesce((
-                select 'its latest steps are ' || string_agg('''' || name || '''', ', ' order by number)
-                from (select name, number from gaia.step where key = the_key and subsystem = the_subsystem order by number desc limit 10) s),
-                'it has recorded none, so replay it without a step') using errcode = 'invalid_parameter_value';
-        end if;
-        -- The step would read the same signal again, so nobody could replace a bad one.
-        delete from gaia.signal where key = the_key and subsystem = the_subsystem and read_by = from_step;
-    elsif j.steps > 0 and the_payload is not null and not gaia.is_same_json(the_payload, j.payload) then
-        first_number := 1;
-    end if;
-    if first_number is not null then
-        perform gaia.forget_steps(the_subsystem, the_key, first_number);
-    end if;
-    perform gaia.run_again(array[the_subsystem], array[the_key], concat_ws(
-        ', ', 'run again by an operator', case when the_payload is not null then 'with another payload' end,
-        'from the step ''' || from_step || ''''), the_payload);
-    -- It can have expired while it waited for other jobs. Such a job is not in the backlog, so this takes no lock of a backlog.
-    if j.claimed_at is null and j.errors -> -1 ->> 'code' = 'expired' and not gaia.is_in_backlog(the_subsystem, the_key) then
-        perform gaia.wait_again(array[the_subsystem], array[the_key]);
-    end if;
-    return 'replayed';
+    return answer;
 end $$;
 
 -- Applies an operator's decision to a step of a locked job that has begun and has no result. Without a step, it checks that no such
@@ -324,18 +252,15 @@ begin
         raise exception '%', flaw using errcode = 'invalid_parameter_value';
     elsif the_step is null then
         return;
-    elsif decision = 'retry' then
-        delete from gaia.step where key = j.key and subsystem = j.subsystem and name = the_step;
-    else
-        update gaia.step set state = 'succeeded', output = coalesce(the_output, 'null'), finished_at = now()
-        where key = j.key and subsystem = j.subsystem and name = the_step;
     end if;
+    update gaia.step set state = 'succeeded', output = coalesce(the_output, 'null'), finished_at = now()
+    where key = j.key and subsystem = j.subsystem and name = the_step;
     perform gaia.count_steps(j.subsystem, j.key);
 end $$;
 
 -- Resolves an indeterminate job: its worker died, and the job must not be repeated blindly. The operator decides that it
--- succeeded (with this output), that it failed, or that it runs again. With `step`, the decision is about that step, and the job goes
--- on when no other step is indeterminate.
+-- succeeded (with this output) or that it failed. With `step`, the decision is about that step, and the job goes on when no other step is
+-- indeterminate. To run the job or the step again, use gaia.retry.
 --   select gaia.resolve('shop', 'order-17', 'succeeded', '{"payment": 4711}', step => 'charge');
 -- Returns 'resolved', the job's state, or 'unknown'. A decision that does not fit the steps is an error: invalid_parameter_value (22023).
 create or replace function gaia.resolve(
@@ -343,12 +268,12 @@ create or replace function gaia.resolve(
 ) returns text
 language plpgsql as $$
 declare
-    goes_on constant boolean := decision = 'retry' or step is not null;
+    goes_on constant boolean := step is not null;
     j gaia.job;
     note jsonb;
 begin
-    if decision is null or decision not in ('succeeded', 'discarded', 'retry') then
-        raise exception 'the decision must be succeeded, discarded or retry, not %', coalesce(decision, 'null')
+    if decision is null or decision not in ('succeeded', 'discarded') then
+        raise exception 'the decision must be succeeded or discarded, not %; to run the job again, retry it', coalesce(decision, 'null')
             using errcode = 'invalid_parameter_value';
     elsif the_output is not null and decision <> 'succeeded' then
         raise exception 'an output needs the decision succeeded; leave it out' using errcode = 'invalid_parameter_value';
@@ -374,27 +299,19 @@ begin
     set state = case when goes_on then 'queued' else decision end,
         token = token + 1,
         crashes = 0,
-        -- If this step has not run, the lost attempt got no further.
-        steps_doubted = steps_doubted and decision <> 'retry',
-        -- The lost attempt was not the job's fault. It does not count after a step, and otherwise the job gets another one.
-        attempt = case when step is null then attempt else greatest(attempt - 1, 0) end,
-        attempts_max = case when goes_on and step is null then greatest(attempts_max, attempt + 1) else attempts_max end,
+        attempt = case when goes_on then 0 else attempt end,
         output = case when decision = 'succeeded' and step is null then coalesce(the_output, 'null') end,
         finished_at = case when not goes_on then now() end,
-        -- As for a replayed job, its age and its deadline start again.
-        replayed_at = case when goes_on then now() else replayed_at end,
+        -- As for a retried job, its age and its deadline start again.
+        retried_at = case when goes_on then now() else retried_at end,
         due_at = case when not goes_on then due_at end,
+        aged_from = null,
         deadline_at = case when not goes_on then deadline_at end,
         errors = gaia.with_error(errors, note)
     where subsystem = the_subsystem and key = the_key;
-    if step is not null then
-        -- The operator has said what became of one step, and not that the job must go on.
-        perform gaia.cancel(the_subsystem, the_key, reason) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
-    elsif goes_on then
-        -- An old request to cancel the job would end it again.
-        delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
-    end if;
-    perform gaia.publish_now(the_subsystem, the_key);
+    -- The operator has said what became of one step, and not that the job must go on.
+    perform gaia.cancel(the_subsystem, the_key, reason, false) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
+    perform gaia.publish_now(the_subsystem, the_key), gaia.rejoin_groups(array[the_subsystem], array[the_key]);
     return 'resolved';
 end $$;
 
@@ -456,7 +373,10 @@ begin
         return false;
     end if;
     select * into awaited from gaia.awaited_steps(the_subsystem, the_key) order by kind = 'sleep' desc, number limit 1;
-    if not found then
+    if not found and (select waited_token = token from gaia.job where subsystem = the_subsystem and key = the_key and is_undoing) then
+        -- It waits until its children have stopped.
+        return false;
+    elsif not found then
         update gaia.job set not_before = now(), due_at = case when due_at > now() then now() else due_at end
         where subsystem = the_subsystem and key = the_key;
         update gaia.scheduled_job set due_at = now() where subsystem = the_subsystem and key = the_key;
@@ -473,7 +393,7 @@ begin
     end if;
     return true;
 end $$;
-revoke execute on function gaia.run_again, gaia.resolve_step, gaia.run_now from public;
+revoke execute on function gaia.resolve_step, gaia.run_now from public;
 
 -- Lets the group of a discarded job go on without it. The job keeps its state, and never blocks its group again. Returns false if it
 -- blocks no group.

@@ -1,22 +1,27 @@
 -- The rules that all statements about jobs and job types share, and the triggers of their tables.
 
--- A cancelled job keeps the time of its end, even if an update clears it.
+-- A cancelled job keeps the time of its end, even if an update clears it. A job that ends without success keeps its position in its group.
 create or replace function gaia.keep_end() returns trigger
-language plpgsql as $$
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    new.finished_at := coalesce(old.finished_at, now());
+    new.finished_at := coalesce(new.finished_at, old.finished_at, now());
+    if new.group_name is not null then
+        new.group_position := coalesce((select position from gaia.backlog where key = new.key and subsystem = new.subsystem), new.group_position);
+    end if;
     return new;
 end $$;
 create or replace trigger job_end before update on gaia.job
-for each row when (new.state = 'cancelled' and new.finished_at is null) execute function gaia.keep_end();
+for each row when (new.state in ('cancelled', 'discarded', 'indeterminate') and (new.finished_at is null or new.group_name is not null))
+execute function gaia.keep_end();
 revoke execute on function gaia.keep_end from public;
 
 -- A deadline starts when a worker first claims the job. So a delay, a pause, a backlog or an upstream job does not use it up. To
--- start it again, as a replay does, clear deadline_at.
+-- start it again, as a retry does, clear deadline_at.
 create or replace function gaia.start_deadline() returns trigger
 language plpgsql as $$
 begin
     new.deadline_at := now() + new.deadline;
+    new.expires_at := new.deadline_at;
     return new;
 end $$;
 create or replace trigger job_deadline before insert or update on gaia.job
@@ -73,10 +78,9 @@ language sql stable as $$
                 (select c.reason from gaia.cancellation c where c.subsystem = the_subsystem and c.key = the_key),
                 gaia.run_cancel_reason(the_run, false), 'cancelled')
             when 'indeterminate' then
-                'its worker was lost while it ran, and the job must not be repeated; decide with: gaia job resolve'
+                'its worker was lost while it ran, and the job must not be repeated'
             when 'step' then (
-                select format('the step ''%s'' has begun, has no result, and must not be repeated; decide with: %s',
-                    min(s.name), gaia.shell_command('gaia job resolve KEY --step %s', min(s.name)))
+                select format('the step ''%s'' has begun, has no result, and must not be repeated', min(s.name))
                 from gaia.step s where s.key = the_key and s.subsystem = the_subsystem and s.state = 'started')
             when 'discarded' then
                 'its worker was lost three times, the last time while it ran only this job'
@@ -204,7 +208,7 @@ begin
     )
     select coalesce(array_agg(key), '{}'), array_agg(key) filter (where state <> 'queued') into rescued, ended from changed;
     perform gaia.publish_now(the_subsystem, key) from unnest(ended) as n (key);
-    perform gaia.cancel(the_subsystem, n.key, c.reason)
+    perform gaia.cancel(the_subsystem, n.key, c.reason, false)
     from unnest(rescued) as n (key)
     cross join lateral (select reason from gaia.cancellation where subsystem = the_subsystem and key = n.key offset 0) c;
     return rescued;
@@ -239,7 +243,7 @@ create or replace function gaia.claim_of(
 returns table (
     state text, attempt integer, attempts_max integer, token bigint, worker bigint, epoch integer, claimed_at timestamptz,
     due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
-    finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz)
+    finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz, aged_from timestamptz)
 language sql stable as $$
     select case when has_ended then (free).state when cause = 'cancelled' then cause when cause in ('deadline', 'expired') then 'discarded'
             when cause = 'step' then 'indeterminate' else 'running' end,
@@ -250,15 +254,15 @@ language sql stable as $$
         null::timestamptz, is_repeatable, (free).crashes, case when has_ended or cause is not null then now() end,
         case when has_ended or cause is null then (free).errors
             else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null, j.run)) end,
-        case when has_started or j.replayed_at is null and j.queued_at is not null then j.queued_at
-            else least(greatest(j.created_at, j.replayed_at, coalesce(j.due_at, j.not_before)), now()) end,
-        case when has_started then j.started_at else now() end
+        case when has_started or j.retried_at is null and j.queued_at is not null then j.queued_at
+            else least(greatest(j.created_at, j.retried_at, coalesce(j.due_at, j.not_before)), now()) end,
+        case when has_started then j.started_at else now() end, coalesce(j.aged_from, now())
     from (
-        select *, (free).finished_at is not null as has_ended, j.started_at >= coalesce(j.replayed_at, '-infinity') as has_started
+        select *, (free).finished_at is not null as has_ended, j.started_at >= coalesce(j.retried_at, '-infinity') as has_started
         from (
             select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
                 case when j.steps_started > 0 then 'step'
-                    when is_cancelled or gaia.run_cancel_reason(j.run, j.is_cleanup) is not null then 'cancelled'
+                    when not j.is_undoing and (is_cancelled or gaia.run_cancel_reason(j.run, j.is_cleanup) is not null) then 'cancelled'
                     when j.deadline_at <= now() then 'deadline'
                     when j.expires_at <= now() and j.claimed_at is null then 'expired' end as cause
             offset 0
@@ -306,7 +310,7 @@ begin
     ), claimed as (
         update gaia.job j
         set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-            finished_at, errors, queued_at, started_at) = (
+            finished_at, errors, queued_at, started_at, aged_from) = (
                 select * from gaia.claim_of(j, l.worker, l.epoch, l.is_cancelled, lowest_token, l.attempts_max, l.repeatable)),
             alone = l.priority = 2000
         from locked l
@@ -330,7 +334,7 @@ $$;
 create or replace function gaia.is_free(j gaia.job) returns boolean
 language sql stable as $$
     select j.state = 'discarded' and j.claimed_at is null and not j.is_called and not gaia.is_in_backlog(j.subsystem, j.key)
-        and j.errors -> -1 ->> 'code' is distinct from 'expired'
+        and coalesce(j.errors -> -1 ->> 'code', '') not in ('expired', 'cycle')
 $$;
 
 -- Deletes the jobs whose keys are free, with their other rows, and does not change any other job. Waiters and signals are deleted too:
@@ -473,7 +477,7 @@ begin
 end $$;
 revoke execute on function gaia.publish_now from public;
 
--- Discards the jobs whose expiry has passed before their first claim, whatever they wait for. Jobs that another transaction has locked
+-- Discards the jobs whose expiry or deadline has passed, whatever they wait for. Jobs that another transaction has locked
 -- are left to the next call. Returns how many jobs it has looked at.
 create or replace function gaia.expire_jobs(jobs_max integer) returns integer
 language plpgsql as $$
@@ -488,16 +492,16 @@ begin
         set state = 'discarded', token = token + 1, not_before = null, expires_at = null, finished_at = now(),
             -- The payload of a job from SQL is normalised only when the job is due.
             payload_hash = coalesce(payload_hash, sha256(convert_to(payload, 'UTF8'))),
-            errors = gaia.with_error(errors, gaia.error_of(subsystem, key, 'expired', 0, null))
-        where ctid = any (due) and claimed_at is null and finished_at is null
-          -- A replaced job never starts, and gets the result of its successor.
-          and not exists (
-            select from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem and b.state || '' = 'replaced' offset 0)
+            errors = gaia.with_error(
+                errors, gaia.error_of(subsystem, key, case when claimed_at is null then 'expired' else 'deadline' end, attempt, null))
+        -- A worker ends the job that it runs.
+        where ctid = any (due) and finished_at is null and (claimed_at is null or deadline_at <= now() and state <> 'running')
         returning subsystem, key
     )
     select array_agg(subsystem), array_agg(key) into subsystems, keys from expired;
-    -- The others have started, ended or been replaced in time. They leave the index.
-    update gaia.job set expires_at = null where ctid = any (due);
+    -- The others have started or ended in time, and leave the index. But an attempt that runs past its deadline may just be ending to wait.
+    update gaia.job set expires_at = case when state = 'running' and deadline_at <= now() then now() + interval '10 seconds' end
+    where ctid = any (due);
     perform gaia.publish_now(subsystem, key) from unnest(subsystems, keys) as n (subsystem, key) order by subsystem, key;
     return cardinality(due);
 end $$;

@@ -5,7 +5,8 @@
 -- so no run time has to be guessed. Each running job counts for one more second. That spreads the slots at once, before any time
 -- has passed.
 --
--- A pick reads a few more lanes than it wants jobs, from an index. Its cost does not depend on the number of jobs, subjects or groups.
+-- In the mode fair, a pick reads a few more lanes than it wants jobs, from an index. Its cost does not depend on the number of jobs,
+-- subjects or groups.
 
 -- How long until a pick can find something, in ms. Null if nothing waits that time alone makes ready.
 create or replace function gaia.backlog_wait_ms(the_subsystem text, counts_ready boolean default true) returns bigint
@@ -103,6 +104,42 @@ declare
     best gaia.lane[];
     turns bigint[];
 begin
+    -- In the mode fifo, jobs start in their order, whatever their subjects. This reads all lanes of the types.
+    if not has_limits and not gaia.is_fair(clock.subsystem) then
+        best := array(
+            select l from gaia.lane l
+            where subsystem = clock.subsystem and type = any (types) and priority between priority_min and priority_max
+              and head is not null and opens_at is null
+            order by priority desc, head
+            limit wanted + 1);
+        with ready as materialized (
+            -- A lane that is not among the best can have any job behind the head of the last one.
+            select l.subject, l.type, b.key, b.turn, row_number() over (order by b.turn) <= wanted
+                and (b.turn <= best[wanted + 1].head or best[wanted + 1].priority is distinct from l.priority) as is_chosen
+            from unnest(best) l
+            left join lateral (
+                select key, turn from gaia.backlog
+                where subsystem = clock.subsystem and subject = l.subject and priority = l.priority and type = l.type
+                  and state = 'ready' and turn >= l.head
+                order by turn
+                limit wanted + 1
+            ) b on true
+            where l.priority = best[1].priority
+        ), moved as (
+            update gaia.lane l set head = r.head
+            from (
+                select min(turn) filter (where not is_chosen) as head, (
+                    select ctid from gaia.lane
+                    where subject = ready.subject and subsystem = clock.subsystem and priority = best[1].priority and type = ready.type)
+                from ready group by subject, type offset 0
+            ) r (head, row_id)
+            where l.ctid = r.row_id and l.head is distinct from r.head
+        )
+        select array(select key from ready where is_chosen and key is not null order by turn), case when best <> '{}' then clock.pass end
+        into keys, lowest_pass;
+        return;
+    end if;
+
     -- A lane without competitors wins all slots. This gives the same result as the statement below, which takes 0.5 ms to start.
     if cardinality(types) = 1 and not has_limits then
         best := array(

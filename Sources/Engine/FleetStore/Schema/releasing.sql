@@ -56,9 +56,48 @@ end $$;
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
 language sql immutable as $$ select state = 'cancelled' and errors -> -1 ->> 'code' is not distinct from 'not-needed' $$;
 
--- Whether a worker has claimed a job since it was stored or replayed.
+-- Whether a worker has claimed a job since it was stored or retried.
 create or replace function gaia.has_begun(j gaia.job) returns boolean
-language sql immutable as $$ select j.state = 'running' or coalesce(j.claimed_at >= coalesce(j.replayed_at, j.claimed_at), false) $$;
+language sql immutable as $$ select j.state = 'running' or coalesce(j.claimed_at >= coalesce(j.retried_at, j.claimed_at), false) $$;
+
+-- The job that must end before any other of its group can start: the one that has started, or else the oldest.
+create or replace function gaia.group_head(the_subsystem text, the_group text) returns text
+language plpgsql stable as $$
+begin
+    return coalesce(
+        (select key from gaia.backlog where group_name = the_group and subsystem = the_subsystem and state not in ('new', 'behind', 'replaced')),
+        (select key from gaia.backlog where subsystem = the_subsystem and group_name = the_group and state in ('new', 'behind')
+         order by position limit 1));
+end $$;
+
+-- Whether a job cannot go on without an operator. It is indeterminate or blocked, or it waits for such children, or is behind such a job
+-- or a failed one in its group.
+create or replace function gaia.needs_operator(the_subsystem text, the_key text, depth integer default 0) returns boolean
+language plpgsql stable as $$
+declare
+    j record;
+    one gaia.step;
+    head gaia.job;
+begin
+    select state, not_before, finished_at, steps, group_name into j from gaia.job where subsystem = the_subsystem and key = the_key;
+    if not found or j.finished_at is not null or j.state = 'running' or depth > (gaia.step_limits()).call_depth then
+        return j.state is not distinct from 'indeterminate';
+    elsif j.not_before = gaia.never() then
+        return gaia.is_blocked(the_subsystem, the_key);
+    end if;
+    for one in select * from gaia.awaited_steps(the_subsystem, the_key) where j.steps > 0 loop
+        if one.kind <> 'call' or not gaia.needs_operator(one.child_subsystem, one.child_key, depth + 1) then
+            return false;
+        end if;
+    end loop;
+    if found or j.group_name is null then
+        return found;
+    end if;
+    select * into head from gaia.job
+    where subsystem = the_subsystem and key = (select gaia.group_head(the_subsystem, j.group_name)) and key <> the_key;
+    return case when not found then false when head.finished_at is not null then gaia.blocks_group(head)
+                else gaia.needs_operator(the_subsystem, head.key, depth + 1) end;
+end $$;
 
 -- The progress of a job and of all that comes before it: see gaia.dependency. Null if the ledger does not have the job.
 create or replace function gaia.progress_of(the_subsystem text, the_key text) returns text
@@ -67,32 +106,11 @@ declare
     j record;
     least_progress text;
 begin
-    select finished_at, not_before, token, group_name, state = 'scheduled' and steps > 0 and not_before > now() as may_wait_in_step,
-        state = 'succeeded' or gaia.is_not_needed(state, errors) as is_well
+    select finished_at, state = 'succeeded' or gaia.is_not_needed(state, errors) as is_well
     into j from gaia.job where subsystem = the_subsystem and key = the_key;
     if not found then
         return null;
-    elsif j.finished_at is not null then
-        null;
-    elsif j.not_before = gaia.never() then
-        if not gaia.is_blocked(the_subsystem, the_key) then
-            return 'busy';
-        end if;
-    elsif j.may_wait_in_step and (
-        -- Only its children can wake it, and its dependencies tell whether they run.
-        select bool_and(s.kind = 'call' and s.state = 'waiting' and coalesce((
-            select c.state not in ('succeeded', 'discarded', 'cancelled') from gaia.job c
-            where c.subsystem = s.child_subsystem and c.key = s.child_key), true))
-        from gaia.step s where s.key = the_key and s.subsystem = the_subsystem and s.awaited_by = j.token) then
-        null;
-    elsif j.group_name is null then
-        return 'busy';
-    elsif not exists (select from gaia.backlog where key = the_key and subsystem = the_subsystem and state || '' = 'behind')
-        or not exists (
-            select from gaia.backlog b
-            where b.group_name = j.group_name and b.subsystem = the_subsystem and b.state not in ('new', 'behind', 'replaced')
-              and b.state || '' = 'blocked'
-              and (select gaia.blocks_group(f) from gaia.job f where f.subsystem = b.subsystem and f.key = b.key)) then
+    elsif j.finished_at is null and not gaia.needs_operator(the_subsystem, the_key) then
         return 'busy';
     end if;
     select progress into least_progress from gaia.dependency
@@ -128,15 +146,14 @@ language sql stable as $$
             when d.always and j.can_wait then case when p.progress in ('busy', 'ignored') then 'waiting' else 'met' end
             when d.state = 'met' then d.state
             when j.is_waiting is not true then 'closed'
-            when u.state = 'succeeded' then 'met'
+            when u.state = 'succeeded' or u.has_planned then 'met'
             when u.state = 'cancelled' then case when u.is_not_needed then 'not-needed' else 'cancelled' end
             -- An operator has dropped it, or has resolved it as discarded.
             when u.state = 'discarded' and not exists (
                 select from gaia.discarded_job f where f.subsystem = d.upstream_subsystem and f.key = d.upstream_key offset 0)
             then 'dropped'
             when u.state is null then coalesce(m.verdict, 'waiting')
-            when u.state in ('discarded', 'indeterminate') or p.progress = 'stopped' then 'blocked'
-            when u.is_waiting and gaia.is_blocked(d.upstream_subsystem, d.upstream_key) then 'blocked'
+            when u.state = 'discarded' or gaia.needs_operator(d.upstream_subsystem, d.upstream_key) then 'blocked'
             else 'waiting' end,
         case when p.progress not in ('busy', 'ignored') then p.progress
             when j.is_waiting or d.always and j.can_wait or exists (
@@ -147,13 +164,14 @@ language sql stable as $$
         not d.acyclic and p.progress = 'busy' and (u.is_waiting or u.state = 'cancelled') is true
     from (select) one
     left join lateral (
-        -- A job that has not started can wait again. Not one of a group, which would then hold up the jobs that it waits for.
+        -- A job that has not started can wait again.
         select not_before = gaia.never() as is_waiting,
-            not_before = gaia.never() or not gaia.has_begun(j) and finished_at is null and group_name is null as can_wait
+            not_before = gaia.never() or not gaia.has_begun(j) and finished_at is null as can_wait
         from gaia.job j where subsystem = d.subsystem and key = d.key offset 0
     ) j on true
     left join lateral (
-        select state, not_before = gaia.never() as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed
+        select state, not_before = gaia.never() as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed,
+            waited_token >= d.plan_token as has_planned
         from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
     ) u on true
     cross join lateral (
@@ -166,13 +184,16 @@ language sql stable as $$
             where subsystem = d.upstream_subsystem and key = d.upstream_key
               and (dropped_at is null or dropped_at >= d.since or d.state = 'blocked')),
             case when d.state <> 'blocked' and d.since < now() - interval '7 days'
-                and (gaia.tick_of(d.upstream_subsystem, d.upstream_key) > now() - interval '7 days') is not true then 'absent' end)
+                and (gaia.tick_of(d.upstream_subsystem, d.upstream_key) > now() - interval '7 days') is not true
+                -- It may be one of the messages that have waited in its queue since that week.
+                and not exists (select from gaia.queue_wait where subsystem = d.upstream_subsystem and since < d.since + interval '7 days')
+                then 'absent' end)
             end as verdict
         offset 0
     ) m
     cross join lateral (
         select case
-            when d.progress = 'done' and d.state in ('met', 'closed') then d.progress
+            when d.progress = 'done' and d.state in ('met', 'closed') or u.has_planned then 'done'
             when u.state in ('running', 'retrying') then 'busy'
             when u.state is not null then gaia.progress_of(d.upstream_subsystem, d.upstream_key)
             when m.verdict is not null then 'stopped'
@@ -188,7 +209,7 @@ language sql stable as $$
 $$;
 
 -- Whether nothing before the `always` dependencies of a job runs or can run. Their progress says so, but an operator may just have
--- replayed a job. So this follows all that is not done, in one snapshot, and wakes the dependencies that are out of date. Returns
+-- retried a job. So this follows all that is not done, in one snapshot, and wakes the dependencies that are out of date. Returns
 -- false also if there are more than `rows_max`.
 create or replace function gaia.is_all_stopped(the_subsystem text, the_key text, rows_max integer) returns boolean
 language plpgsql as $$
@@ -225,11 +246,11 @@ begin
 end $$;
 
 -- Cancels a job that the leader has locked. Returns false if an open transaction has asked for that too, before the job existed.
-create or replace function gaia.cancel_at_once(the_subsystem text, the_key text, the_reason text, the_code text default 'cancelled')
-returns boolean
+create or replace function gaia.cancel_at_once(
+    the_subsystem text, the_key text, the_reason text, the_code text default 'cancelled', is_decision boolean default false) returns boolean
 language plpgsql set lock_timeout = '1ms' as $$
 begin
-    if gaia.cancel(the_subsystem, the_key, the_reason) = 'cancelled' and the_code <> 'cancelled' then
+    if gaia.cancel(the_subsystem, the_key, the_reason, is_decision) = 'cancelled' and the_code <> 'cancelled' then
         update gaia.job set errors = jsonb_set(errors, '{-1,code}', to_jsonb(the_code)) where subsystem = the_subsystem and key = the_key;
     end if;
     return true;
@@ -281,7 +302,7 @@ declare
     blocker text;
     has_changed boolean := false;
 begin
-    select type, not_before into job from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
+    select type, not_before, steps into job from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
     is_absent := not found;
     if is_absent and exists (select from gaia.job where subsystem = the_subsystem and key = the_key) then
         return false;
@@ -294,7 +315,7 @@ begin
     for edge in
         select e.*, e.subsystem || '/' || e.key as upstream
         from (select distinct * from unnest(subsystems, keys)) as u (subsystem, key), lateral (
-            select u.*, d.ctid as row_id, d.state as old_state, d.progress as old_progress, v.*
+            select u.*, d.ctid as row_id, d.state as old_state, d.progress as old_progress, d.plan_token, v.*
             from gaia.dependency d, gaia.judge(d) v
             where (d.subsystem, d.key, d.upstream_subsystem, d.upstream_key) = (the_subsystem, the_key, u.subsystem, u.key)
             offset 0) e
@@ -320,6 +341,11 @@ begin
                 has_changed := true;
             end if;
         end if;
+        if edge.verdict = 'met' and edge.plan_token is not null then
+            delete from gaia.dependency where ctid = edge.row_id;
+            has_changed := true;
+            continue;
+        end if;
         continue when (edge.verdict, edge.progress) = (edge.old_state, edge.old_progress);
         -- One event for each cause: only the first job behind it has one.
         if edge.verdict = 'blocked' and edge.old_state <> 'blocked' and not edge.is_behind and blocker is null then
@@ -329,19 +355,15 @@ begin
                     select not_before from gaia.job where subsystem = b.upstream_subsystem and key = b.upstream_key
                 ) is distinct from gaia.never()) then '' else edge.upstream end;
         end if;
-        -- The week of an absent job starts again when its message is replayed.
+        -- The week of an absent job starts again when its message is published again.
         update gaia.dependency
         set state = edge.verdict, progress = edge.progress,
             since = case when progress = 'stopped' and edge.progress in ('busy', 'ignored') then now() else since end
         where ctid = edge.row_id;
         has_changed := true;
         if edge.verdict = 'waiting' and not is_waiting then
-            -- It was released, and an operator has replayed a job before it. A message that is under way will be parked.
-            update gaia.job
-            set state = 'scheduled', not_before = gaia.never(), message_seen_at = null,
-                due_at = coalesce(due_at, gaia.delay_end(not_before))
-            where subsystem = the_subsystem and key = the_key;
-            delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
+            -- It was released, and an operator has retried a job before it.
+            perform gaia.hold_back(the_subsystem, the_key);
             is_waiting := true;
         end if;
     end loop;
@@ -368,7 +390,9 @@ begin
             end if;
         end if;
     end if;
-    if gaia.is_blocked(the_subsystem, the_key) <> was_blocked or gaia.progress_of(the_subsystem, the_key) <> old_progress then
+    -- A caller's progress has changed before its dependency on the child.
+    if gaia.is_blocked(the_subsystem, the_key) <> was_blocked or gaia.progress_of(the_subsystem, the_key) <> old_progress or job.steps > 0
+    then
         perform gaia.wake_dependents(the_subsystem, the_key);
     end if;
     return has_changed;
@@ -400,6 +424,58 @@ begin
     where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, its_subsystem, its_key);
 end $$;
 
-revoke execute on function gaia.wake_dependents, gaia.wake_dependencies, gaia.wake_workflow, gaia.is_all_stopped, gaia.cancel_at_once,
+-- The jobs that an unfinished job waits for: upstream jobs, children, and the head of its group.
+create or replace function gaia.awaited_jobs(the_subsystem text, the_key text) returns table (subsystem text, key text)
+language sql stable as $$
+    select d.upstream_subsystem, d.upstream_key from gaia.open_dependency d where d.subsystem = the_subsystem and d.key = the_key
+    union all
+    select s.child_subsystem, s.child_key from gaia.awaited_steps(the_subsystem, the_key) s where s.kind = 'call'
+    union all
+    select the_subsystem, gaia.group_head(the_subsystem, j.group_name) from gaia.job j
+    where j.subsystem = the_subsystem and j.key = the_key and j.finished_at is null and j.group_name is not null
+      and gaia.group_head(the_subsystem, j.group_name) <> the_key
+$$;
+
+-- Discards the head of a group if it waits, through any jobs, for a job that is behind it. It then blocks its group like any failure,
+-- so an alarm reports it. No single enqueue or call can see such a cycle. So the leader checks some groups in each round, in a
+-- fiftieth of its time.
+create or replace function gaia.break_group_cycles(the_subsystem text) returns void
+language plpgsql as $$
+declare
+    began constant timestamptz := clock_timestamp();
+    the_group text := (
+        select checked_group from gaia.backlog_clock
+        where subsystem = the_subsystem and (check_at <= now() or check_at > now() + interval '1 minute'));
+    head text;
+    behind text;
+begin
+    if the_group is null then
+        return;
+    end if;
+    while the_group is not null and clock_timestamp() < began + interval '20 milliseconds' loop
+        select min(group_name) into the_group from gaia.backlog
+        where subsystem = the_subsystem and group_name > the_group and state in ('new', 'behind');
+        head := gaia.group_head(the_subsystem, the_group);
+        continue when not exists (select from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled');
+        with recursive awaited (subsystem, key, waiter) as (
+            select *, null::text from gaia.awaited_jobs(the_subsystem, head)
+            union
+            select a.*, case when (a.subsystem, a.key) = (the_subsystem, head) then n.subsystem || '/' || n.key end
+            from awaited n, gaia.awaited_jobs(n.subsystem, n.key) a
+        )
+        select min(waiter) into behind from (select * from awaited limit 10000) part;
+        continue when behind is null;
+        update gaia.job
+        set state = 'discarded', token = token + 1, not_before = null, finished_at = now(), errors = gaia.with_error(
+            errors, gaia.error_of(subsystem, key, 'discarded', attempt, null) || jsonb_build_object('code', 'cycle', 'message', format(
+                'it waits for %s, which cannot start before it has ended; a retry puts it at the end of its group', behind)))
+        where ctid = (select ctid from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled' for no key update skip locked);
+        perform gaia.publish_now(the_subsystem, head) where found;
+    end loop;
+    update gaia.backlog_clock set checked_group = coalesce(the_group, ''), check_at = began + (clock_timestamp() - began) * 50
+    where subsystem = the_subsystem and (the_group is not null or checked_group <> '' or clock_timestamp() > began + interval '20 milliseconds');
+end $$;
+
+revoke execute on function gaia.break_group_cycles, gaia.wake_dependents, gaia.wake_dependencies, gaia.wake_workflow, gaia.is_all_stopped, gaia.cancel_at_once,
     gaia.end_wait, gaia.settle_dependencies, gaia.break_cycle
 from public;

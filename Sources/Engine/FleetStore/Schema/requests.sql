@@ -31,11 +31,11 @@ begin
     -- A sender whose clock is ahead must not make the requests of others late. A change that is not atomic can begin a second time.
     sent := least(
         claimed, date_trunc('milliseconds', clock_timestamp()), (select sent_at from gaia.request where sender = me and id = the_id));
-    -- The request is late if its job has been replayed since, or if a later request has changed the same thing in another way. After a day
+    -- The request is late if its job has been retried since, or if a later request has changed the same thing in another way. After a day
     -- we cannot tell, because retention has deleted the other requests.
     if sent < now() - interval '1 day'
         or exists (
-            select from gaia.job where subsystem = job_subsystem and key = job_key and date_trunc('milliseconds', replayed_at) > sent)
+            select from gaia.job where subsystem = job_subsystem and key = job_key and date_trunc('milliseconds', retried_at) > sent)
         or exists (
             select from (
                 select * from gaia.request where scope in (the_scope, the_parent) and claimed_at > sent

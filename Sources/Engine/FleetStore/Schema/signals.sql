@@ -51,8 +51,10 @@ begin
     if j.state in ('succeeded', 'discarded', 'cancelled') then
         raise exception 'the signal ''%'' was not sent: % has ended as %', name, job, j.state
             using errcode = 'object_not_in_prerequisite_state', hint = case j.state
-                when 'discarded' then 'run it again with ''gaia job replay'', and then send the signal'
-                else 'check the key, or enqueue a new job' end;
+                when 'succeeded' then 'check the key, or enqueue a new job' else 'retry the job, and then send the signal' end;
+    elsif j.debounce is not null then
+        raise exception 'the signal ''%'' was not sent: % is debounced, so another job can run in its place', name, job
+            using errcode = 'object_not_in_prerequisite_state', hint = 'send signals only to jobs without a debounce';
     elsif (select count(*) > limits.signals or sum(octet_length(s.payload)) > limits.total_bytes
         from gaia.signal s where s.key = the_key and s.subsystem = the_subsystem and s.read_by is null) then
         raise exception 'the signal ''%'' was not sent: % can keep at most % signals with % bytes that it has not read',

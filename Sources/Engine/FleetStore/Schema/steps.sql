@@ -89,7 +89,9 @@ begin
             one.state := 'too-large';
             one.output := null;
         end if;
-        update gaia.step set state = one.state, output = one.output, finished_at = now()
+        update gaia.step
+        set state = one.state, output = one.output, finished_at = now(),
+            steps_before = case when one.state in ('failed', 'timed-out') then greatest(j.steps, one.number) end
         where key = j.key and subsystem = j.subsystem and name = one.name;
         bytes := bytes + coalesce(octet_length(one.output), 0);
     end loop;
@@ -98,27 +100,104 @@ begin
     end if;
 end $$;
 
--- Ends the waits of a locked job that are over. If its last attempt has ended to wait, the job becomes due as soon as one of the waits
--- of that attempt is over, or when its deadline comes. Its age counts from then.
+-- Cancels a locked job at its waits, and lets it run once more to undo its steps. Returns false if it waits in no step.
+create or replace function gaia.begin_undo(j gaia.job, the_reason text) returns boolean
+language plpgsql as $$
+begin
+    if j.erased or not exists (select from gaia.step where key = j.key and subsystem = j.subsystem and awaited_by = j.token and not is_told) then
+        return false;
+    end if;
+    -- Also a wait that is over, if the handler has not seen that yet. Otherwise the job would go on with its work.
+    with cancelled as (
+        update gaia.step
+        set state = 'cancelled', output = to_json(the_reason)::text, finished_at = now(), steps_before = j.steps, is_stopping = kind = 'call'
+        where key = j.key and subsystem = j.subsystem and (awaited_by = j.token and not is_told or state in ('waiting', 'again'))
+        returning name
+    )
+    update gaia.signal set read_by = null where key = j.key and subsystem = j.subsystem and read_by = any (array(select name from cancelled));
+    -- The undoing gets the time of a whole deadline.
+    update gaia.job set is_undoing = true, deadline_at = null where subsystem = j.subsystem and key = j.key;
+    perform gaia.count_steps(j.subsystem, j.key), gaia.wake_later(j.subsystem, j.key);
+    return true;
+end $$;
+
+-- Why a job that undoes its steps was cancelled. Null for any other job.
+create or replace function gaia.undo_reason(j gaia.job) returns text
+language sql stable as $$
+    select case when j.is_undoing then coalesce(
+        (select reason from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key), 'cancelled') end
+$$;
+
+-- Passes the cancellation or the deadline of a locked job on to its children, except those that another job needs too. Returns whether
+-- the job must still wait for one of them to stop.
+create or replace function gaia.stop_children(j gaia.job) returns boolean
+language plpgsql as $$
+declare
+    one record;
+    must_wait boolean := false;
+begin
+    for one in
+        select s.name, c.* from gaia.step s
+        left join lateral (
+            select subsystem, key from gaia.job c
+            where subsystem = s.child_subsystem and key = s.child_key and is_child and finished_at is null
+              and not exists (
+                  select from gaia.step o
+                  where o.child_key = c.key and o.child_subsystem = c.subsystem and o.state || '' in ('waiting', 'again')
+                    and gaia.is_unfinished(o.subsystem, o.key) offset 0)
+              and not exists (
+                  select from gaia.open_dependency
+                  where upstream_subsystem || '/' || upstream_key = c.subsystem || '/' || c.key and not always and plan_token is null offset 0)
+            offset 0) c on true
+        where s.key = j.key and s.subsystem = j.subsystem and s.is_stopping
+    loop
+        if one.key is not null then
+            perform from gaia.job where subsystem = one.subsystem and key = one.key for no key update skip locked;
+            if not found or not gaia.cancel_at_once(one.subsystem, one.key, format('its caller %s/%s %s', j.subsystem, j.key,
+                case j.state when 'discarded' then 'has passed its deadline' else 'was cancelled' end)) then
+                perform gaia.wake_later(j.subsystem, j.key);
+                must_wait := true;
+                continue;
+            elsif j.finished_at is null and gaia.is_unfinished(one.subsystem, one.key) then
+                -- Its end wakes this job again.
+                must_wait := true;
+                continue;
+            end if;
+        end if;
+        update gaia.step set is_stopping = false where key = j.key and subsystem = j.subsystem and name = one.name;
+    end loop;
+    return must_wait;
+end $$;
+
+-- Does what has become necessary for a locked job. It ends the waits that are over. If the last attempt has ended to wait, the job becomes
+-- due as soon as one of the waits of that attempt is over.
 create or replace function gaia.wake_job(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 declare
     j gaia.job;
     due timestamptz;
 begin
-    select * into j from gaia.job where subsystem = the_subsystem and key = the_key and (steps > 0 or run is not null or erased);
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key;
     -- The job may have arrived while the transaction of a signal was open.
     if j.erased then
         perform gaia.erase_steps(j);
     end if;
+    -- Or it may have ended during that of gaia.add_waiter.
+    if j.finished_at is not null and exists (select from gaia.waiter where subsystem = the_subsystem and key = the_key) then
+        perform gaia.publish_now(the_subsystem, the_key);
+    end if;
     if j.key is null or gaia.cancel_with_run(j) or j.steps = 0 then
         return;
+    elsif j.is_undoing or j.finished_at is not null then
+        if gaia.stop_children(j) then
+            return;
+        end if;
     end if;
     perform gaia.end_waits(j);
     if j.state <> 'scheduled' then
         return;
     end if;
-    select case when count(*) > 0 then least(min(case state when 'waiting' then until else now() end), j.deadline_at) end into due
+    select min(case state when 'waiting' then until else now() end) into due
     from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = j.token and not is_told;
     -- A held job runs as soon as it is resumed. Its last attempt may have been interrupted beside a wait.
     if due < j.not_before and not exists (
@@ -146,15 +225,19 @@ end $$;
 -- Follows `SQL.complete` in its transaction, for an attempt that has ended to wait. That has scheduled the job a hundred years ahead.
 create or replace function gaia.suspend(the_subsystem text, the_key text, the_token bigint) returns void
 language plpgsql as $$
+declare
+    the_reason text;
 begin
-    -- A job that runs for months must not add up the crashes of its workers.
-    update gaia.job set crashes = 0 where subsystem = the_subsystem and key = the_key and token = the_token and state = 'scheduled';
+    -- Waiting is free. A job that runs for months must not add up its attempts, its age, or the crashes of its workers.
+    update gaia.job set attempt = 0, aged_from = null, crashes = 0, waited_token = token
+    where subsystem = the_subsystem and key = the_key and token = the_token and state = 'scheduled'
+    returning case when not is_undoing then coalesce(
+        (select reason from gaia.cancellation where subsystem = the_subsystem and key = the_key), gaia.run_cancel_reason(run, is_cleanup)) end
+    into the_reason;
     if not found then
         return;
-    elsif exists (select from gaia.cancellation where subsystem = the_subsystem and key = the_key)
-        or (select gaia.run_cancel_reason(run, is_cleanup) is not null from gaia.job where subsystem = the_subsystem and key = the_key) then
-        -- The next claim ends it.
-        perform gaia.make_due(the_subsystem, the_key, now());
+    elsif the_reason is not null then
+        perform gaia.cancel(the_subsystem, the_key, the_reason, false);
     elsif exists (select from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = the_token and is_told) then
         -- This wait is over, but the answer may have gone only to a late copy of the request.
         perform gaia.make_due(the_subsystem, the_key, now());
@@ -223,17 +306,23 @@ begin
     has_more := found;
 end $$;
 
-create or replace function gaia.wake_callers() returns trigger
+-- A job has ended. Its callers go on. Its children stop if it was cancelled or has passed its deadline.
+create or replace function gaia.wake_relatives() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    -- A replay of the caller can reopen a failed call before this transaction commits.
     perform gaia.wake_later(subsystem, key) from gaia.step
-    where child_key = new.key and child_subsystem = new.subsystem and state || '' in ('waiting', 'failed');
+    where new.is_called and child_key = new.key and child_subsystem = new.subsystem and (state || '' = 'waiting' or is_stopping);
+    if new.state = 'cancelled' or new.state = 'discarded' and new.errors -> -1 ->> 'code' = 'deadline' then
+        update gaia.step set is_stopping = true
+        where key = new.key and subsystem = new.subsystem and kind = 'call' and state in ('waiting', 'again');
+        perform gaia.wake_later(new.subsystem, new.key) where found;
+    end if;
     return null;
 end $$;
 -- Not "update of state": an erasure cancels a job in another trigger.
 create or replace trigger job_called after update on gaia.job
-for each row when (new.is_called and new.state <> old.state and new.finished_at is not null) execute function gaia.wake_callers();
+for each row when ((new.is_called or new.steps > 0 and new.state <> 'succeeded') and new.state <> old.state and new.finished_at is not null)
+execute function gaia.wake_relatives();
 
 -- An attempt from before a failover or a restore may have run at-most-once steps whose intents were lost. If its job runs again, an
 -- operator decides about each such step that it reaches, until the answer is that one has not run.
@@ -248,28 +337,28 @@ for each row when (old.state = 'running' and (new.token <> old.token or new.stat
 execute function gaia.doubt_steps();
 
 -- Enqueues the child of a call, unless it exists. Returns its name, or why it is refused. `child` is a job document. Its key is optional.
+-- With `is_again`, an operator has retried the caller, so a child that has failed runs again, with the payload of this call.
 create or replace function gaia.start_child(
-    j gaia.job, the_name text, child jsonb, out child_subsystem text, out child_key text, out flaw text)
+    j gaia.job, the_name text, child jsonb, is_again boolean, out child_subsystem text, out child_key text, out flaw text)
 language plpgsql as $$
 declare
     depth_max constant integer := (gaia.step_limits()).call_depth;
     callers record;
     child_group text;
+    existing gaia.job;
     has_steps boolean;
     cycle_flaw text;
     hint text;
 begin
     child_subsystem := split_part(child ->> 'type', '.', 1);
     -- No client can take a key that begins with 'call/': see ReservedNames.swift.
-    child_key := 'call/' || j.subsystem || '/' || j.key || '/' || the_name || case when j.step_round > 0 then '~' || j.step_round else '' end;
+    child_key := 'call/' || j.subsystem || '/' || j.key || '/' || the_name || gaia.revision_suffix(j.revisions, the_name);
     child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
         else 'call/' || left(the_name, 30) || '~' || encode(sha256(convert_to(child_key, 'UTF8')), 'hex') end);
+    select * into existing from gaia.job where subsystem = child_subsystem and key = child_key;
     -- A job that exists keeps its own group.
-    select case when finished_at is null then group_name end into child_group
-    from gaia.job where subsystem = child_subsystem and key = child_key;
-    if not found then
-        child_group := child ->> 'group';
-    end if;
+    child_group := case when not found then child ->> 'group'
+                        when existing.finished_at is null or is_again and existing.state <> 'succeeded' then existing.group_name end;
     with recursive caller (subsystem, key, depth) as (
         select j.subsystem, j.key, 1
         union
@@ -291,22 +380,37 @@ begin
         when callers.is_cycle then cycle_flaw
         when child ->> 'type' = j.type and child -> 'payload' = gaia.readable_json(j.payload)::jsonb
             then 'the job calls itself, with the same type and payload, so it would never end; call another job, or use a loop of steps'
+        when child ? 'debounce_ms' then 'a called job cannot be debounced, because it belongs to its caller; enqueue it instead'
         when callers.shares_group then 'the child is in the group of a job that waits for it, so it could never start; use another group'
         when callers.depth > depth_max then format('calls are nested more than %s deep; enqueue the next job instead', depth_max) end;
     if flaw is not null then
         return;
     end if;
-    if gaia.fan_out(
-        j.subsystem, j.key, j.token, j.traceparent, jsonb_build_array(child || jsonb_build_object('key', child_key)), '[]', null, null,
-        false) = 'fenced' then
-        child_key := null;
-        return;
+    if is_again and existing.key is not null then
+        select * into existing from gaia.job where subsystem = child_subsystem and key = child_key for no key update;
+        if (gaia.own_objection(existing, false, '{}', null)).reason is null then
+            perform gaia.run_again(
+                array[child_subsystem], array[child_key], true, '{}', format('run again with its caller %s/%s', j.subsystem, j.key),
+                array[case when existing.is_child then child ->> 'payload' end]);
+        end if;
+    end if;
+    if j.priority <> 0 and gaia.is_fair(child_subsystem) then
+        child := jsonb_build_object('priority', j.priority) || child;
+    end if;
+    -- The job's own child stays its child, also if the payload differs now.
+    if (is_again and existing.is_child) is not true then
+        if gaia.fan_out(
+            j.subsystem, j.key, j.token, j.traceparent, jsonb_build_array(child || jsonb_build_object('key', child_key)), '[]', null, null,
+            false, is_call => true) = 'fenced' then
+            child_key := null;
+            return;
+        end if;
     end if;
     -- This waits for a completion of the child that is in progress. A later one sees the step.
     update gaia.job set is_called = true where subsystem = child_subsystem and key = child_key returning steps > 0 into has_steps;
     if not found then
         -- Retention has just deleted an old job with this key.
-        select * into child_subsystem, child_key, flaw from gaia.start_child(j, the_name, child);
+        select * into child_subsystem, child_key, flaw from gaia.start_child(j, the_name, child, is_again);
         return;
     elsif has_steps then
         -- The child may have made calls itself. Such calls are checked one at a time, or two of them could close a cycle together.
@@ -325,6 +429,10 @@ exception when data_exception or unique_violation then
     flaw := concat_ws('; ', flaw, nullif(hint, ''));
 end $$;
 
+-- A step of a running job has ended, so its attempts and its age start again.
+create or replace function gaia.start_afresh(j gaia.job) returns void
+language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subsystem = j.subsystem and key = j.key $$;
+
 -- Does one thing with a step for a running attempt. A repeat of the call changes nothing. A call that has timed out can still
 -- run, after later ones. So `awaited_by` is never withdrawn, and 'forget' leaves an intent with a higher number alone.
 --
@@ -332,6 +440,7 @@ end $$;
 --   'record'   the output               how long the step took
 --   'start'    a number                                              the intent of a step that must not be repeated
 --   'forget'   the same number                                       withdraws that intent: the step has had no effect
+--   'fail'     the error                                             the body threw, and the handler goes on
 --   'sleep'                             how long
 --   'signal'   the name of the signal   the longest wait, or null
 --   'call'     a job document
@@ -348,13 +457,14 @@ create or replace function gaia.write_step(
 language plpgsql as $$
 declare
     limits constant record := gaia.step_limits();
-    the_kind constant text := case when verb in ('record', 'start', 'forget') then 'step' else verb end;
-    bytes constant integer := case when verb = 'record' then octet_length(value) else 0 end;
+    the_kind constant text := case when verb in ('record', 'start', 'forget', 'fail') then 'step' else verb end;
+    bytes constant integer := case when verb in ('record', 'fail') then octet_length(value) else 0 end;
     span constant interval := case when time_ms not between 0 and 1e13 then '100 years' else time_ms * interval '1 millisecond' end;
     the_use constant bigint := case when verb in ('start', 'forget') then value::bigint else 1 end;
     j gaia.job;
     one gaia.step;
     child record;
+    is_again boolean;
 begin
     if not is_shared then
         select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
@@ -369,10 +479,18 @@ begin
     if j.steps > 0 then
         select * into one from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
     end if;
+    is_again := one.state = 'again' and verb = 'call';
+    -- The handler tries a step again that has failed, or makes a call again. The new row gets the number of the old one.
+    if is_again or one.state = 'failed' and one.kind = 'step' and verb in ('record', 'start') then
+        one.finished_at := null;
+        one.name := null;
+    end if;
 
     result := case
         when one.kind <> the_kind then format('was recorded as a %s, and is a %s now; give it another name', one.kind, the_kind)
         when one.finished_at is not null or verb = 'forget' then null
+        when verb = 'signal' and j.debounce is not null then
+            'cannot wait for a signal, because the job is debounced and can be replaced; wait in a job that it enqueues'
         when the_kind <> 'step' and not j.repeatable then
             'cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead'
         when bytes > limits.output_bytes then format(
@@ -381,7 +499,7 @@ begin
             then 'needs a time from 0 to 10 years'
         -- A step that has begun must be able to end, so it can exceed the limit. But thousands of them must not add up.
         when one.name is not null and (bytes = 0 or j.step_bytes <= 2 * limits.total_bytes) then null
-        when one.name is null and j.steps >= limits.steps
+        when one.number is null and j.steps >= limits.steps
             then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
         when j.step_bytes + bytes > limits.total_bytes then format(
             'exceeds the limit of %s bytes for the results of a job; store them elsewhere, and return references', limits.total_bytes)
@@ -392,9 +510,12 @@ begin
     if result is not null then
         answer := 'invalid';
         return;
-    elsif one.finished_at is not null then
+    elsif one.finished_at is not null or verb = 'fail' and one.name is not null then
         if one.awaited_by = the_token then
             update gaia.step set is_told = true where key = the_key and subsystem = the_subsystem and name = the_name;
+        end if;
+        if verb <> 'fail' then
+            perform gaia.start_afresh(j);
         end if;
         answer := case when verb = 'record' and one.token = the_token and not gaia.is_same_json(one.output, value) then 'repeated'
             else one.state end;
@@ -411,10 +532,14 @@ begin
         return;
     end if;
 
-    answer := case verb when 'record' then 'succeeded' when 'start' then 'started' else 'waiting' end;
+    answer := case
+        when verb = 'record' then 'succeeded' when verb = 'start' then 'started' when verb = 'fail' then 'failed'
+        -- A job that undoes its steps must come to an end.
+        when j.is_undoing and verb <> 'call' then 'cancelled' else 'waiting' end;
+    result := case when verb in ('record', 'fail') then value when answer = 'cancelled' then to_json(gaia.undo_reason(j))::text end;
     if one.name is null then
         if verb = 'call' then
-            child := gaia.start_child(j, the_name, value::jsonb);
+            child := gaia.start_child(j, the_name, value::jsonb, is_again is true);
             if child.flaw is not null or child.child_key is null then
                 answer := case when child.flaw is null then 'stale' else 'invalid' end;
                 result := 'the step ''' || the_name || ''' cannot call its job: ' || child.flaw;
@@ -423,22 +548,26 @@ begin
             one.child_subsystem := child.child_subsystem;
             one.child_key := child.child_key;
         end if;
+        delete from gaia.step where one.number is not null and key = the_key and subsystem = the_subsystem and name = the_name;
         insert into gaia.step (
             subsystem, key, name, number, kind, state, token, output, signal, child_subsystem, child_key, started_at, until, finished_at,
-            use_number)
+            use_number, steps_before)
         values (
-            the_subsystem, the_key, the_name, j.steps + 1, the_kind, answer, the_token, case verb when 'record' then value end,
+            the_subsystem, the_key, the_name, coalesce(one.number, j.steps + 1), the_kind, answer, the_token, result,
             case verb when 'signal' then value end, one.child_subsystem, one.child_key,
             case verb when 'record' then now() - least(coalesce(span, '0'), now() - j.claimed_at) else now() end,
-            case when verb in ('sleep', 'signal') then now() + span end, case verb when 'record' then now() end, the_use);
-        update gaia.job set steps = steps + 1, step_bytes = step_bytes + bytes, steps_started = steps_started + (verb = 'start')::integer
+            case when verb in ('sleep', 'signal') then now() + span end, case when result is not null then now() end, the_use,
+            case answer when 'failed' then 0 when 'cancelled' then j.steps + 1 end);
+        update gaia.job
+        set steps = steps + (one.number is null)::integer, step_bytes = step_bytes + bytes - coalesce(octet_length(one.output), 0),
+            steps_started = steps_started + (verb = 'start')::integer,
+            attempt = case verb when 'record' then 1 else attempt end, aged_from = case verb when 'record' then now() else aged_from end
         where subsystem = the_subsystem and key = the_key;
         if verb = 'start' and j.steps_doubted then
             update gaia.job
             set state = 'indeterminate', token = token + 1, finished_at = now(), errors = gaia.with_error(
                 errors, gaia.error_of(subsystem, key, 'step', attempt, null) || jsonb_build_object('message', format(
-                    'the step ''%s'' may have run before a failover or a restore, and must not be repeated; decide with: '
-                    'gaia job resolve --step', the_name)))
+                    'the step ''%s'' may have run before a failover or a restore, and must not be repeated', the_name)))
             where subsystem = the_subsystem and key = the_key;
             perform gaia.publish_now(the_subsystem, the_key);
             answer := 'stale';
@@ -446,7 +575,7 @@ begin
     elsif verb = 'record' then
         update gaia.step set state = answer, output = value, finished_at = now()
         where key = the_key and subsystem = the_subsystem and name = the_name;
-        update gaia.job set step_bytes = step_bytes + bytes, steps_started = steps_started - 1
+        update gaia.job set step_bytes = step_bytes + bytes, steps_started = steps_started - 1, attempt = 1, aged_from = now()
         where subsystem = the_subsystem and key = the_key;
     elsif one.use_number < the_use then
         update gaia.step set use_number = the_use where key = the_key and subsystem = the_subsystem and name = the_name;
@@ -460,8 +589,9 @@ begin
         set awaited_by = case when state = 'waiting' or awaited_by = the_token then the_token end, is_told = state <> 'waiting'
         where key = the_key and subsystem = the_subsystem and name = the_name
         returning state, output into answer, result;
-    elsif verb = 'record' then
-        result := value;
+    end if;
+    if the_kind <> 'step' and answer <> 'waiting' then
+        perform gaia.start_afresh(j);
     end if;
 end $$;
 
@@ -501,17 +631,6 @@ begin
     end if;
 end $$;
 
--- Forgets the steps of a locked job from a number on, so that they run again. Later calls get new children. The signals that these
--- steps have read can be read again.
-create or replace function gaia.forget_steps(the_subsystem text, the_key text, first_number integer) returns void
-language plpgsql as $$
-begin
-    with gone as (delete from gaia.step where key = the_key and subsystem = the_subsystem and number >= first_number returning name)
-    update gaia.signal set read_by = null where key = the_key and subsystem = the_subsystem and read_by = any (array(select name from gone));
-    update gaia.job set step_round = step_round + 1 where subsystem = the_subsystem and key = the_key and steps > 0;
-    perform gaia.count_steps(the_subsystem, the_key);
-end $$;
-
 -- Brings the figures in a locked job's row up to date, after an operator has changed its steps.
 create or replace function gaia.count_steps(the_subsystem text, the_key text) returns void
 language plpgsql as $$
@@ -533,6 +652,7 @@ create or replace trigger job_steps after delete on gaia.job
 for each row when (old.steps > 0) execute function gaia.delete_steps();
 
 revoke execute on function gaia.wake_later, gaia.end_waits, gaia.wake_job, gaia.make_due, gaia.suspend, gaia.can_wake, gaia.follow_wakes,
-    gaia.wake_callers, gaia.doubt_steps, gaia.start_child, gaia.write_step, gaia.record_step, gaia.forget_steps,
+    gaia.begin_undo, gaia.stop_children, gaia.start_afresh,
+    gaia.wake_relatives, gaia.doubt_steps, gaia.start_child, gaia.write_step, gaia.record_step,
     gaia.count_steps, gaia.delete_steps
 from public;

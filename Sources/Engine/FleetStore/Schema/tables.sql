@@ -39,6 +39,8 @@ create table gaia.worker (
     busy integer not null default 0,
     -- Slots and jobs of each subsystem: {"api": {"slots": 20, "busy": 3, "waiting": 0}}.
     load jsonb not null default '{}',
+    -- The jobs, as SUBSYSTEM/KEY, whose handlers still run 5 s after it has asked them to stop. Each renewal sets it.
+    not_stopping text[] not null default '{}',
     -- Rises when the worker loses or releases its lease. Other workers can then claim the jobs of the old epoch.
     epoch integer not null default 1,
     state text not null default 'live' check (state in ('live', 'draining', 'gone')),
@@ -99,7 +101,7 @@ create table gaia.job (
     group_name text,
     -- Whether the group goes on if this job fails for good.
     group_skips boolean not null default false,
-    -- Its position in the backlog when its run or a bulk action cancelled it. A retry of the run restores that order.
+    -- Its position in its group when it failed or was cancelled. A retry puts it there again.
     group_position bigint,
     -- The quiet time and the longest delay of a debounced job.
     debounce interval,
@@ -125,20 +127,23 @@ create table gaia.job (
 
     created_at timestamptz not null default now(),
     not_before timestamptz,
-    -- When a delayed job was first due. Its age counts from then.
+    -- When a delayed job was first due.
     due_at timestamptz,
-    -- When the job is discarded, unless a worker has claimed it before. The leader clears it when that time has passed.
+    -- When the job is discarded unless it runs: its expiry until the first claim, and then its deadline. The leader clears it when that
+    -- time has passed.
     expires_at timestamptz,
     -- How long the job can take in all, and when that time ends: see gaia.start_deadline.
     deadline interval,
     deadline_at timestamptz,
-    -- When it began to wait for its first attempt, and when that was claimed. A replay starts both again. For a job that came as a
+    -- When it began to wait for its first attempt, and when that was claimed. A retry starts both again. For a job that came as a
     -- message, the wait begins at the time in the message, or at '-infinity' if it has none: see gaia.publish_time.
     queued_at timestamptz,
     started_at timestamptz,
     claimed_at timestamptz,
-    -- When an operator ran the job again. Its age counts from then.
-    replayed_at timestamptz,
+    -- Its age counts from here: from its first claim, and again from each step that ends. Null until the next claim after a wait.
+    aged_from timestamptz,
+    -- When an operator ran the job again.
+    retried_at timestamptz,
     finished_at timestamptz,
     -- When the leader published its message, a worker reported it, or the leader saw that the job needs one again. Null after
     -- a claim. See gaia.queue.
@@ -154,12 +159,17 @@ create table gaia.job (
     steps integer not null default 0,
     steps_started integer not null default 0,
     step_bytes bigint not null default 0,
-    -- How often an operator has made it forget steps.
-    step_round integer not null default 0,
+    -- Retries have given these a new idempotency key: the job, named '', and steps. For example {"": 2, "label": 3}.
+    revisions jsonb,
+    -- The token of the last attempt that has ended to wait in a step.
+    waited_token bigint,
+    -- It was cancelled while it waited in a step, and runs once more to undo its steps.
+    is_undoing boolean not null default false,
     -- The database may have lost steps of an attempt: see gaia.doubt_steps.
     steps_doubted boolean not null default false,
-    -- Whether a step of another job has called it.
+    -- Whether a step of another job has called it, and whether such a call has created it. Then it belongs to its callers.
     is_called boolean not null default false,
+    is_child boolean not null default false,
 
     -- Hashes of the people that the payload declares: see erasing.sql.
     people bigint[],
@@ -171,6 +181,8 @@ create table gaia.job (
     -- How often retention has looked at the job and kept it. If others still needed it, its time counts from `postponed_to`.
     reviews smallint,
     postponed_to timestamptz,
+    -- Its own time is over. It stays until that is true for all jobs of its run.
+    outlived boolean not null default false,
     -- Which time of its type applies next: see expiry.sql. A job that can run again keeps its details.
     kept_as text collate "C" generated always as (case
         when state = 'discarded' then 'discarded'
@@ -259,7 +271,9 @@ create table gaia.cancellation (
     key text not null,
     requested_at timestamptz not null default now(),
     reason text not null,
-    -- The request ended its job at once. Otherwise the job was running or absent, and the leader checks what becomes of it.
+    -- A person or a service has asked for it, so it stands. Otherwise it comes from the job's run or its caller.
+    is_decision boolean not null default true,
+    -- The request has had its effect at once. Otherwise the job was running or absent, and the leader checks what becomes of it.
     ended_job boolean not null default false,
     primary key (subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
@@ -524,7 +538,7 @@ create table gaia.cron (
 );
 create index cron_due on gaia.cron (next_at) where not paused;
 
--- The jobs of a schedule that may not have ended. Discarded jobs stay here, because an operator can run them again; retention removes
+-- The jobs of a schedule whose runs may not have ended. Failed runs stay here, because an operator can retry them; retention removes
 -- the others. There is no foreign key: a schedule that is removed and added again must still see its running job.
 create table gaia.cron_job (
     name text not null,
@@ -642,20 +656,25 @@ create index request_scope on gaia.request (scope, claimed_at) where scope is no
 create index request_parent on gaia.request (parent, claimed_at) where parent is not null;
 create index request_age on gaia.request (sender, sent_at);
 
--- Replays, cancels or drops the jobs that match a filter: see bulk.sql.
+-- Retries, cancels or drops the jobs that match a filter: see bulk.sql.
 create table gaia.bulk_action (
     -- Random, so that an old form names no other action after a restore.
     id text primary key default left(md5(gen_random_uuid()::text), 12),
-    verb text not null check (verb in ('replay', 'cancel', 'drop')),
+    verb text not null check (verb in ('retry', 'cancel', 'drop')),
     -- A `JobFilter`. Null if it named a person who is erased.
     filter jsonb,
     includes_cleanup boolean not null default false,
-    -- For a replay: a JSON object whose members replace those of each payload, and the first step to run again.
+    -- For a retry: a JSON object whose members replace those of each payload.
     patch text,
-    from_step text,
     actor text not null,
-    -- 'ready': it is counted, and waits to be started. 'failed': a replayed job has failed again.
+    -- 'ready': it is counted, and waits to be started. 'failed': a retried job has failed again.
     state text not null default 'counting' check (state in ('counting', 'ready', 'abandoned', 'running', 'failed', 'done', 'stopped')),
+    -- Before a cancel counts, the messages of these subsystems that were sent before `cutoff` are moved into the ledger: see `ReadDuty`.
+    -- 'ordered' is the queue of the jobs with a group. `reading` tells people what it waits for.
+    unread text[] not null default '{}',
+    reading text,
+    -- It counts the jobs that were created before this time. It moves to the end of the reading.
+    cutoff timestamptz not null default now(),
     search_cursor text not null default '',
     -- What was counted: the jobs with their types and states, and the other matches by gaia.bulk_objection.
     jobs bigint not null default 0,
@@ -672,13 +691,13 @@ create table gaia.bulk_action (
     -- The jobs that it has acted on, and those that had changed since the count.
     changed bigint not null default 0,
     skipped bigint not null default 0,
-    -- Whether a replay goes on past failures, and its jobs by gaia.wave_verdict. Jobs are written as SUBSYSTEM/KEY.
+    -- Whether a retry goes on past failures, and its jobs by gaia.wave_verdict. Jobs are written as SUBSYSTEM/KEY.
     continues boolean not null default false,
     passed bigint not null default 0,
     failures bigint not null default 0,
     failed_job text,
     waves integer not null default 0,
-    -- The jobs that the replay waits for.
+    -- The jobs that the retry waits for.
     wave text[] not null default '{}',
     -- False once it has ended and its rows in gaia.bulk_job are deleted.
     has_rows boolean not null default true,
@@ -688,13 +707,16 @@ create table gaia.bulk_action (
 create index bulk_action_open on gaia.bulk_action (state) where has_rows;
 create index bulk_action_age on gaia.bulk_action (created_at);
 
+-- A line of the plan of a retry: see retry.sql. The action is 'run', 'repeat', 'keep' or 'leave'. Without a step it is about the job.
+create type gaia.retry_line as (job text, step text, action text, reason text, other text);
+
 -- The jobs that a bulk action has counted and not yet acted on, in its order.
 create table gaia.bulk_job (
     action text not null,
     place bigint[] not null,
     subsystem text not null,
     key text not null,
-    -- When the job was created or last replayed. With another time, it is no longer what was counted.
+    -- When the job was created or last retried. With another time, it is no longer what was counted.
     since timestamptz not null,
     primary key (action, place, subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 10000);
@@ -785,6 +807,9 @@ create table gaia.dependency (
     on_failure boolean not null default false check (always or not on_failure),
     -- The job has called the upstream job, and waits in a step. Such a row is 'closed', and only carries the progress of the child.
     is_call boolean not null default false,
+    -- The upstream job has enqueued this one, in the attempt with this token. The job waits until that job has succeeded, or has begun a
+    -- wait. So no part of a plan runs before the whole plan exists. The row is then deleted.
+    plan_token bigint,
     -- What the leader saw last. 'blocked': the upstream job needs an operator. 'closed': the job itself was cancelled.
     state text not null default 'waiting' check (state in ('waiting', 'blocked', 'met', 'closed')),
     -- About the upstream job and all jobs before it. 'busy': one runs or can run. 'ignored': the same when last seen, but no job
@@ -824,10 +849,16 @@ create table gaia.step (
     -- The order in which the steps of the job were first written.
     number integer not null,
     kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
-    -- 'started': it must not be repeated, and has begun. 'failed': its child has. 'timed-out': no signal came in time.
+    -- 'started': it must not be repeated, and has begun. 'failed': its child has, or its body threw an error that the handler caught.
+    -- 'timed-out': no signal came in time. 'cancelled': the job was cancelled in this wait. 'again': a retry lets it call its child again.
     -- 'erased': it had succeeded, and its output was erased with a person. 'too-large': the job had no room for the result of this wait.
     -- 'removed': its child had succeeded long before the call, and retention had removed the output.
-    state text not null check (state in ('started', 'waiting', 'succeeded', 'failed', 'timed-out', 'erased', 'too-large', 'removed')),
+    state text not null check (state in (
+        'started', 'waiting', 'succeeded', 'failed', 'timed-out', 'cancelled', 'again', 'erased', 'too-large', 'removed')),
+    -- If it has ended without success: how many steps the job had then. With more, the handler has caught the failure and gone on.
+    steps_before integer,
+    -- Its job was cancelled or has passed its deadline, and the leader passes that on to the child.
+    is_stopping boolean not null default false,
     -- The last attempt that wrote it, and the last one that was told to wait for it.
     token bigint not null,
     awaited_by bigint,
@@ -907,7 +938,7 @@ create table gaia.backlog (
     -- See gaia.backlog_priority.
     priority smallint not null,
     group_name text,
-    -- 'new': it has its place in its group, and waits for the leader. 'behind': it waits for an earlier job of its group.
+    -- 'new': it has its place in its group, and is not due yet. 'behind': it waits for an earlier job of its group.
     -- 'ready': a worker can take it. 'taken': a worker has it. 'away': it waits for `not_before`, or else for its scheduled row.
     -- 'limited': it waits for `limit_name`. 'blocked': it has failed, and holds up its group. 'replaced': a later job runs in its place.
     state text not null check (state in ('new', 'behind', 'ready', 'taken', 'away', 'limited', 'blocked', 'replaced')),
@@ -920,7 +951,7 @@ create table gaia.backlog (
     ready_at timestamptz not null default now(),
     -- It is debounced, and no worker has taken it yet.
     is_replaceable boolean not null default false,
-    -- Set when the job that ran in its place has ended.
+    -- Set when the job that ran in its place has succeeded.
     replaced_by text,
     not_before timestamptz,
     -- The limit that its handler last found used up, and how many units it asked for.
@@ -1002,5 +1033,8 @@ create table gaia.backlog_clock (
     token bigint not null default 0,
     -- For gaia.sweep_backlog: the limits that it saw last, and how far it has checked the blocked jobs.
     limits_hash text,
-    swept_position bigint not null default 0
+    swept_position bigint not null default 0,
+    -- For gaia.break_group_cycles: the last group that it has checked, and when it goes on.
+    checked_group text not null default '',
+    check_at timestamptz not null default '-infinity'
 ) with (fillfactor = 50);

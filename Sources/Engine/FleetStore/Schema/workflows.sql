@@ -50,7 +50,8 @@ begin
             union
             select d.* from downstream n, lateral (
                 select subsystem, key from gaia.dependency
-                where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key and progress || '' <> 'done' offset 0) d
+                where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key and progress || '' <> 'done' and plan_token is null
+                offset 0) d
         ), part as materialized (select * from downstream limit budget)
         select count(*), exists (select * from part intersect select * from unnest(subsystems, keys))
         into visited, is_found from part;
@@ -61,7 +62,7 @@ begin
             union
             select d.* from upstream n, lateral (
                 select upstream_subsystem, upstream_key from gaia.dependency
-                where subsystem || '/' || key = n.subsystem || '/' || n.key and progress <> 'done' offset 0) d
+                where subsystem || '/' || key = n.subsystem || '/' || n.key and progress <> 'done' and plan_token is null offset 0) d
         )
         select count(*), bool_or(subsystem = the_subsystem and key = the_key)
         into visited, is_found from (select * from upstream limit budget) part;
@@ -90,6 +91,10 @@ begin
     if mixed is not null then
         raise exception '''after'' names % with and without on_failure', mixed
             using errcode = 'invalid_parameter_value', hint = 'name it once';
+    end if;
+    if true = any (flags) and (select group_name is not null from gaia.job where subsystem = the_subsystem and key = the_key) then
+        raise exception 'a job that runs after a failure cannot have a group, because that failure can block the group'
+            using errcode = 'invalid_parameter_value', hint = 'remove the group';
     end if;
     select s into unknown from (select distinct unnest(subsystems)) u (s)
     where not exists (select from gaia.known_subsystem where name = s);
@@ -121,13 +126,27 @@ language sql stable as $$
             where d.subsystem = the_subsystem and d.key = the_key and d.upstream_subsystem = u.subsystem
               and d.upstream_key = u.key and d.always = u.always and d.on_failure = u.on_failure and not d.is_call
             offset 0))
-        or not exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and not is_call)
+        or not exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and not is_call and plan_token is null)
             and exists (
                 select from gaia.job
                 where subsystem = the_subsystem and key = the_key and queued_at < created_at and gaia.may_have_lost(queued_at))
 $$;
 
--- Turns a job that this transaction has just scheduled into a waiting job. Until its release, due_at keeps the end of its delay.
+-- Makes a locked job wait for its dependencies. Until its release, due_at keeps the end of its delay. A message that is under way will
+-- be parked.
+create or replace function gaia.hold_back(the_subsystem text, the_key text) returns void
+language plpgsql as $$
+begin
+    update gaia.job
+    set state = 'scheduled', not_before = gaia.never(), message_seen_at = null, due_at = coalesce(gaia.delay_end(not_before), due_at)
+    where subsystem = the_subsystem and key = the_key and finished_at is null;
+    -- The job of an erased person has ended already.
+    if found then
+        delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
+    end if;
+end $$;
+
+-- Turns a job that this transaction has just scheduled into a waiting job.
 -- Returns false, and deletes the job, if it would close a cycle.
 create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
@@ -194,11 +213,10 @@ begin
         group_failure, debounce, debounce_max, run, expires_at);
     if after = '[]' then
         return answer;
+    elsif debounce is not null then
+        raise exception 'a debounced job cannot wait for other jobs, because a job that does not wait can replace it'
+            using errcode = 'invalid_parameter_value', hint = 'remove ''after'' or the debounce';
     elsif answer = 'scheduled' then
-        if group_name is not null then
-            -- It joins its group when it is released. Until then it must not hold up the jobs that it waits for.
-            delete from gaia.backlog b where b.key = enqueue_after.key and b.subsystem = the_subsystem and b.state = 'new';
-        end if;
         if not gaia.make_wait(the_subsystem, key, after) then
             raise exception '%/% would wait for itself', the_subsystem, key using errcode = 'invalid_parameter_value',
                 hint = 'remove the cycle from ''after''';
@@ -211,14 +229,15 @@ begin
 end $$;
 
 -- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. Those
--- without a subject get the attempt's, so that they are erased with it. Those without a run join its run. Returns
+-- without a subject get the attempt's, so that they are erased with it. Those without a run join its run, unless they
+-- are debounced. They start when the job has succeeded or waits, unless this is a call or the job undoes its steps. Returns
 -- - 'enqueued';
 -- - 'fenced': the attempt no longer owns its job;
 -- - 'absent': there is no job `next`;
 -- - 'not-waiting': `next` does not wait for the attempt's job, so nothing keeps it from running before these jobs.
 create or replace function gaia.fan_out(
     the_subsystem text, the_key text, the_token bigint, the_traceparent text, jobs jsonb, after jsonb,
-    next_subsystem text, next_key text, is_always boolean, is_on_failure boolean default false
+    next_subsystem text, next_key text, is_always boolean, is_on_failure boolean default false, is_call boolean default false
 ) returns text
 language plpgsql as $$
 declare
@@ -231,6 +250,8 @@ declare
     the_subject text;
     the_run text;
     is_from_cleanup boolean;
+    is_held boolean;
+    child_subsystem text;
 begin
     if next_key is not null then
         -- Before the token is checked: however long this transaction takes from here, `next` is not released without its jobs.
@@ -239,7 +260,8 @@ begin
             return 'absent';
         end if;
     end if;
-    select j.subject, j.run, j.is_cleanup into the_subject, the_run, is_from_cleanup from gaia.job j
+    select j.subject, j.run, j.is_cleanup or j.is_undoing, not (fan_out.is_call or j.is_undoing)
+    into the_subject, the_run, is_from_cleanup, is_held from gaia.job j
     where j.subsystem = the_subsystem and j.key = the_key and j.token = the_token and j.state = 'running'
       and gaia.lock_lives(j.worker, j.epoch, null);
     if not found then
@@ -262,12 +284,20 @@ begin
             (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff',
             coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
             (child ->> 'debounce_ms')::bigint * interval '1 millisecond',
-            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond', coalesce(child ->> 'run', the_run),
+            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond',
+            coalesce(child ->> 'run', case when not child ? 'debounce_ms' then the_run end),
             coalesce((child ->> 'expires_at')::timestamptz, now() + (child ->> 'expires_in_ms')::bigint * interval '1 millisecond')
         ) = 'scheduled' then
-            update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent,
+            child_subsystem := split_part(child ->> 'type', '.', 1);
+            update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, is_child = fan_out.is_call,
                 is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
-            where subsystem = split_part(child ->> 'type', '.', 1) and key = child ->> 'key';
+            where subsystem = child_subsystem and key = child ->> 'key';
+            if is_held then
+                insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, plan_token, acyclic)
+                values (child_subsystem, child ->> 'key', the_subsystem, the_key, false, the_token, true)
+                on conflict do nothing;
+                perform gaia.hold_back(child_subsystem, child ->> 'key');
+            end if;
         end if;
     end loop;
     if next_key is not null and not gaia.add_dependencies(next_subsystem, next_key, children) then
@@ -277,7 +307,7 @@ begin
     return 'enqueued';
 end $$;
 
-revoke execute on function gaia.add_dependencies, gaia.make_wait, gaia.enqueue_after, gaia.fan_out from public;
+revoke execute on function gaia.add_dependencies, gaia.hold_back, gaia.make_wait, gaia.enqueue_after, gaia.fan_out from public;
 
 -- 'waiting' or 'blocked' for a job that waits for other jobs, gaia.step_wait_of for one that waits in a step, and null for any other.
 create or replace function gaia.wait_of(the_subsystem text, the_key text, not_before timestamptz) returns text

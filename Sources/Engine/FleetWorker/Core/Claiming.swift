@@ -227,7 +227,7 @@ extension WorkerCore {
 
     /// Releases a job that was claimed but not started.
     mutating func handBack(_ arrival: Arrival, _ ownership: Ownership, _ owner: WorkerEpoch) {
-        let run = running.begin(arrival, ownership, owner, at: now, hasHandler: false)
+        let run = running.begin(arrival, ownership, owner, at: now)
         intake.release(arrival.identity.subsystem)
         settle(run, .handedBack)
     }

@@ -39,15 +39,12 @@ package struct RunningJobs: Sendable {
         var tag: DeliveryTag?
         package var interruption: Interruption?
         var interruptedAt: ContinuousClock.Instant?
-        /// Whether its outcome is decided. It waits to be written to the ledger.
+        /// Whether its handler has ended. Its outcome waits to be written to the ledger.
         package var isSettled = false
         var progress: JobProgress?
     }
 
     package private(set) var entries: [JobIdentity: Entry] = [:]
-    /// Handlers of the current epoch and of earlier ones that have not ended. Some of their jobs may be settled already.
-    private var handlers = 0
-    package private(set) var formerHandlers = 0
     private var lastRun: UInt64 = 0
     private var hasProgress = false
 
@@ -56,24 +53,20 @@ package struct RunningJobs: Sendable {
     package var isEmpty: Bool { entries.isEmpty }
     /// The number of jobs whose outcome is not decided yet.
     package var active: Int { entries.values.count { !$0.isSettled } }
-    /// Whether there are no jobs and no handlers. A handler that ignores its cancellation can outlive its job here.
-    var isIdle: Bool { entries.isEmpty && handlers == 0 && formerHandlers == 0 }
 
-    /// The epoch has ended. All running handlers count as handlers of an earlier epoch now.
-    mutating func epochEnded() { (handlers, formerHandlers) = (0, formerHandlers + handlers) }
+    /// The number of handlers that an earlier epoch has started, and that still run.
+    func formerHandlers(_ owner: WorkerEpoch?) -> Int {
+        entries.values.count { !$0.isSettled && $0.run.owner != owner }
+    }
 
     /// Adds a claimed job.
-    ///
-    /// - Parameter hasHandler: whether its handler will be called.
     mutating func begin(
-        _ arrival: Arrival, _ ownership: Ownership, _ owner: WorkerEpoch, at now: ContinuousClock.Instant,
-        hasHandler: Bool = true
+        _ arrival: Arrival, _ ownership: Ownership, _ owner: WorkerEpoch, at now: ContinuousClock.Instant
     ) -> Run {
         lastRun += 1
         let run = Run(lastRun, arrival, ownership, owner, at: now)
         let previous = entries.updateValue(Entry(run: run, tag: arrival.tag), forKey: arrival.identity)
         precondition(previous == nil, "a job was claimed while it ran here: \(arrival.identity)")
-        if hasHandler { handlers += 1 }
         return run
     }
 
@@ -102,13 +95,7 @@ package struct RunningJobs: Sendable {
         return .duplicate
     }
 
-    /// - Parameter owner: the current epoch.
-    mutating func handlerEnded(_ run: Run, _ owner: WorkerEpoch?) {
-        if run.owner == owner { handlers -= 1 } else { formerHandlers -= 1 }
-    }
-
-    /// Makes sure that a job is settled only once: when its handler ends, or when the handler has ignored its cancellation for
-    /// too long.
+    /// Makes sure that a job is settled only once.
     ///
     /// - Returns: nil if the job is already settled.
     mutating func beginSettling(_ run: Run) -> Entry? {
@@ -142,20 +129,24 @@ package struct RunningJobs: Sendable {
 
     // MARK: Interrupting
 
-    /// - Returns: the jobs to cancel because their time is over, and the jobs that have ignored their cancellation for `grace`.
-    mutating func interruptExpired(
-        at now: ContinuousClock.Instant, grace: Duration
-    ) -> (cancelled: [Run], unresponsive: [Run]) {
-        var (cancelled, unresponsive): ([Run], [Run]) = ([], [])
-        for (identity, entry) in entries where !entry.isSettled {
-            if let since = entry.interruptedAt {
-                if now - since > grace { unresponsive.append(entry.run) }
-            } else if entry.run.expiry <= now {
-                interrupt(identity, entry.run.expiryKind, at: now)
-                cancelled.append(entry.run)
-            }
+    /// - Returns: the jobs to cancel because their time is over.
+    mutating func interruptExpired(at now: ContinuousClock.Instant) -> [Run] {
+        var cancelled: [Run] = []
+        for (identity, entry) in entries where entry.run.expiry <= now && !entry.isSettled && entry.interruption == nil
+        {
+            interrupt(identity, entry.run.expiryKind, at: now)
+            cancelled.append(entry.run)
         }
-        return (cancelled.inOrder, unresponsive.inOrder)
+        return cancelled.inOrder
+    }
+
+    /// The jobs whose handlers were cancelled at least `Interruption.grace` ago, and still run.
+    package func notStopping(at now: ContinuousClock.Instant) -> [Run] {
+        let runs: [Run] = entries.values.compactMap { entry in
+            guard !entry.isSettled, let since = entry.interruptedAt else { return nil }
+            return now - since >= Interruption.grace ? entry.run : nil
+        }
+        return runs.inOrder
     }
 
     /// Interrupts all jobs, so that other workers can run them. Jobs that are already interrupted keep their reason.

@@ -28,15 +28,19 @@ package final class SettledRun: Sendable {
     package let settlement: Settlement
     /// See `Completion.ifStepsFinished`.
     let ifStepsFinished: Settlement?
+    /// The number of the attempt. It is 1 if the attempt has ended a step.
+    let attempt: Int
 
     init(run: Run, ended: ContinuousClock.Instant, settlement: Settlement, ifStepsFinished: Settlement? = nil) {
+        let steps = run.handler.steps.withLock(\.self)
+        attempt = steps?.stepEndedAt == nil ? run.ownership.attempt : 1
         self.ifStepsFinished = ifStepsFinished
         (self.run, self.ended, self.settlement) = (run, ended, settlement)
     }
 
     package var completion: Completion {
         Completion(
-            identity: run.identity, owner: run.owner, token: run.ownership.token, attempt: run.ownership.attempt,
+            identity: run.identity, owner: run.owner, token: run.ownership.token, attempt: attempt,
             settlement: settlement, ifStepsFinished: ifStepsFinished)
     }
 }
@@ -58,20 +62,21 @@ package struct CompletionResult: Sendable {
 /// From the end of a handler to the commit in the ledger.
 extension WorkerCore {
     /// Decides what to record for an outcome: success, a retry, a discarded job.
-    ///
-    /// - Parameter outcome: nil if the handler ignored its cancellation.
-    mutating func settle(_ run: Run, _ outcome: Outcome?) {
+    mutating func settle(_ run: Run, _ outcome: Outcome) {
         guard let entry = running.beginSettling(run) else { return }
         let arrival = run.arrival
         let policy = arrival.definition.retry.applied(to: arrival.job, ageMax: settings.retryAgeMax)
-        let outcome = outcome ?? Outcome(error: CancellationError(), of: arrival.run)
         let timeout = arrival.definition.timeout
         let steps = run.handler.steps.withLock(\.self)
+        var (attempt, age) = (run.ownership.attempt, run.ownership.age)
+        if let stepEndedAt = steps?.stepEndedAt { (attempt, age) = (1, max(.zero, now - stepEndedAt)) }
         func decide(isFinished: Bool) -> Settlement {
             Settlement(
-                steps?.end(outcome, after: entry.interruption, timeout: timeout, isFinished: isFinished)
+                steps?.end(
+                    outcome, after: entry.interruption, timeout: timeout, isFinished: isFinished,
+                    undoReason: run.ownership.undoReason)
                     ?? outcome.after(entry.interruption, timeout: timeout),
-                attempt: run.ownership.attempt, attemptsMax: run.ownership.attemptsMax, age: run.ownership.age,
+                attempt: attempt, attemptsMax: run.ownership.attemptsMax, age: age,
                 policy: policy, using: &random)
         }
         let settlement = decide(isFinished: false)

@@ -49,8 +49,6 @@ package struct WorkerCore: Sendable {
         package var retryAgeMax = RetryPolicy.ageDefault
         /// How long the worker waits for database and broker after the drain time. What is not done then is redelivered.
         package var flush: Duration = .seconds(6)
-        /// How long a cancelled handler can take to end. After that its job is settled without it.
-        package var cancellationGrace = Interruption.grace
         /// How often time limits are checked.
         package var sweep = Interruption.sweep
 
@@ -85,7 +83,7 @@ package struct WorkerCore: Sendable {
         case backlogs([String: BacklogState])
         /// The ledger has notified that a pick in this subsystem can find more.
         case backlogChanged(String)
-        /// Somebody runs `gaia top`: report the load soon.
+        /// Report the load soon, for example because somebody runs `gaia top`.
         case reportRequested
         /// The ledger refused a write because this epoch has ended.
         case fenced(WorkerEpoch)
@@ -118,7 +116,7 @@ package struct WorkerCore: Sendable {
     /// Why the worker has stopped.
     package enum End: Sendable, Equatable {
         case drained
-        /// Some outcomes could not be written or published in time. Their messages are redelivered.
+        /// Some handlers have not ended, or some outcomes were not written or published, in time. Their messages are redelivered.
         case timedOut
         /// This many handlers ignore their cancellation, and other workers may run their jobs by now. Only exiting stops them.
         case overrun(Int)
@@ -198,7 +196,6 @@ package struct WorkerCore: Sendable {
         case .arrived(let arrivals): arrive(arrivals)
         case .refused(let refusals): self.refusals.add(contentsOf: refusals)
         case .ended(let run, let outcome):
-            running.handlerEnded(run, lease.owner)
             settle(run, outcome)
             intake.release(run.identity.subsystem)
         case .progressed(let run, let progress): running.note(progress, of: run)
@@ -242,12 +239,12 @@ package struct WorkerCore: Sendable {
         if lease.expires(at: now) { lost(.unrenewed) }
         // Crash table: "cannot reach the database". Other workers may reach it, so return the unclaimed messages.
         if database.becameUnreachable(at: now) { returnUnclaimed() }
-        let (cancelled, unresponsive) = running.interruptExpired(at: now, grace: settings.cancellationGrace)
+        let cancelled = running.interruptExpired(at: now)
         if !cancelled.isEmpty { actions.append(.cancel(cancelled)) }
-        for run in unresponsive { settle(run, nil) }
         if let overrunAt, now >= overrunAt {
             self.overrunAt = nil
-            if running.formerHandlers > 0 { return end(.overrun(running.formerHandlers)) }
+            let count = running.formerHandlers(lease.owner)
+            if count > 0 { return end(.overrun(count)) }
         }
         if case .draining(let interruptAt, let giveUpAt) = phase {
             if now >= interruptAt {
@@ -272,7 +269,7 @@ package struct WorkerCore: Sendable {
             if !canClaim { requeue(claiming.stores.removeAll()) }
         }
         arrive(intake.due(at: now))
-        if let request = lease.request(at: now, isIdle: running.isIdle) { ask(request) }
+        if let request = lease.request(at: now, isIdle: running.isEmpty) { ask(request) }
         claim()
         // Claims can return picked jobs.
         askBacklogs()
@@ -372,7 +369,6 @@ package struct WorkerCore: Sendable {
     /// The lease is lost. Other workers can claim the jobs that run here, now or as soon as the lease has ended.
     mutating func lost(_ loss: Lease.Loss) {
         actions.append(.lost(loss, running: running.active))
-        running.epochEnded()
         interruptAll()
         for suspect in claiming.suspects.removeAll() { handBack(suspect.arrival, suspect.ownership, suspect.owner) }
         // The ledger may reject these outcomes. The worker that receives the messages next finds out.
@@ -419,8 +415,17 @@ package struct WorkerCore: Sendable {
     package var deliveriesInProgress: Int { running.entries.count + claiming.suspects.total + publishing.total }
 
     /// The jobs whose messages this worker holds without a claim, or with one that has no answer yet.
-    package var unclaimed: [JobIdentity] {
-        (intake.all + claiming.claims.items + claiming.stores.items + claiming.holds.items).map(\.identity)
+    package var unclaimed: [JobIdentity] { unclaimedArrivals.map(\.identity) }
+
+    /// Whether such a message of one of these subsystems had arrived by `time`.
+    func holdsMessages(of subsystems: [String], from time: Instant) -> Bool {
+        unclaimedArrivals.contains {
+            $0.tag.message != nil && $0.delivered <= time && subsystems.contains($0.identity.subsystem)
+        }
+    }
+
+    private var unclaimedArrivals: [Arrival] {
+        intake.all + claiming.claims.items + claiming.stores.items + claiming.holds.items
     }
 
     /// Which of these claims, which the ledger showed at `readAt`, belong to no job here. None if a claim from that time may

@@ -41,13 +41,13 @@ extension DashboardPages {
         return .table(["Group", "Blocked by", "Error", "#Since", "#Waiting", ""], rows, empty: "No group is blocked.") {
             row in
             let id = "\(row.subsystem)/\(row.group.key)"
-            let replay = button("Replay", "replay", ["id": id, "token": String(row.group.token)])
+            let retry = button("Retry", "retry", ["id": id, "token": String(row.group.token)])
             let name: HTML? = access.hides(row.subsystem) ? nil : row.group.group.map { "<b>\($0, max: 200)</b>" }
             return [
                 name ?? .concealed,
                 "<a href='\(address("/job", ["id": id]))'>\(id, max: 250)</a> \(HTML.state(row.group.state))",
                 row.error, .time(row.group.since), "\(Format.capped(row.group.waiting))",
-                "\(if: row.group.state == JobState.discarded.rawValue, replay)\(button("Skip", "skip", ["id": id]))",
+                "\(if: row.group.state == JobState.discarded.rawValue, retry)\(button("Skip", "skip", ["id": id]))",
             ]
         }
     }

@@ -24,10 +24,10 @@ extension DashboardPages {
     /// The buttons that can apply to the matches of a search.
     func bulkButtons(_ filter: JobFilter) -> HTML {
         let state = JobState(rawValue: filter.state)
-        let canReplay = filter.state.isEmpty || state == .discarded
+        let canRetry = filter.state.isEmpty || state == .discarded
         let canCancel = filter.cause.isEmpty && state?.isFinal != true && state != .indeterminate
         return """
-            \(if: canReplay, bulkButton("Replay discarded…", .replay, filter.fields))\
+            \(if: canRetry, bulkButton("Retry discarded…", .retry, filter.fields))\
             \(if: canCancel, bulkButton("Cancel unfinished…", .cancel, filter.fields))
             """
     }
@@ -58,8 +58,8 @@ extension DashboardPages {
         let back = address("/jobs", filter.flatMap { canShow($0, of: action) ? $0.fields : nil } ?? [:])
         let canStart = isOperator && action.jobs > 0
         let options: HTML = """
-            <label>The most jobs to replay<input type='number' name='limit' min='1' placeholder='all'></label>
-            <label>If a job fails again<select name='failures'><option value='stop'>Stop the replay</option>\
+            <label>The most jobs to retry<input type='number' name='limit' min='1' placeholder='all'></label>
+            <label>If a job fails again<select name='failures'><option value='stop'>Stop the retry</option>\
             <option value='continue'>Continue past failures</option></select></label>
             """
         let cleanup: HTML = """
@@ -75,7 +75,7 @@ extension DashboardPages {
                 <form class='prompt' method='post' action='/action'>\
                 \(HTML.hidden(["verb": "start bulk action", "id": action.id]))<h1>\(title)</h1>\(cause)
                 <p>\(for: findings, { "\($0, max: 1_500) " })</p><p class='hint'>\(action.effect)</p>
-                \(if: canStart && action.verb == .replay, options)<div class='controls'><a class='button' href='\(back)' data-close>Go back</a>
+                \(if: canStart && action.verb == .retry, options)<div class='controls'><a class='button' href='\(back)' data-close>Go back</a>
                 \(if: canStart, "<button class='primary'>Yes, \(action.title.lowercased())</button>")\
                 \(if: isOperator && action.leftAlone["clean-up"] != nil, cleanup)</div></form>
                 """)
@@ -160,7 +160,7 @@ extension DashboardPages {
         let rest = Format.jobs(action.jobs - action.changed - action.skipped)
         return Action(
             ContinueBulkAction(action.id), in: operations,
-            question: "Replay the other \(rest), even if they fail again? Filter: \(action.filter.prefix(500)).",
+            question: "Retry the other \(rest), even if they fail again? Filter: \(action.filter.prefix(500)).",
             destination: Self.link(toBulkAction: action.id))
     }
 

@@ -71,7 +71,7 @@ extension DashboardPages {
             title: "Cause", menu: "/failures", refresh: 2,
             content: """
                 <header><h1>\(Self.code(group)) <span class='hint'>\(origin(group))</span></h1>
-                <div>\(bulkButton("Drop all", .drop, ["cause": name]))\(bulkButton("Replay", .replay, ["cause": name], isPrimary: true))</div></header>
+                <div>\(bulkButton("Drop all", .drop, ["cause": name]))\(bulkButton("Retry", .retry, ["cause": name], isPrimary: true))</div></header>
                 <p id='explanation'>\(hasOthers ? "The latest message: " : "")\(content(group.message, of: group.type, max: 1_500))<small>\(Format.jobs(group.count)) ·
                 \(group.kind, max: 20) · first \(HTML.time(group.first)) · last \(HTML.time(group.last)) ·
                 <code>d-\(name)</code>\(if: group.isSubgroup, whole)</small></p>
@@ -91,7 +91,7 @@ extension DashboardPages {
         ) {
             [
                 name($0), "\($0.count)", "\($0.lastHour)", Self.trend($0.trend), .time($0.last),
-                bulkButton("Replay", .replay, ["cause": $0.name]),
+                bulkButton("Retry", .retry, ["cause": $0.name]),
             ]
         }
         func page(_ title: String, _ offset: Int) -> HTML {

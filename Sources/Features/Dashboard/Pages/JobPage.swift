@@ -43,10 +43,11 @@ extension DashboardPages {
         let actions = try await store.actions(on: record.identity.description, atMost: Self.rowsMax)
         let whole: HTML = isHidden ? "" : "<a href='\(address("/job.json", ["id": self["id"]]))'>Whole job as JSON</a>"
         func document(_ json: String) -> HTML { isHidden ? .concealed : .json(json) }
+        let canRetry = isOperator && [.discarded, .cancelled].contains(job.state) && !record.areDetailsRemoved
         let payload: HTML =
             record.areDetailsRemoved
             ? "<p class='hint'>Removed by retention, with the result.</p>"
-            : "\(document(record.payload))\(if: job.state == .discarded && isOperator && !isHidden, editor(record))"
+            : "\(document(record.payload))\(if: canRetry && !isHidden, editor(record))"
         let stepList = try await steps(of: record)
         let tree = try await JobTree(record.identity, store)
         // A large tree reads many jobs.
@@ -62,7 +63,7 @@ extension DashboardPages {
                 <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(buttons(job, record))</div></header>
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))
-                \(stepList)\(if: job.state == .discarded && isOperator, replayFromStep(record))\(unreadSignals(of: record))
+                \(stepList)\(if: canRetry, repeatForm(record))\(unreadSignals(of: record))
                 \(signals)\(log)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Timeline", timeline(explanation)))</div>
                 <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
@@ -139,7 +140,12 @@ extension DashboardPages {
         let id = version(record)
         let skip: HTML = job.place?.state == .blocked ? button("Skip", "skip", id) : ""
         if job.state == .discarded {
-            return "\(skip)\(button("Drop", "drop", id))\(button("Replay", "replay", id, isPrimary: true))"
+            return "\(skip)\(button("Drop", "drop", id))\(button("Retry", "retry", id, isPrimary: true))"
+        }
+        if job.state == .cancelled || job.state == .indeterminate {
+            let started = record.summary.steps.filter(\.isStarted).map(\.name).joined(separator: "/")
+            let values = id.merging(["repeat": started]) { $1 }
+            return "\(skip)\(if: !record.areDetailsRemoved, button("Retry", "retry", values))"
         }
         if job.state.isFinal { return skip }
         let waits =
@@ -156,15 +162,15 @@ extension DashboardPages {
             } else {
                 "<label>Members to replace, as a JSON object<textarea name='patch' rows='4' required></textarea></label>"
             }
-        let inputs: HTML = "\(input)\(firstStepField(of: record, isRequired: false))"
-        let form = button("Replay with this change", "replay", version(record), isPrimary: true, inputs: inputs)
-        return "<details class='stacked'><summary>Edit and replay</summary>\(form)</details>"
+        let inputs: HTML = "\(input)\(repeatField(of: record, isRequired: false))"
+        let form = button("Retry with this change", "retry", version(record), isPrimary: true, inputs: inputs)
+        return "<details class='stacked'><summary>Edit and retry</summary>\(form)</details>"
     }
 
-    private func replayFromStep(_ record: JobRecord) -> HTML {
+    private func repeatForm(_ record: JobRecord) -> HTML {
         if record.summary.stepCount == 0 { return "" }
-        let inputs = firstStepField(of: record, isRequired: true)
-        let form = button("Replay from this step", "replay", version(record), inputs: inputs)
+        let inputs = repeatField(of: record, isRequired: true)
+        let form = button("Retry and repeat", "retry", version(record), inputs: inputs)
         return .section("Repeat steps", "<div class='filters'>\(form)</div>")
     }
 
@@ -175,7 +181,7 @@ extension DashboardPages {
             \(with: step, { HTML.hidden(["step": $0]) })\
             <label><span>What happened\(with: step, { " in the step \($0, max: 200)" })?</span>\
             <select name='decision' required><option></option>
-            <option value='succeeded'>It took effect</option><option value='retry'>No effect: run it again</option>
+            <option value='succeeded'>It took effect</option>
             <option value='discarded'>No effect: discard \(step == nil ? "it" : "the job")</option></select></label>
             <label>Result as JSON, if it took effect<input name='output'></label><label>Reason<input name='reason' maxlength='400'></label>
             """
@@ -189,28 +195,20 @@ extension DashboardPages {
         Action(
             CancelJob(try identity(), reason: "cancelled by \(user.name)"),
             in: operations,
-            question: "Cancel this job? It cannot run again under this key.")
+            question: "Cancel this job? If it waits in a step, it runs once more to undo its steps.")
     }
 
     func runNow() throws -> Action {
         Action(RunJobNow(try identity()), in: operations, question: "Run this job now, before its time?")
     }
 
-    func replay() async throws -> Action {
+    func retry() async throws -> Action {
         let record = try await record()
         var payload = try fields["payload"].map { try SchemaForm.object($0) }
         if let patch = fields["patch"] {
             payload = try SchemaForm.object(record.payload).setting(SchemaForm.object(patch))
         }
-        let step = self["from"].isEmpty ? nil : self["from"]
         var question = "Run this job again from its first attempt?"
-        if let step {
-            question += " The step '\(step.prefix(200))' and all later ones run again, with their effects."
-        } else if record.summary.stepCount > 0 {
-            question +=
-                payload == nil
-                ? " It keeps its recorded steps." : " If the payload differs, all steps run again, with their effects."
-        }
         if let payload {
             // A changed address could send the rest of the payload anywhere.
             if record.level < .masked {
@@ -218,22 +216,30 @@ extension DashboardPages {
             }
             question += " The old payload is not kept. \(try await check(payload, type: record.type))"
         }
+        let steps = self["repeat"].unicodeScalars.split(separator: "/").map { String(String.UnicodeScalarView($0)) }
+        let request = PlanJobRetry(record.identity, payload: payload, repeating: steps, token: seenToken)
         return Action(
-            ReplayJob(record.identity, payload: payload, from: step, token: seenToken), in: operations,
-            question: question)
+            RetryJob(request, confirm: true), in: operations, question: try await asking(question, with: request))
+    }
+
+    /// The question about a retry, with its plan. A form that is confirmed needs no plan, and can be a repeat.
+    func asking<Request: FleetOperation>(_ question: String, with request: Request) async throws -> String
+    where Request.Answer == RetryPlan {
+        guard fields["confirmed"] == nil else { return question }
+        let plan = try await request.perform(in: operations)
+        let text = plan.sentences.joined(separator: " ")
+        if let refusal = plan.refusal { throw PageError("Nothing was done: \(refusal). \(text)", status: 409) }
+        return "\(question) \(text)"
     }
 
     func resolve() throws -> Action {
         let (job, decision) = (try identity(), self["decision"])
         let output = try self["output"].isEmpty ? nil : SchemaForm.json(self["output"], "The result")
-        guard ["succeeded", "retry", "discarded"].contains(decision) else {
+        guard ["succeeded", "discarded"].contains(decision) else {
             throw PageError("Choose what happened to the job.")
         }
         let step = decision == "discarded" ? nil : fields["step"]
-        let target = step == nil ? "this job" : "this step"
-        let question =
-            decision == "retry"
-            ? "Run \(target) again? If it took effect, it does so twice." : "Mark \(target) as \(decision)?"
+        let question = "Mark \(step == nil ? "this job" : "this step") as \(decision)?"
         return Action(
             ResolveJob(job, as: decision, step: step, output: output, reason: self["reason"], token: seenToken),
             in: operations, question: question)

@@ -60,11 +60,11 @@ extension DashboardPages {
         return .section("Unread signals", aside: "\(summary.signals.count) of \(summary.signalCount)", table)
     }
 
-    /// The field of a form that names the first step to run again. Nothing if the job has no steps.
-    func firstStepField(of record: JobRecord, isRequired: Bool) -> HTML {
+    /// The field of a form that names the steps to repeat. Nothing if the job has no steps.
+    func repeatField(of record: JobRecord, isRequired: Bool) -> HTML {
         if record.summary.stepCount == 0 { return "" }
         return """
-            <label>First step to run again<input name='from' list='step-names'\(if: isRequired, " required")></label>\
+            <label>Steps to repeat, separated by /<input name='repeat' list='step-names'\(if: isRequired, " required")></label>\
             \(if: isRequired, "<datalist id='step-names'>\(HTML.options(record.summary.steps.suffix(20).map(\.name)))</datalist>")
             """
     }

@@ -23,13 +23,13 @@ extension DashboardPages {
             let isHidden = access.hides(first.identity == nil ? "*" : first.type)
             let body = CredentialHeaders.masking(String(decoding: first.delivery.body.prefix(400), as: UTF8.self))
             let values = ["messages": group.name, "count": String(group.members.count)]
-            let canReplay = group.members.contains { $0.original != nil }
+            let canRetry = group.members.contains { $0.original != nil }
             return [
                 "\(first.reason, max: 100) <code>\(group.name)</code>\(if: !isHidden, "<small>\(first.explanation, max: 400)</small>")",
                 "\(first.type, max: 120)",
                 isHidden ? .concealed : "\(first.key ?? "no key", max: 120)<small>\(body, max: 300)</small>",
                 "\(group.members.count)",
-                "\(if: canReplay, button("Replay", "replay messages", values))\(button("Drop", "drop messages", values))",
+                "\(if: canRetry, button("Retry", "retry messages", values))\(button("Drop", "drop messages", values))",
             ]
         }
         return WebPage(
@@ -40,7 +40,7 @@ extension DashboardPages {
                 """)
     }
 
-    func replayMessages() throws -> Action {
+    func retryMessages() throws -> Action {
         try action(question: { "Publish \($0) again? If the cause is not fixed, they come back here." }) {
             messages, broker in
             try dashboard.settings.features.require(subsystems: messages.compactMap { $0.identity?.subsystem })
@@ -49,7 +49,7 @@ extension DashboardPages {
             let publisher = AMQPPublisher(
                 configuration: dashboard.setup.http.amqp, publishTimeout: .seconds(10), logger: quiet)
             async let running: Void = publisher.run()
-            let reasons = try await DeadLetters.replay(messages, publisher, broker, store)
+            let reasons = try await DeadLetters.retry(messages, publisher, broker, store)
             await publisher.close()
             try await running
             if let reason = reasons.first {

@@ -34,7 +34,9 @@ extension DashboardPages {
     }
 
     func runPage() async throws -> WebPage {
-        let answer = try await ShowRun(self["name"]).perform(in: operations)
+        var request = ShowRun(self["name"])
+        request.namesCommands = false
+        let answer = try await request.perform(in: operations)
         let run = answer.run
         let actions = try await store.actions(on: run.name, atMost: Self.rowsMax).filter { $0.verb.hasSuffix(" run") }
         let all: HTML = "<a href='\(address("/jobs", ["run": run.name]))'>All jobs</a>"
@@ -51,7 +53,7 @@ extension DashboardPages {
                 \(cancellation ?? "")\(progress(of: run))
                 \(if: !answer.failures.isEmpty, HTML.section("Failures", failures(of: answer)))
                 \(if: !answer.tree.isEmpty, HTML.section("Jobs", aside: all, HTML.tree(answer.tree)))
-                \(activity(actions))
+                \(if: isOperator && Self.canRetry(run), repeatForm(of: run))\(activity(actions))
                 """)
     }
 
@@ -84,13 +86,10 @@ extension DashboardPages {
 
     private func failures(of answer: ShowRun.Answer) -> HTML {
         let table = HTML.table(["Job", "State", "Error", "Remedy"], answer.failures, bytesMax: 20_000) { failure in
-            let remedy: HTML =
-                failure.state == JobState.indeterminate.rawValue
-                ? "Open the job and resolve it." : "Fix the cause, and retry the run."
-            return [
+            [
                 "<a href='\(address("/job", ["id": failure.job]))'>\(failure.job, max: 120)</a>", .state(failure.state),
                 "\(failure.code ?? "", max: 100)<small>\(content(failure.message ?? "", of: failure.type, max: 300))</small>",
-                remedy,
+                "\(failure.remedy, max: 500)",
             ]
         }
         return "\(table)\(if: answer.furtherFailures > 0, "<p class='hint'>And \(answer.furtherFailures) more.</p>")"
@@ -98,17 +97,27 @@ extension DashboardPages {
 
     // MARK: Actions
 
+    private static func canRetry(_ run: RunView) -> Bool {
+        run.cancellation != nil || run.counts["discarded"] != nil || run.counts["cancelled"] != nil
+    }
+
+    private func repeatForm(of run: RunView) -> HTML {
+        let input: HTML =
+            "<label>One SUBSYSTEM/KEY on each line<textarea name='repeat' rows='2' required></textarea></label>"
+        let form = button("Retry and repeat", "retry run", ["run": run.name], inputs: input)
+        return "<details class='stacked'><summary>Repeat clean-up jobs</summary>\(form)</details>"
+    }
+
     private func buttons(of run: RunView) -> HTML {
         let name = ["run": run.name]
         let isOpen = run.finishedAt == nil && run.jobs > 0
-        let canRetry = run.cancellation != nil || run.counts["discarded"] != nil || run.counts["cancelled"] != nil
         var cancel: HTML = ""
         if isOpen, run.cancellation == nil {
             cancel = button("Cancel run", "cancel run", name)
         } else if isOpen, run.cancellation?.all == false {
             cancel = button("Cancel clean-up too", "cancel run", ["run": run.name, "all": "yes"])
         }
-        return "\(cancel)\(if: canRetry, button("Retry", "retry run", name, isPrimary: true))"
+        return "\(cancel)\(if: Self.canRetry(run), button("Retry", "retry run", name, isPrimary: true))"
     }
 
     func cancelRun() -> Action {
@@ -121,9 +130,11 @@ extension DashboardPages {
                 : "Cancel the jobs of this run, also those that arrive later? Its clean-up jobs still run.")
     }
 
-    func retryRun() -> Action {
-        Action(
-            RetryRun(self["run"]), in: operations,
-            question: "Run the failed and the cancelled jobs of this run again?")
+    func retryRun() async throws -> Action {
+        let jobs = self["repeat"].split(whereSeparator: \.isNewline).map { String($0) }
+        let request = PlanRunRetry(self["run"], repeating: jobs)
+        return Action(
+            RetryRun(request, confirm: true), in: operations,
+            question: try await asking("Retry this run?", with: request))
     }
 }

@@ -7,7 +7,7 @@ import PostgresClient
 
 /// The member `action` of `/v1/workers/ID/step`.
 private enum StepAction: String, CaseIterable {
-    case record, start, forget, sleep, signal, call
+    case record, start, forget, fail, sleep, signal, call
 
     static let bodies = Dictionary(uniqueKeysWithValues: allCases.map { ($0, $0.body) })
 
@@ -26,6 +26,15 @@ private enum StepAction: String, CaseIterable {
         case .forget:
             step.described("Withdraws that intent: the step has had no effect.").adding(optional: ["use": .useNumber])
                 .acceptingNull
+        case .fail:
+            step.described("Records the error of a step. Send it before the handler goes on to another step.").adding(
+                required: ["message": .string()],
+                optional: [
+                    "kind": .choice(["transient", "permanent", "unsafe"], "The default is `transient`."),
+                    "code": .string("It is cut to 200 characters."),
+                    "class": .string("The type of the error in your language.", length: 1...500),
+                ]
+            ).acceptingNull
         case .sleep:
             step.described("Waits for a time.").adding(required: [
                 "for_ms": .integer("Counts from the first request.", in: 0...Int(JobDocument.delayMax.milliseconds))
@@ -79,6 +88,13 @@ extension ContextAPI {
         case .record: write = .record(output: body.json("output")?.text ?? "null", took: try time("took_ms") ?? .zero)
         case .start: write = .start(use: try body.use())
         case .forget: write = .forget(use: try body.use())
+        case .fail:
+            let (failure, typeName) = try (body.failure(), body.string("class"))
+            if case .throttled = failure.kind { throw Self.invalid("a throttled step has not failed; record nothing") }
+            if let typeName, let flaw = PullLimit.flaw(inName: typeName, lengthMax: 500) {
+                throw InvalidJobDocument("'class' \(flaw)")
+            }
+            write = .fail(error: try PayloadCoding.encode(CaughtError(failure, typeName: typeName)))
         case .sleep: write = .sleep(try body.required("for_ms", time))
         case .signal:
             let signal = try body.string("signal") ?? name
@@ -86,12 +102,12 @@ extension ContextAPI {
             write = .signal(signal, within: try time("within_ms"))
         case .call:
             let job = try body.required("job", body.json)
-            return Self.response(try await self.call(job, step: name, of: claim, caller, call.caller), name, claim)
+            return Self.response(try await self.call(job, step: name, of: claim, caller, call.caller))
         }
         if action != .forget { try web.unfinished.requireRoom(for: call.caller, toCancel: true) }
         let answer = try await send(write, step: name, of: claim, caller)
         web.unfinished.add(written: answer.step.utf8.count, to: claim.identity, for: call.caller)
-        return Self.response(answer, name, claim)
+        return Self.response(answer)
     }
 
     /// - Returns: the state of the step, and the step as JSON.
@@ -123,7 +139,7 @@ extension ContextAPI {
         let parent = try await claimed(claim, by: worker).job
         let document: JobDocument
         do {
-            document = try child(hasKey ? job : job.setting(key: #""call""#), after: [], of: parent, caller)
+            document = try child(hasKey ? job : job.addingKey(), after: [], of: parent, caller)
         } catch let error as InvalidJobDocument {
             throw refused(error.description)
         }
@@ -136,7 +152,7 @@ extension ContextAPI {
         if let reason = try await retryingOnce({ try await web.enqueuer.refusals(of: [document]) })[0] {
             throw refused(reason)
         }
-        let line = hasKey ? document.line : RawJSON(unchecked: document.line).setting(key: nil).text
+        let line = document.line(hasKey: hasKey, hasPriority: job["priority"] != nil)
         do {
             let answer = try await send(.call(document: line), step: name, of: claim, worker)
             web.unfinished.add(written: answer.step.utf8.count, to: claim.identity, for: caller)
@@ -161,27 +177,20 @@ extension ContextAPI {
         Problem(.unprocessableContent, code: "step.invalid", reason)
     }
 
-    private static func response(_ answer: (state: String, step: String), _ name: String, _ claim: ClaimID) -> Response
-    {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("key", "\(claim.identity)/\(name)")
-        if answer.state == "waiting" {
-            json.member("next", "end this attempt with 'suspend'; the job is claimed again when the wait is over")
-        }
-        json.endObject()
-        // Joins the two objects.
-        return .json(.ok, Array(answer.step.utf8.dropLast()) + [UInt8(ascii: ",")] + json.bytes.dropFirst())
+    private static func response(_ answer: (state: String, step: String)) -> Response {
+        guard answer.state == "waiting" else { return .json(.ok, Array(answer.step.utf8)) }
+        let next = #","next":"end this attempt with 'suspend'; the job is claimed again when the wait is over"}"#
+        return .json(.ok, Array(answer.step.utf8.dropLast()) + Array(next.utf8))
     }
 }
 
 extension RawJSON {
-    /// A job document with this JSON as its key, or without a key. Anything but an object stays as it is.
-    fileprivate func setting(key: String?) -> RawJSON {
+    /// A job document with the key `call`. Anything but an object stays as it is.
+    fileprivate func addingKey() -> RawJSON {
         guard let members else { return self }
         let json = JSONWriter.object { json in
-            for (name, value) in members where name != "key" { json.member(named: name, json: value.text) }
-            if let key { json.member("key", json: key) }
+            for (name, value) in members { json.member(named: name, json: value.text) }
+            json.member("key", "call")
         }
         return RawJSON(unchecked: json.text)
     }

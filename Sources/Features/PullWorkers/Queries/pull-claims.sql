@@ -22,6 +22,10 @@ select * from gaia.claim_pulled($1, $2, $3, $4, $5, $6, $7, $8);
 select coalesce((
     select array_agg(json_build_object(
         'id', c.subsystem || '/' || c.key, 'token', c.token, 'type', c.type, 'key', c.key, 'payload', c.payload::json,
+        'idempotency_key', k.job_key,
+        'step_keys', coalesce(case when c.revisions is not null then (
+            select json_object_agg(name, k.job_key || '/' || name || gaia.revision_suffix(c.revisions, name))
+            from jsonb_object_keys(c.revisions) name where name <> '') end, '{}'),
         'attempt', c.attempt, 'max_attempts', c.attempts_max,
         'claim_limit_ms', coalesce(s.claim_limits -> c.subsystem, '600000'),
         'deadline_ms', (date_part('epoch', c.deadline_at - c.claimed_at) * 1000)::int8, 'subject', c.subject, 'group', c.group_name,
@@ -35,7 +39,7 @@ select coalesce((
             then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes', '[]') else '[]' end,
         'briefing', case when c.subsystem = any (s.choosing) then gaia.pull_briefing(c.key, string_to_array(r.readable, ' ') || c.subsystem) end
     )::text order by c.taken_at, c.priority desc, c.turn)
-    from gaia.pull_claim c
+    from gaia.pull_claim c, lateral (select c.subsystem || '/' || c.key || gaia.revision_suffix(c.revisions, '') as job_key) k
     where c.worker = r.worker and c.epoch = r.epoch
       and case when r.request is null then c.steps_started = 0 and not gaia.may_have_ended(c.token)
         else c.request = r.request end), '{}')
@@ -112,10 +116,10 @@ select coalesce(j.state = 'running', false) as is_owned,
     (select case when b.worker = j.worker and b.epoch = j.epoch then taken_at end from gaia.backlog b
         where b.key = n.key and b.subsystem = n.subsystem) as taken_at,
     j.type, j.attempt, j.attempts_max, j.backoff, j.repeatable, j.reply_to, j.correlation_id, j.subject, j.traceparent,
-    (date_part('epoch', now() - greatest(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms,
+    (date_part('epoch', now() - j.aged_from) * 1000)::int8 as age_ms,
     (date_part('epoch', now() - j.claimed_at) * 1000)::int8 as ran_ms,
     case when n.verb = 'release' and not j.repeatable then gaia.may_have_ended(n.token) else false end as may_have_run,
-    case when n.verb <> 'complete' or j.steps > 0 then (
+    case when (n.verb <> 'complete' or j.steps > 0) and not j.is_undoing then (
         select x.reason from gaia.cancellation x where x.subsystem = n.subsystem and x.key = n.key) end as cancel_reason,
     case when j.steps_started > 0 then (
         select min(s.name) from gaia.step s where s.key = n.key and s.subsystem = n.subsystem and s.state = 'started') end as started_step,
@@ -123,7 +127,9 @@ select coalesce(j.state = 'running', false) as is_owned,
         case when j.steps > 0 then (
             select bool_or(not s.is_told) from gaia.step s where s.key = n.key and s.subsystem = n.subsystem and s.awaited_by = n.token) end,
         case when n.verb = 'suspend' and j.repeatable then case when gaia.may_have_ended(n.token) then false end end) as is_waiting,
-    gaia.first_wait(j.created_at, j.queued_at, j.started_at, j.claimed_at) as wait_us
+    gaia.first_wait(j.created_at, j.queued_at, j.started_at, j.claimed_at) as wait_us,
+    case when j.is_undoing then (select gaia.undo_reason(u) from gaia.job u where u.subsystem = n.subsystem and u.key = n.key) end
+        as undo_reason
 from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[], $6::text[])
     with ordinality as n (subsystem, key, token, worker, epoch, verb, number)
 left join lateral (
@@ -178,11 +184,12 @@ on conflict on constraint pull_receipt_pkey do update set verb = excluded.verb, 
 select set_config('synchronous_commit', 'off', true), gaia.settle_pulled($1, $2, $3, $4, $5)::text;
 
 -- name: pullClaims
--- All claims of live pull workers, for the leader that watches their time limits. Each moment of waiting for a person counts as a report.
+-- All claims of live pull workers, for the leader that watches their time limits. Each moment of waiting for a person counts as a report,
+-- until the job's deadline.
 -- $1 term
 select c.subsystem, c.key, c.token, c.worker, c.epoch,
-    case when p.question is not null and gaia.waits_for_person(p, c.subsystem, c.key) then now()::text
-        else gaia.last_report(c.progress, c.steps, c.steps_started) end as last_report,
+    case when p.question is not null and coalesce(c.deadline_at > now(), true) and gaia.waits_for_person(p, c.subsystem, c.key)
+        then now()::text else gaia.last_report(c.progress, c.steps, c.steps_started) end as last_report,
     coalesce((select claim_limit_ms from gaia.pull_subsystem where name = c.subsystem), 600000) as limit_ms,
     (date_part('epoch', c.deadline_at - c.claimed_at) * 1000)::int8 as deadline_ms
 from gaia.worker w
@@ -192,12 +199,12 @@ where w.mode = 'remote' and w.state <> 'gone' and exists (select from gaia.leade
 
 -- name: pullExpire
 -- The worker's name, if the leader can end an attempt: it still leads, and no progress was reported since it looked.
--- $1 term, $2 subsystem, $3 key, $4 the last report, $5 whether progress does not matter
+-- $1 term, $2 subsystem, $3 key, $4 the last report, $5 whether the job's deadline has passed
 select w.name
 from gaia.job j join gaia.worker w on w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'
 where j.subsystem = $2 and j.key = $3
-  and ($5::bool or gaia.last_report(j.progress, j.steps, j.steps_started) = $4::text
-      and not (select gaia.waits_for_person(p, j.subsystem, j.key) from gaia.pull_worker p where worker = w.id))
+  and gaia.last_report(j.progress, j.steps, j.steps_started) = $4::text
+  and ($5::bool or not (select gaia.waits_for_person(p, j.subsystem, j.key) from gaia.pull_worker p where worker = w.id))
   and exists (select from gaia.leader where term = $1);
 
 -- name: pullTidy

@@ -58,9 +58,12 @@ select gaia.check_pull_types($1, $2, $3)::text;
 
 -- name: pullRenew
 -- Renews the lease of a pull worker, and stores what it says about itself. Null changes nothing.
--- $1 worker, $2 epoch, $3 lease in ms, $4 busy for ms, $5 its question for a person; '' for none
+-- $1 worker, $2 epoch, $3 lease in ms, $4 busy for ms, $5 its question for a person; '' for none; $6 jobs whose handlers do not stop
 with renewed as (
-    update gaia.worker set lease_until = now() + $3 * interval '1 millisecond', renewed_at = now()
+    update gaia.worker set lease_until = now() + $3 * interval '1 millisecond', renewed_at = now(),
+        not_stopping = case when cardinality($6::text[]) = 0 then '{}'::text[] else array(
+            select subsystem || '/' || key from gaia.backlog
+            where worker = $1 and epoch = $2 and subsystem || '/' || key = any ($6) order by 1) end
     where id = $1 and epoch = $2 and state <> 'gone'
     returning id
 )
@@ -79,7 +82,7 @@ select json_build_object(
     'jobs', array(
         select json_build_object(
             'id', c.subsystem || '/' || c.key, 'token', c.token,
-            'cancel', (select x.reason from gaia.cancellation x where x.subsystem = c.subsystem and x.key = c.key))
+            'cancel', (select x.reason from gaia.cancellation x where x.subsystem = c.subsystem and x.key = c.key and not c.is_undoing))
         from gaia.pull_claim c
         where c.worker = w.id and c.epoch = w.epoch))::text
 from gaia.live_pull_worker w

@@ -21,7 +21,9 @@ end $$;
 create or replace function gaia.waits_for_person(p gaia.pull_worker, the_subsystem text, the_key text) returns boolean
 language sql stable as $$
     select p.question is not null and p.answer is null
-        and not exists (select from gaia.cancellation where subsystem = the_subsystem and key = the_key)
+        and not exists (
+            select from gaia.cancellation join gaia.job j using (subsystem, key)
+            where subsystem = the_subsystem and key = the_key and not j.is_undoing)
 $$;
 
 create or replace function gaia.pull_note(the_subsystem text, the_key text, the_worker bigint, note text) returns void

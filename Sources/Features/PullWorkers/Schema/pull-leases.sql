@@ -33,7 +33,8 @@ where w.state <> 'gone';
 -- The jobs that pull workers run. A statement names a worker, or reads the claims of all.
 create or replace view gaia.pull_claim as
 select b.subsystem, b.key, p.worker, b.epoch, j.token, b.request, b.taken_at, b.priority, b.turn, j.type, j.payload, j.attempt,
-    j.attempts_max, j.subject, j.group_name, j.traceparent, j.progress, j.claimed_at, j.deadline_at, j.run, j.steps, j.steps_started
+    j.attempts_max, j.subject, j.group_name, j.traceparent, j.progress, j.claimed_at, j.deadline_at, j.run, j.steps, j.steps_started,
+    j.revisions, j.is_undoing
 from gaia.pull_worker p
 cross join lateral (select * from gaia.backlog where worker = p.worker offset 0) b
 cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j

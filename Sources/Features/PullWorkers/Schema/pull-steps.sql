@@ -10,24 +10,26 @@ language plpgsql stable as $$
 declare
     child constant text := s.child_subsystem || '/' || s.child_key;
     head constant text := '{"state":"' || s.state || '","kind":"' || s.kind || '"' || coalesce(',"job":' || to_json(child)::text, '');
-    replay constant text := case when s.state <> 'succeeded' then
-        gaia.shell_command('gaia job replay %s --from %s', s.subsystem || '/' || s.key, s.name) end;
 begin
+    if s.kind = 'step' and s.state = 'failed' then
+        return (head || ',"error":' || s.output || '}')::json;
+    end if;
     return (head || case s.state
         when 'succeeded' then ',"output":' || coalesce(s.output, 'null')
         when 'timed-out' then ',"error":' || json_build_object('code', 'signal.timed-out', 'message', format(
-            'the step ''%s'' got no signal ''%s'' in time; to wait again: %s', s.name, s.signal, replay))::text
+            'the step ''%s'' got no signal ''%s'' in time; catch it, or retry the job', s.name, s.signal))::text
+        when 'cancelled' then ',"error":' || json_build_object('code', 'cancelled', 'message', coalesce(s.output, '""')::json)::text
         when 'failed' then ',"error":' || json_build_object('code', 'call.failed', 'message', format(
-            'the step ''%s'' has called %s, which did not succeed; to call again: %s',
-            s.name, child, replay), 'cause', s.output::json)::text
+            'the step ''%s'' has called %s, which did not succeed; catch it, or retry the job',
+            s.name, child), 'cause', s.output::json)::text
         when 'erased' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
-            'the result of the step ''%s'' was erased; to run it again: %s', s.name, replay))::text
+            'the result of the step ''%s'' was erased; retry the job and repeat the step', s.name))::text
         when 'removed' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
             'the step ''%s'' has called a job whose output retention has removed; call one with another key, '
-            'and then: %s', s.name, replay))::text
+            'then retry the job and repeat the step', s.name))::text
         when 'too-large' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
             'the result of the step ''%s'' exceeds the limit of %s bytes for the results of a job; send or return references instead, '
-            'and then: %s', s.name, (gaia.step_limits()).total_bytes, replay))::text
+            'then retry the job and repeat the step', s.name, (gaia.step_limits()).total_bytes))::text
         else '' end || '}')::json;
 end $$;
 

@@ -35,7 +35,8 @@ package struct PulledAttempt: Sendable {
             backoff: row.get(6, as: String?.self).flatMap { try? Backoff(parsing: $0) })
         ownership = try Ownership(
             token: claim.token, attempt: row.get(4), attemptsMax: row.get(5), remaining: nil, age: time(12),
-            wait: row.get("wait_us", as: Int64?.self).map { .microseconds($0) })
+            wait: row.get("wait_us", as: Int64?.self).map { .microseconds($0) },
+            undoReason: row.get("undo_reason", as: String?.self))
         (self.worker, duration) = try (worker, time(13))
         (isRepeatable, mayHaveRun, cancelReason) = try (row.get(7), row.get(14), row.get(15))
         (startedStep, isWaiting) = try (row.get(16), row.get(17))
@@ -47,7 +48,7 @@ package struct PulledAttempt: Sendable {
         var (outcome, interruption) = (outcome, cancelReason.map(Interruption.cancelled))
         if mayHaveRun, case .handedBack = outcome {
             let why =
-                "it was released after a failover or a restore, and may have been completed before; decide with: gaia job resolve"
+                "it was released after a failover or a restore, and may have been completed before; find out, then resolve or retry it"
             (outcome, interruption) = (.failed(JobFailure(.unsafe, code: "worker-lost", message: why)), nil)
         }
         let reason = if case .failed(let failure) = outcome { failure.message } else { "its attempt has ended" }
@@ -57,7 +58,8 @@ package struct PulledAttempt: Sendable {
         func decide(unfinished: StepError?) -> Settlement {
             Settlement(
                 outcome.after(
-                    interruption, timeout: .zero, suspension: mustWait ? .suspended : nil, unfinished: unfinished),
+                    interruption, timeout: .zero, suspension: mustWait ? .suspended : nil, unfinished: unfinished,
+                    undoReason: ownership.undoReason),
                 attempt: ownership.attempt, attemptsMax: ownership.attemptsMax, age: ownership.age,
                 policy: RetryPolicy().applied(to: job, ageMax: retryAgeMax), using: &random)
         }
@@ -304,7 +306,7 @@ extension FleetStore {
         let identity = claim.id.identity
         let unchanged: [PostgresValue] = [
             .int64(term), .text(identity.subsystem), .text(identity.key), claim.reportedAt.map { .text($0) } ?? .null,
-            // Progress does not extend a deadline.
+            // The wait for a person does not extend a deadline.
             .bool(failure.kind == .permanent),
         ]
         let receipt: PullReceipt = try await pool.withTransaction { session in

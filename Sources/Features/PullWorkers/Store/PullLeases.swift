@@ -206,13 +206,15 @@ extension FleetStore {
     /// - Parameters:
     ///   - busy: for how long the worker wants no new jobs; nil changes nothing.
     ///   - question: what it wants to know from a person; empty if it no longer waits. Nil changes nothing.
+    ///   - notStopping: the jobs whose handlers it cannot stop, as `SUBSYSTEM/KEY`.
     /// - Returns: its status, its jobs with requests to cancel them, and the person's answer, as JSON.
     package func renew(
-        _ caller: PullCaller, lease: Duration, busy: Duration? = nil, question: String? = nil
+        _ caller: PullCaller, lease: Duration, busy: Duration? = nil, question: String? = nil,
+        notStopping: [String] = []
     ) async throws -> String {
         let values: [PostgresValue] = [
             .int64(lease.milliseconds), busy.map { .int64($0.milliseconds) } ?? .null,
-            question.map { .text($0) } ?? .null,
+            question.map { .text($0) } ?? .null, .textArray(notStopping),
         ]
         // The check comes after the update has locked the row, so the epoch cannot end in between.
         return try await refusable([

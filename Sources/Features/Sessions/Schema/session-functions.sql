@@ -163,7 +163,7 @@ for each row when (new.type = 'session.task.v1' and new.payload_hash is null and
 execute function gaia.check_task();
 
 -- Reads a payload. `./src/` and `src` become the same path. The title is null if the payload is not a task: `gaia web` checks new
--- tasks, but an operator can replay one with another payload.
+-- tasks, but an operator can retry one with another payload.
 create or replace function gaia.task_of(payload text, out task gaia.task)
 language plpgsql immutable as $$
 declare
@@ -233,7 +233,7 @@ begin
         insert into gaia.ready_task (key, bucket, priority, lesson, capabilities, last_worker, subject, paths, prefixes, since, turn)
         select new.key, encode(substr(sha256(convert_to(b::text || (task.paths = '{}'), 'UTF8')), 1, 16), 'hex')::uuid, b.*,
             new.subject, task.paths, gaia.path_prefixes(task.paths),
-            coalesce(case when old.state = 'behind' then now() end, job.replayed_at, job.due_at, job.not_before, job.created_at, now()),
+            coalesce(case when old.state = 'behind' then now() end, job.retried_at, job.due_at, job.not_before, job.created_at, now()),
             new.turn
         from (
             select new.priority, task.lesson, coalesce(task.capabilities, '{}'),
@@ -368,7 +368,7 @@ from gaia.task t
 join gaia.job j on j.subsystem = 'session' and j.key = t.key
 cross join lateral (
     select case j.state
-        when 'indeterminate' then 'it may have taken effect; decide with: gaia job resolve'
+        when 'indeterminate' then 'it may have taken effect; find out, then resolve or retry it'
         when 'running' then (
             select format('%s waits for a person', w.name) from gaia.live_pull_worker w
             where w.id = j.worker and w.status = 'waiting')

@@ -17,9 +17,12 @@ package struct BulkView: Codable, Sendable {
     package let jobs, longerSubjects, downstream, changed, skipped, failures, waves, waiting: Int
     /// As `SUBSYSTEM/KEY`: one of the ``waiting`` jobs of the wave, and the latest job that failed again.
     package let waitsFor, failedJob: String?
+    /// What the count of a cancel waits for, while jobs may still be in the broker.
+    package let reading: String?
 
     enum CodingKeys: String, CodingKey {
         case id, actor, verb, state, filter, types, states, jobs, downstream, changed, skipped, failures, waves, waiting
+        case reading
         case longerSubjects = "longer_subjects"
         case createdAt = "created_at"
         case changedAt = "changed_at"
@@ -38,7 +41,7 @@ package struct BulkView: Codable, Sendable {
         (pastFailures, waves, failedJob, changedAt) = (
             action.continues, action.waves, action.failedJob, action.changedAt
         )
-        (longerSubjects, downstream) = (action.longerSubjects, action.downstream)
+        (longerSubjects, downstream, reading) = (action.longerSubjects, action.downstream, action.reading)
         let wave = action.state == .running ? action.wave : []
         (waiting, waitsFor) = (wave.count, wave.first)
         var shown = action.filter
@@ -48,7 +51,7 @@ package struct BulkView: Codable, Sendable {
         filter = shown?.description ?? "(erased)"
     }
 
-    /// Such as "Replay 42 jobs".
+    /// Such as "Retry 42 jobs".
     package var title: String {
         let word = verb.rawValue.prefix(1).uppercased() + verb.rawValue.dropFirst()
         return "\(word) \(state == .counting ? "at least " : "")\(Format.jobs(jobs))"
@@ -58,7 +61,9 @@ package struct BulkView: Codable, Sendable {
     package var findings: [String] {
         func list(_ counts: [String: Int]) -> String {
             let words = [
-                "clean-up": "for clean-up", "run-cancelled": "in a cancelled run", "no-step": "without that step",
+                "clean-up": "for clean-up", "run-cancelled": "in a cancelled run", "decided": "cancelled by a person",
+                "caught": "whose caller has gone on", "compensated": "whose failure another job has handled",
+                "upstream": "behind a cancelled or dropped job", "child": "whose called job cannot run again",
                 "unpatchable": "whose payload or patch the database cannot read",
             ]
             return counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }
@@ -72,7 +77,7 @@ package struct BulkView: Codable, Sendable {
             leftAlone.isEmpty ? nil : "Left alone: \(list(leftAlone)).",
             downstream == 0
                 ? nil : "Acting on all of them also cancels at least \(Format.jobs(downstream)) downstream.",
-            verb == .cancel ? "Jobs that are still only in the broker's queue are not found, and are left alone." : nil,
+            reading,
             isCut ? "More jobs match than one action takes. Repeat it for the rest." : nil,
         ]
         return lines.compactMap(\.self)
@@ -81,12 +86,12 @@ package struct BulkView: Codable, Sendable {
     /// What a start does, in sentences.
     package var effect: String {
         switch verb {
-        case .replay:
-            "Only discarded jobs run again, in waves of 1, 5, 25 and so on. Jobs that fail after this count are left alone. "
-                + "A retrying job runs again by itself, an indeterminate one must be resolved, and a cancelled one stays cancelled."
+        case .retry:
+            "The jobs run again in waves of 1, 5, 25 and so on, and keep their succeeded steps. Jobs that fail after this count "
+                + "are left alone. So are indeterminate jobs, and decisions of people and handlers."
         case .cancel:
             "Waiting jobs will not run, and workers stop the running ones. Jobs that need them to succeed are cancelled too. "
-                + "You cannot replay a cancelled job. Jobs that arrive later are left alone."
+                + "Jobs that arrive later are left alone."
         case .drop:
             "The jobs leave the failures, and stay in the ledger as discarded. Their groups go on, "
                 + "and jobs that need them to succeed are cancelled."
@@ -94,7 +99,7 @@ package struct BulkView: Codable, Sendable {
     }
 
     package var progress: String {
-        let done = [.replay: "replayed", .cancel: "cancelled or stopping", .drop: "dropped"][verb] ?? ""
+        let done = [.retry: "retried", .cancel: "cancelled or stopping", .drop: "dropped"][verb] ?? ""
         return "\(Format.count(changed)) of \(Format.jobs(jobs)) \(done)."
             + (skipped == 0 ? "" : " \(Format.count(skipped)) had changed since the count.")
             + (failures == 0 ? "" : " \(Format.count(failures)) failed again.")
@@ -135,9 +140,8 @@ package struct CountBulkAction: FleetOperation {
     let verb: String
     let filter: [String: JSONValue]
     let all: Bool?
-    /// Only for a replay by a command with its own connections. The endpoint has no such members, because it checks no payloads.
+    /// Only for a retry by a command with its own connections. The endpoint has no such member, because it checks no payloads.
     package var patch: RawJSON?
-    package var from: String?
 
     /// - Parameters:
     ///   - filter: ``JobFilter/fields``.
@@ -148,7 +152,7 @@ package struct CountBulkAction: FleetOperation {
 
     package func run(in context: OperationContext) async throws -> BulkView {
         guard let verb = BulkAction.Verb(rawValue: verb) else {
-            throw Problem(.unprocessableContent, "'verb' must be replay, cancel or drop")
+            throw Problem(.unprocessableContent, "'verb' must be retry, cancel or drop")
         }
         var fields: [String: String] = [:]
         for (name, value) in filter {
@@ -165,12 +169,11 @@ package struct CountBulkAction: FleetOperation {
             throw Problem(.unprocessableContent, "a filter can have only \(names), and none of them can be empty")
         }
         if all == true, verb != .cancel { throw Problem(.unprocessableContent, "'all' is only for cancel; remove it") }
-        if let flaw = from.flatMap({ StepLimit.flaw(inName: $0) }) { throw Problem(.unprocessableContent, flaw) }
         var filter = try context.filter(fields)
         // As for a single job, an operator needs no grant to read it.
         filter.access.seesAll = true
         let id = try await context.store.addBulkAction(
-            verb, on: filter, by: context.actor, includesCleanup: all ?? false, patch: patch, from: from)
+            verb, on: filter, by: context.actor, includesCleanup: all ?? false, patch: patch)
         return try await context.bulkAction(id)
     }
 }
@@ -210,7 +213,7 @@ package struct StartBulkAction: ChangingOperation {
         "Act on the jobs that were counted. A cancel also needs `cancel:TYPE` for each type.",
         members: [
             "id": .string(length: 1...Int.max), "limit": .integer("The most jobs to act on.", in: 1...1_000_000_000),
-            "past_failures": "Whether a replay goes on if jobs fail again.", "reason": .reason,
+            "past_failures": "Whether a retry goes on if jobs fail again.", "reason": .reason,
         ], returns: .bulkAction, errors: [404, 409])
     let id: String
     let limit: Int?
@@ -232,14 +235,14 @@ package struct StartBulkAction: ChangingOperation {
         guard limit ?? 1 > 0 else { throw Problem(.unprocessableContent, "'limit' must be at least 1") }
         try checkReason(reason)
         let action = try await context.bulkAction(id)
-        guard pastFailures != true || action.verb == .replay, reason == nil || action.verb == .cancel else {
-            throw Problem(.unprocessableContent, "only a replay can go past failures, and only a cancel has a reason")
+        guard pastFailures != true || action.verb == .retry, reason == nil || action.verb == .cancel else {
+            throw Problem(.unprocessableContent, "only a retry can go past failures, and only a cancel has a reason")
         }
         // The types are known only at the end of the count.
         if action.state == .counting { throw Problem(.conflict, "the jobs are still being counted; try again soon") }
         if action.jobs == 0 { throw Problem(.conflict, "the action has no jobs; change its filter") }
         if action.verb == .cancel { for type in action.types { try context.require(Grant("cancel", type)) } }
-        if action.verb == .replay {
+        if action.verb == .retry {
             try context.settings.features.require(subsystems: action.types.map { String($0.prefix { $0 != "." }) })
         }
     }
@@ -261,11 +264,11 @@ package struct StartBulkAction: ChangingOperation {
     }
 }
 
-/// Lets a replay that has stopped at a failure go on, also past further failures.
+/// Lets a retry that has stopped at a failure go on, also past further failures.
 package struct ContinueBulkAction: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/bulk-actions/{id}/continue", needs: .grant(.operate), .bulk,
-        "Go on with a failed replay. It then goes past further failures too.",
+        "Go on with a failed retry. It then goes past further failures too.",
         members: ["id": .string(length: 1...Int.max)], returns: .bulkAction, errors: [404, 409])
     let id: String
 
@@ -281,18 +284,18 @@ package struct ContinueBulkAction: ChangingOperation {
         let action = try await context.bulkAction(id, isStored: true)
         if isStarted { return action }
         guard action.state == .failed else {
-            throw Problem.wrongState("the bulk action \(id) is \(action.state), and only a failed replay can continue")
+            throw Problem.wrongState("the bulk action \(id) is \(action.state), and only a failed retry can continue")
         }
         throw Problem(.conflict, "\(BulkAction.runningMax) bulk actions are running; wait for one, or stop it")
     }
 
-    package func outcome(of _: BulkView) -> String? { "The replay continues past failures." }
+    package func outcome(of _: BulkView) -> String? { "The retry continues past failures." }
 }
 
 package struct StopBulkAction: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/bulk-actions/{id}/stop", needs: .grant(.operate), .bulk,
-        "Stop an action for good. Jobs that it has replayed still run.", members: ["id": .string(length: 1...Int.max)],
+        "Stop an action for good. Jobs that it has retried still run.", members: ["id": .string(length: 1...Int.max)],
         returns: .bulkAction, errors: [404, 409])
     let id: String
 
@@ -318,12 +321,13 @@ extension APISchema {
         [
             "filter": "In words.", "jobs": "The jobs that it acts on.", "states": "The counted jobs by state.",
             "left_alone":
-                "The other matches: by state, or `clean-up`, `dropped`, `run-cancelled`, `no-step` or `unpatchable`.",
+                "The other matches: by state, by a reason of a retry's plan, or as `clean-up` or `unpatchable`.",
             "longer_subjects": "Counted jobs whose subject is longer than that of the filter.",
             "downstream": "At least this many other jobs are cancelled with them. Not counted for over 10,000 jobs.",
             "is_cut": "Whether more jobs match than one action takes.", "changed": "Jobs that it has acted on.",
             "skipped": "Jobs that had changed since the count.",
-            "failures": "Replayed jobs that were discarded again, or became indeterminate.",
+            "failures": "Retried jobs that were discarded again, or became indeterminate.",
+            "reading": "What the count of a cancel waits for, while it moves jobs from the broker into the ledger.",
             "waiting": "Jobs that the wave waits for.",
         ]
     ).named("BulkAction")

@@ -159,12 +159,12 @@ package struct CancelJob: ChangingOperation {
 
     package static let endpoint = Endpoint(
         .delete, "/v1/jobs/{subsystem}/{key}", needs: .scoped("cancel"), .jobs,
-        "Cancel a job. A waiting job will not run. The handler of a running job is cancelled. A job that is not known yet is cancelled when it arrives. The record stays, with the state `cancelled`.",
+        "Cancel a job. A waiting job will not run. The handler of a running job is cancelled. A job that waits in a step runs once more, to undo its steps. A job that is not known yet is cancelled when it arrives. The record stays, with the state `cancelled`.",
         id: "cancel", members: ["reason": .text("The reason. It is part of the job's result.", length: 0...500)],
         returns: .of(Answer.self, ["outcome": .choice(["cancelled", "noted", "requested"])]).named("Cancellation"),
         statuses: [
             200: "`cancelled`: the job will not run. `noted`: the job is not known yet.",
-            202: "`requested`: the job runs, and its handler is being cancelled.",
+            202: "`requested`: its handler is being cancelled, or runs once more to undo its steps.",
         ], errors: [404, 409])
     /// The ledger stores at most this many characters.
     private static let reasonMax = 500
@@ -210,95 +210,11 @@ package struct CancelJob: ChangingOperation {
 
     package func outcome(of answer: Answer) -> String? {
         answer.outcome == CancelAnswer.requested.rawValue
-            ? "The worker was told to cancel the job." : "The job was cancelled."
+            ? "The job is cancelled when its handler has stopped, or has undone its steps." : "The job was cancelled."
     }
 
     package func response(_ answer: Answer) throws -> Response {
         .json(answer.outcome == CancelAnswer.requested.rawValue ? .accepted : .ok, try Self.json(answer))
-    }
-}
-
-/// Runs a discarded job again.
-package struct ReplayJob: ChangingOperation {
-    package static let endpoint = Endpoint(
-        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate), .jobs,
-        "Run a discarded job again. It keeps its key, its errors and its steps, and starts at attempt 1. With a changed payload and without `from`, all steps run again. To change the payload, you also need `enqueue:TYPE` and `read:TYPE`.",
-        id: "replay",
-        members: [
-            "payload": .object("A new payload."),
-            "patch": .object("Instead of `payload`: members that replace those of the payload."),
-            "from": "This step and all later ones run again. If the job does not have it, the answer is 409.",
-            "token": .integer(
-                "The `token` of the record. If the job has run since, the answer is 409.", in: 0...(1 << 53) - 1),
-        ], returns: .changedJob, errors: [404, 409])
-    let subsystem, key: String
-    let payload, patch: RawJSON?
-    let from: String?
-    let token: Int64?
-
-    /// - Parameters:
-    ///   - patch: its members replace those of the payload.
-    ///   - from: this step and all later ones run again.
-    ///   - token: the job's fencing token. If the job has run since, nothing happens.
-    package init(
-        _ job: JobIdentity, payload: RawJSON? = nil, patch: RawJSON? = nil, from: String? = nil, token: Int64? = nil
-    ) {
-        self.from = from
-        (subsystem, key, self.payload, self.patch, self.token) = (job.subsystem, job.key, payload, patch, token)
-    }
-
-    package var change: Change { Change("replay", on: "\(subsystem)/\(key)") }
-    package var changedJob: JobIdentity? { JobIdentity(subsystem: subsystem, key: key) }
-
-    package func run(in context: OperationContext) async throws -> ChangedJob {
-        guard let record = try await context.job(subsystem, key).record else {
-            throw Problem(
-                .notFound,
-                "the ledger has no job \(subsystem)/\(key); to see the discarded jobs: gaia job list --state discarded")
-        }
-        try context.settings.features.require(subsystems: [subsystem])
-        let changed = try await changedPayload(of: record, context)
-        let answers = try await explainingRefusal(ofStep: from) {
-            try await context.store.replay([(record.identity, changed)], from: from, token: token ?? record.token)
-        }
-        guard answers == [.replayed] else {
-            let cause =
-                record.state == JobState.discarded.rawValue
-                ? "has run again since" : "is \(record.state), and only a discarded job can be replayed"
-            throw Problem.wrongState(
-                "\(record.identity) \(cause); see: \(shell: "gaia job explain \(record.identity)")")
-        }
-        return try await ChangedJob(record, in: context)
-    }
-
-    private func changedPayload(of record: JobRecord, _ context: OperationContext) async throws -> String? {
-        guard let given = payload ?? patch else { return nil }
-        guard payload == nil || patch == nil, given.members != nil else {
-            throw Problem(.unprocessableContent, "give either 'payload' or 'patch', as a JSON object")
-        }
-        // Another payload makes it another job.
-        let type = try JobType(validating: record.type)
-        try context.require(Grant("enqueue", type.name))
-        try context.require(.whole, of: record)
-        try context.settings.features.refuseInternal(type)
-        let json: RawJSON
-        do { json = try payload.map { try RawJSON($0.text) } ?? RawJSON(record.payload).setting(given) } catch {
-            throw Problem(.unprocessableContent, "the payload cannot be changed: \(error)")
-        }
-        let bytesMax = context.settings.shared.payloadBytesMax
-        guard json.text.utf8.count <= bytesMax else {
-            throw Problem(.unprocessableContent, "a payload can have at most \(bytesMax) bytes (limits.payload_bytes)")
-        }
-        let job = Job(type: type, key: key, payload: Array(json.text.utf8), subject: record.subject)
-        if let caller = context.caller {
-            for feature in context.settings.features.on { try feature.admit(job, from: caller) }
-        }
-        try await context.checkPayload(of: JobDocument(job: job, payload: json.text, delay: nil))
-        return json.text
-    }
-
-    package func outcome(of _: ChangedJob) -> String? {
-        payload ?? patch == nil ? "The job was replayed." : "The job was replayed with a new payload."
     }
 }
 

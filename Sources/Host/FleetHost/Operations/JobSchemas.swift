@@ -3,9 +3,9 @@ import FleetWeb
 
 extension APITag {
     package static let people = APITag("people", "Erase a person; see docs/how-to/erasing.md.")
-    package static let jobs = APITag("jobs", "Enqueue, find, explain, wait for, cancel and replay jobs.")
+    package static let jobs = APITag("jobs", "Enqueue, find, explain, wait for, cancel and retry jobs.")
     package static let bulk = APITag(
-        "bulk", "Replay, cancel or drop all jobs that match a filter.")
+        "bulk", "Retry, cancel or drop all jobs that match a filter.")
     package static let runs = APITag("runs", "The jobs of one pipeline; see docs/how-to/runs.md.")
     package static let control = APITag("control", "The status of the fleet, pauses and limits.")
     package static let schedules = APITag("schedules", "Jobs that run at fixed times (cron).")
@@ -189,7 +189,8 @@ extension APISchema {
             "expires_at": .string("Only until the job starts or ends."), "deadline_at": .string(),
             "queued_at": .string(
                 "When it began to wait for its first attempt. Missing if its message had no publish time."),
-            "started_at": .string("Its first claim, or the first since a replay."), "claimed_at": .string(),
+            "started_at": .string("Its first claim, or the first since an operator retried it."),
+            "claimed_at": .string(),
             "finished_at": .string(), "payload": .any(),
             "output": .any("The return value of the handler, if the job succeeded."),
             "details_removed": .boolean("Retention has removed its payload, output, progress, steps and log."),

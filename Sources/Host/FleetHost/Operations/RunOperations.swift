@@ -8,7 +8,7 @@ import HTTPTypes
 // these operations need grants that cover all jobs.
 
 /// Each request can read or change thousands of jobs.
-private let runRequests = Share("requests for runs", total: 32, perPrincipal: 4, setting: "docs/security.md")
+let runRequests = Share("requests for runs", total: 32, perPrincipal: 4, setting: "docs/security.md")
 
 /// A ``RunSummary`` for commands and clients.
 package struct RunView: Codable, Sendable {
@@ -43,7 +43,9 @@ package struct RunView: Codable, Sendable {
 
     /// ``counts`` in the order of a progress bar: the jobs that have ended come first.
     package var parts: [(state: String, count: Int)] {
-        let first = ["succeeded", "skipped", "discarded", "indeterminate", "cancelled", "running", "retrying"]
+        let first = [
+            "succeeded", "skipped", "caught", "discarded", "indeterminate", "cancelled", "running", "retrying",
+        ]
         return (first + counts.keys.filter { !first.contains($0) }.sorted()).compactMap { state in
             counts[state].map { (state, $0) }
         }
@@ -118,6 +120,8 @@ package struct ShowRun: FleetOperation {
         ], statuses: [200: "What `gaia run show --json` prints."], errors: [404])
     private static let messageMax = 500
     let name: String
+    /// False for pages, which have buttons instead. The endpoint has no such member.
+    package var namesCommands: Bool?
 
     package init(_ name: String) { self.name = name }
 
@@ -127,25 +131,21 @@ package struct ShowRun: FleetOperation {
         let portion = try context.caller.map { try runRequests.take(for: $0) }
         defer { portion?.giveBack() }
         guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
-        let failures = details.failures.map { job in
+        var advice = RetryAdvice(store: context.store, namesCommands: namesCommands ?? true)
+        if !details.failures.isEmpty { advice.run = (name, try await context.store.busyJob(ofRun: name)) }
+        var failures: [FailedJob] = []
+        for job in details.failures {
             let message = job.errorMessage.map {
                 String(String.UnicodeScalarView($0.unicodeScalars.prefix(Self.messageMax)))
             }
-            return FailedJob(
-                job: job.identity.description, type: job.type, state: job.state, code: job.errorCode,
-                message: context.access.hides(job.type) ? nil : message, remedy: remedy(for: job))
+            let remedy = try await advice.text(for: job.identity)
+            failures.append(
+                FailedJob(
+                    job: job.identity.description, type: job.type, state: job.state, code: job.errorCode,
+                    message: context.access.hides(job.type) ? nil : message, remedy: remedy))
         }
         let tree = RunTree(details.jobs, total: details.summary.jobs)
         return Answer(run: RunView(details.summary), failures: failures, tree: tree.lines)
-    }
-
-    private func remedy(for job: RunJob) -> String {
-        if job.state == JobState.indeterminate.rawValue {
-            return
-                "find out whether it took effect, and resolve it; to see how: \(shell: "gaia job explain \(job.identity)")"
-        }
-        if job.errorCode == "step.undecodable" { return "\(shell: "gaia job replay \(job.identity) --from STEP")" }
-        return "fix the cause, then: \(shell: "gaia run retry \(name)")"
     }
 }
 
@@ -219,79 +219,11 @@ package struct CancelRun: ChangingOperation {
     package func outcome(of answer: Answer) -> String? { answer.text }
 }
 
-/// Runs the failed and the cancelled jobs of a run again.
-package struct RetryRun: ChangingOperation {
-    package struct Answer: Codable, Sendable {
-        package let name: String
-        /// Jobs that run again; jobs that must be resolved; and jobs that stay as they are: see docs/how-to/runs.md.
-        package let retried, indeterminate, leftOut: Int
-        package let wasCancelled: Bool
-
-        enum CodingKeys: String, CodingKey {
-            case name, retried, indeterminate
-            case leftOut = "left_out"
-            case wasCancelled = "was_cancelled"
-        }
-
-        package var text: String {
-            var parts = ["Retried \(Format.jobs(retried))."]
-            if wasCancelled { parts.append("The run is no longer cancelled.") }
-            if indeterminate > 0 { parts.append("Indeterminate, for gaia job resolve: \(Format.jobs(indeterminate)).") }
-            if leftOut > 0 {
-                parts.append("Left out (erased, replaced, or stopped and not repeatable): \(Format.jobs(leftOut)).")
-            }
-            return parts.joined(separator: " ")
-        }
-    }
-
-    package static let endpoint = Endpoint(
-        .post, "/v1/runs/{name}/retry", needs: .grant(.operate), .runs,
-        "Run the failed and the cancelled jobs of a run again. The answer is 409 if there is nothing to retry, or a job is still stopping or cleaning up.",
-        members: ["name": .runName],
-        notes: [
-            "indeterminate": "Jobs that an operator must resolve.",
-            "left_out": "Jobs that are erased or replaced, or were stopped while they ran and are not repeatable.",
-        ], errors: [404, 409])
-    let name: String
-
-    package init(_ name: String) { self.name = name }
-
-    package var change: Change { Change("retry run", on: name) }
-
-    package func check(in _: OperationContext) throws { try checkRun(name) }
-
-    package func run(in context: OperationContext) async throws -> Answer {
-        let portion = try context.caller.map { try runRequests.take(for: $0) }
-        defer { portion?.giveBack() }
-        guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
-        let stopped = (details.failures + details.jobs).filter { ["discarded", "cancelled"].contains($0.state) }
-        try context.settings.features.require(subsystems: Set(stopped.map(\.identity.subsystem)).sorted())
-        let answer = try await context.store.retryRun(name)
-        switch answer.outcome {
-        case .unknown: throw unknownRun(name)
-        case .busy:
-            let job = answer.busyJob?.description ?? "a job of the run"
-            throw Problem(.conflict, "\(job) is still stopping or cleaning up; retry the run when it has ended")
-        case .retried: break
-        }
-        guard answer.retried > 0 || answer.wasCancelled else {
-            let advice = answer.indeterminate > 0 ? "resolve its indeterminate jobs; " : ""
-            throw Problem(
-                .conflict, "the run has no job that can be retried; \(advice)see: \(shell: "gaia run show \(name)")")
-        }
-        return Answer(
-            name: name, retried: answer.retried, indeterminate: answer.indeterminate, leftOut: answer.leftOut,
-            wasCancelled: answer.wasCancelled)
-    }
-
-    package func outcome(of answer: Answer) -> String? { answer.text }
-}
-
-private func checkRun(_ name: String) throws {
+func checkRun(_ name: String) throws {
     if let flaw = Job.flaw(inRun: name) { throw Problem.badRequest(flaw) }
 }
 
-private func unknownRun(_ name: String) -> Problem {
+func unknownRun(_ name: String) -> Problem {
     Problem(
         .notFound,
         "the ledger has no run '\(name)'; its jobs may still be in a queue, or retention has deleted them: gaia run list"

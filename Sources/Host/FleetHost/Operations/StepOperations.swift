@@ -13,7 +13,7 @@ extension OperationContext {
 }
 
 /// Runs a request about the steps of a job. If they do not allow it, the ledger says why and what to do.
-package func explainingRefusal<Value>(ofStep name: String?, _ body: () async throws -> Value) async throws -> Value {
+func explainingRefusal<Value>(ofStep name: String?, _ body: () async throws -> Value) async throws -> Value {
     if let flaw = name.flatMap({ StepLimit.flaw(inName: $0) }) { throw Problem(.unprocessableContent, flaw) }
     do { return try await body() } catch let error as PostgresError where error.sqlState == "22023" {
         throw Problem(.conflict, error.message)
@@ -68,10 +68,10 @@ package struct ListSteps: FleetOperation {
 package struct ResolveJob: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/resolve", needs: .grant(.operate), .control,
-        "Decide about an indeterminate job or step. While a step is `started`, name it, or discard the job. The job goes on when no such step is left.",
+        "Decide about an indeterminate job or step. While a step is `started`, name it, or discard the job. The job goes on when no such step is left. If it had no effect, retry the job instead.",
         id: "resolve",
         members: [
-            "decision": .choice(["succeeded", "retry", "discarded"]), "step": "The step that the decision is about.",
+            "decision": .choice(["succeeded", "discarded"]), "step": "The step that the decision is about.",
             "output": "Only for `succeeded`: the result of the job or the step.",
             "reason": "How you found out. It is kept with the job's errors.",
             "token": .integer(
@@ -83,7 +83,7 @@ package struct ResolveJob: ChangingOperation {
     let token: Int64?
 
     /// - Parameters:
-    ///   - decision: `succeeded`, `retry` or `discarded`.
+    ///   - decision: `succeeded` or `discarded`.
     ///   - token: the job's fencing token. If the job has run since, nothing happens.
     package init(
         _ job: JobIdentity, as decision: String, step: String?, output: RawJSON?, reason: String, token: Int64? = nil
@@ -117,10 +117,10 @@ package struct ResolveJob: ChangingOperation {
             do { return .succeeded(output: try output.map { try RawJSON($0.text).text }) } catch {
                 throw invalid("the output cannot be stored: \(error)")
             }
-        case "retry", "discarded":
+        case "discarded":
             guard output == nil else { throw invalid("an output needs the decision succeeded; leave it out") }
-            return decision == "retry" ? .retry : .discarded
-        default: throw invalid("the decision must be succeeded, retry or discarded")
+            return .discarded
+        default: throw invalid("the decision must be succeeded or discarded; to run the job again, retry it")
         }
     }
 

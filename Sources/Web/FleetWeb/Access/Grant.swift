@@ -99,7 +99,7 @@ package final class GrantKinds: Sendable {
                 .jobs("signal", "Send signals to such jobs."),
                 GrantKind(
                     "view", help: "See the state of the fleet, without private payloads.", roles: [.viewer, .operator]),
-                GrantKind("operate", help: "Change the fleet: pause, replay, set limits and more.", roles: [.operator]),
+                GrantKind("operate", help: "Change the fleet: pause, retry, set limits and more.", roles: [.operator]),
             ] + added
     }
 

@@ -90,11 +90,11 @@ def filter_failure(context, failure, case, response):
     if response.status_code == 422 and "step.invalid" in response.text:
         return False
     # Only one decision has an output, and the name of a step counts bytes and has no slash.
-    if response.status_code == 422 and any(map(response.text.count, ("an output needs", "cannot name a step", "a reason cannot contain"))):
+    if response.status_code == 422 and any(map(response.text.count, ("'repeat'", "an output needs", "cannot name a step", "a reason cannot contain"))):
         return False
     # The conditions of a filter have their own rules, and options depend on the verb.
     bulk_rules = "'from'", "'until'", "'exact'", "1000 bytes", "'all' is only for", "the reason can have"
-    bulk_rules += "an exact match needs", "only a replay can go past"
+    bulk_rules += "an exact match needs", "only a retry can go past"
     has_filter = case.path.startswith("/v1/bulk-actions") or (case.method.upper(), case.path) == ("GET", "/v1/jobs")
     if has_filter and response.status_code in (400, 422) and any(map(response.text.count, bulk_rules)):
         return False

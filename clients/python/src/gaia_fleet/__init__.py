@@ -4,19 +4,34 @@ The modules, in the order in which to read them:
 
     fleet       declares job types, sends jobs, and waits for results
     job         what a handler can do: steps, waits, children, locks
+    caught      the error of a step, as later attempts get it again
+    timeouts    finds a time limit of asyncio around a wait
     attempt     one run of a handler, and the outcome that it yields
     worker      claims jobs, runs attempts, and reports outcomes
     supervisor  a second process that guards the worker's lease
     testing     runs handlers without servers
 """
 
-from .errors import Busy, CallFailed, Failure, FleetError, JobError, SignalTimedOut, Snooze, StepError, Stopped, Suspended
+from .errors import (
+    Busy,
+    CallFailed,
+    Cancelled,
+    Failure,
+    FleetError,
+    JobError,
+    SignalTimedOut,
+    Snooze,
+    StepError,
+    Stopped,
+    Suspended,
+)
 from .fleet import Fleet, Handle, JobType, Run
 from .job import Job, PlainJob, Upstream
 from .options import NewJob, Options, always, on_failure
 
 __version__ = "0.1.0"
 __all__ = [
-    "Busy", "CallFailed", "Failure", "Fleet", "FleetError", "Handle", "Job", "JobError", "JobType", "NewJob", "Options",
-    "PlainJob", "Run", "SignalTimedOut", "Snooze", "StepError", "Stopped", "Suspended", "Upstream", "always", "on_failure",
+    "Busy", "CallFailed", "Cancelled", "Failure", "Fleet", "FleetError", "Handle", "Job", "JobError", "JobType", "NewJob",
+    "Options", "PlainJob", "Run", "SignalTimedOut", "Snooze", "StepError", "Stopped", "Suspended", "Upstream", "always",
+    "on_failure",
 ]  # fmt: skip

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal, cast
 
-from . import traces, values
+from . import caught, traces, values
 from .connection import in_thread, log, to_json
-from .errors import Busy, Failure, FleetError, Snooze, StepError, Stopped, Suspended
+from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, Stopped, Suspended
 from .fleet import Definition
 from .job import Job, PlainJob
 from .options import milliseconds
@@ -36,7 +36,7 @@ class Outcome:
 
 
 def failed(kind: str, code: str, message: str, **members: Any) -> Outcome:
-    return Outcome("fail", {"kind": _text(kind), "code": _text(code), "message": message[:2000], **members})
+    return Outcome("fail", {"kind": caught.text(kind), "code": caught.text(code), "message": message[:2000], **members})
 
 
 class Attempt:
@@ -64,16 +64,13 @@ class Attempt:
         if self.stopped.done() or self.has_ended:
             raise Stopped(self.stopped.result() if self.stopped.done() else "the attempt has ended")
 
-    def check_time(self) -> bool:
-        """Stops the handler if its time is over, and returns whether it is."""
+    def check_time(self) -> None:
+        """Stops the handler if its time is over."""
         seconds, deadline_ms = time.monotonic() - self.started_at, self.claim.get("deadline_ms")
         if deadline_ms is not None and seconds * 1000 >= deadline_ms:
             self.stop("deadline")
         elif seconds >= self.definition.timeout.total_seconds():
             self.stop("timeout")
-        else:
-            return False
-        return True
 
     def send(self, verb: str, members: dict[str, Any], *, wait: int = 0, has_grace: bool = False) -> Any:
         """Sends a request of the handler. If the handler must stop, this raises Stopped, at once or after a grace period."""
@@ -106,7 +103,7 @@ class Attempt:
         try:
             parameters = values.decode(self.definition.parameters, self.claim["payload"], "parameters")
         except BaseException as error:
-            return failed("permanent", "payload.invalid", _text(error))
+            return failed("permanent", "payload.invalid", caught.text(error))
         if self.stopped.done():
             return Outcome("release", {})
         current = _current.set(self)
@@ -120,7 +117,7 @@ class Attempt:
                     output = self.definition.handler(parameters, PlainJob(self))
         except BaseException as error:
             self.error = _cause(error)
-            if not isinstance(self.error, Suspended | Stopped | asyncio.CancelledError | Snooze | Busy):
+            if not isinstance(self.error, Suspended | Stopped | Cancelled | asyncio.CancelledError | Snooze | Busy):
                 log.warning("attempt %d of %s failed", self.claim["attempt"], self.claim["id"], exc_info=error)
             return self.outcome_of(self.error)
         finally:
@@ -132,13 +129,15 @@ class Attempt:
             data = values.encode(output, values.RESULT_DEPTH_MAX)
             values.decode(self.definition.output, data, "output")
         except BaseException as error:
-            return failed("permanent" if self.definition.repeatable else "unsafe", "output.invalid", _text(error))
+            return failed("permanent" if self.definition.repeatable else "unsafe", "output.invalid", caught.text(error))
         return Outcome("complete", {"output": data})
 
     def outcome_of(self, error: BaseException) -> Outcome:
         """Decides as a Swift worker does. The server adds the rules for cancelled jobs and for at-most-once steps."""
         reason = self.stopped.result() if self.stopped.done() else None
-        message = _text(error) if isinstance(error, Failure | StepError) else f"{type(error).__name__}: {_text(error)}"
+        message = (
+            caught.text(error) if isinstance(error, Failure | StepError) else f"{type(error).__name__}: {caught.text(error)}"
+        )
         code = error.code if isinstance(error, Failure | StepError) else type(error).__name__
         if isinstance(error, Snooze):
             return Outcome("snooze", {"for_ms": _pause_ms(error.duration)})
@@ -152,6 +151,8 @@ class Attempt:
             return failed("transient", "timeout", f"the attempt took longer than {self.definition.timeout} and was stopped")
         if reason:
             return Outcome("release", {})
+        if isinstance(error, Cancelled):
+            return failed("permanent", error.code, error.reason)
         if isinstance(error, Busy):
             return Outcome("snooze", error.snooze)
         if isinstance(error, Failure):
@@ -191,22 +192,19 @@ class JobLog(logging.Handler):
 
 
 def _cause(error: BaseException) -> BaseException:
-    """Picks the error that counts from those of a task group: an unsafe one, or else any that is not a wait."""
+    """Picks the error that counts from those of a task group: an unsafe one, the cancellation, or else any that is not a wait."""
     if not isinstance(error, BaseExceptionGroup):
         return error
     causes = map(_cause, error.exceptions)
     return min(
         causes,
-        key=lambda one: (getattr(one, "kind", "") != "unsafe", isinstance(one, Suspended), isinstance(one, Failure | Snooze)),
+        key=lambda one: (
+            getattr(one, "kind", "") != "unsafe",
+            not isinstance(one, Cancelled),
+            isinstance(one, Suspended),
+            isinstance(one, Failure | Snooze),
+        ),
     )
-
-
-def _text(value: object) -> str:
-    """The value comes from a handler, so it can have any type, and its `__str__` can fail."""
-    try:
-        return value if isinstance(value, str) else str(value)
-    except Exception:
-        return f"<unprintable {type(value).__name__}>"
 
 
 def _pause_ms(duration: timedelta) -> int:

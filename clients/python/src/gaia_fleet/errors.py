@@ -80,9 +80,19 @@ class Busy(Exception):
         self.snooze = snooze
 
 
-# These two are not an Exception, so that `except Exception` in a handler lets them pass.
+# These are not an Exception, so that `except Exception` in a handler lets them pass.
 class Suspended(BaseException):
     """A wait is not over, so the attempt ends. Let this pass."""
+
+
+class Cancelled(BaseException):
+    """A wait raises this if the job was cancelled while it waited. You can catch it, and undo your work in further steps."""
+
+    code = "cancelled"
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
 
 
 class Stopped(BaseException):

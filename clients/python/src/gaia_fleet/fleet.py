@@ -202,6 +202,16 @@ class Handle(Generic[R]):
         """Cancels the job. A handler that runs can still succeed. Raises FleetError if the job has ended."""
         self.fleet.connection.request("DELETE", self._path + (f"?reason={quote(reason, safe='')}" if reason else ""))
 
+    def retry(
+        self, *, payload: object = None, patch: object = None, repeat: Sequence[str] = (), confirm: bool = False
+    ) -> dict[str, Any]:
+        """Runs a discarded, cancelled or indeterminate job again, and returns its state and the plan.
+
+        Succeeded steps run again only if `repeat` names them. Raises FleetError if it repeats something without `confirm`.
+        """
+        body = {"payload": values.encode(payload), "patch": values.encode(patch), "repeat": list(repeat), "confirm": confirm}
+        return dict(self.fleet.connection.request("POST", self._path + "/retry", body))
+
     def signal(self, name: str, payload: object = None, *, key: str | None = None) -> None:
         """Sends a signal. Without a `key`, the job gets a signal of this name once."""
         body = {"name": name, "payload": values.encode(payload), "key": key}
@@ -225,8 +235,9 @@ class Run:
     def cancel(self, reason: str | None = None, *, includes_cleanup: bool = False) -> dict[str, Any]:
         return self._request("POST", "/cancel", {"reason": reason, "all": includes_cleanup})
 
-    def retry(self) -> dict[str, Any]:
-        return self._request("POST", "/retry", {})
+    def retry(self, *, repeat: Sequence[str] = (), confirm: bool = False) -> dict[str, Any]:
+        """`repeat` names clean-up jobs that run again, as SUBSYSTEM/KEY. That needs `confirm`."""
+        return self._request("POST", "/retry", {"repeat": list(repeat), "confirm": confirm})
 
     def _request(self, method: str, action: str, body: object) -> dict[str, Any]:
         return dict(self.fleet.connection.request(method, f"/v1/runs/{quote(self.name, safe='')}{action}", body))

@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import itertools
 import math
+import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from concurrent import futures
@@ -21,8 +22,8 @@ from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast, get_type_hints, overload
 
-from . import values
-from .errors import Busy, CallFailed, Failure, FleetError, SignalTimedOut, Snooze, StepError, Stopped, Suspended
+from . import caught, timeouts, values
+from .errors import Busy, CallFailed, Cancelled, Failure, FleetError, SignalTimedOut, Snooze, StepError, Stopped, Suspended
 from .options import Dependency, NewJob, Options, milliseconds
 
 if TYPE_CHECKING:
@@ -34,6 +35,8 @@ T = TypeVar("T")
 CHILDREN_PER_REQUEST = 500
 THREADS_PER_JOB = 32
 _in_step = ContextVar("in_step", default=False)
+_is_shielded = ContextVar("is_shielded", default=False)
+_caller: ContextVar[object] = ContextVar("caller", default=None)  # The task that has asked for the step of an async handler.
 
 
 @dataclass(frozen=True)
@@ -50,7 +53,9 @@ class _JobFacts:
     def __init__(self, attempt: "Attempt") -> None:
         self._attempt = attempt
         self.id: str = attempt.claim["id"]
-        """SUBSYSTEM/KEY. Pass it to the services that you call, so that they can drop repeats."""
+        """SUBSYSTEM/KEY."""
+        self.idempotency_key: str = attempt.claim["idempotency_key"]
+        """Pass it to the services that you call, so that they can drop repeats. It is `id`, until a retry changes the payload."""
         self.key: str = attempt.claim["key"]
         self.token: int = attempt.claim["token"]
         """The fencing token. It rises with each claim of the job."""
@@ -59,8 +64,8 @@ class _JobFacts:
         self.run: str | None = attempt.claim.get("run")
 
     def step_key(self, name: str) -> str:
-        """The idempotency key of a step."""
-        return f"{self.id}/{name}"
+        """The idempotency key of a step. It changes if an operator repeats the step, or changes the payload."""
+        return str(self._attempt.claim["step_keys"].get(name, f"{self.idempotency_key}/{name}"))
 
     def check(self) -> None:
         """Raises Stopped if the handler must stop. Call it in long computations."""
@@ -81,7 +86,10 @@ class PlainJob(_JobFacts):
 
     def __init__(self, attempt: "Attempt") -> None:
         super().__init__(attempt)
-        self._names: set[str] = set()
+        self._root: object = threading.current_thread()  # The thread or the task of the handler itself.
+        self._names: dict[str, object] = {}  # The names that are used, each with its thread or task.
+        self._thrown: dict[str, tuple[object, dict[str, str]]] = {}  # The errors of steps, until the handler goes on.
+        self._rethrown: set[str] = set()  # The steps that have raised their recorded error. Their next use runs the body.
         self._started: dict[str, int] = {}  # The at-most-once steps that have no result yet, each with its use.
         self._uses = itertools.count(1)  # So that a late copy of a request cannot end a later use of the same name.
         self._held: set[tuple[str, str]] = set()
@@ -90,6 +98,7 @@ class PlainJob(_JobFacts):
         """Runs `body(*arguments)` and records its result. Later attempts get that result, as the type that `body` declares.
 
         If a step is not `repeatable` and is interrupted, the job waits for an operator.
+        If `body` raises an error and you go on to another step, later attempts get that error too.
         """
         if inspect.iscoroutinefunction(body):
             raise TypeError(f"the body of the step '{name}' is async, so the handler must be async too")
@@ -121,6 +130,7 @@ class PlainJob(_JobFacts):
     def enqueue(self, jobs: Sequence[NewJob], *, after: Sequence[Dependency] = (), before: Dependency | None = None) -> list[str]:
         """Enqueues children that wait for `after`, and returns their ids. Give them the same keys in every attempt.
 
+        They start only when this job has succeeded or waits in a step.
         `before` names a job that waits for this one, and must wait for the children too.
         """
         order: dict[str, Any] = {"after": list(after)} if after else {}
@@ -167,11 +177,25 @@ class PlainJob(_JobFacts):
         # The server checks this too, but only after the body has run.
         if not 0 < len(name.encode()) <= 200 or "/" in name or not name.isprintable():
             raise StepError("step.invalid", f"the step name {name!r} must be 1 to 200 bytes of printable text without a slash")
-        self._names.add(name)
+        caller = self._names[name] = _caller.get() or threading.current_thread()
+        self._record_caught(caller)
         step: dict[str, Any] | None = self._attempt.claim["steps"].get(name)
         if step and step["kind"] != kind:
             raise StepError("step.invalid", f"'{name}' was a {step['kind']} in an earlier attempt; choose another name")
+        if step and kind == "step" and step["state"] == "failed":
+            if name in self._rethrown:
+                return None
+            self._rethrown.add(name)
+            del self._names[name]
         return step
+
+    def _record_caught(self, caller: object) -> None:
+        """The caller begins a step, so it has caught the errors of its earlier steps. The handler itself counts for all."""
+        for name, (thrower, error) in list(self._thrown.items()):
+            is_unseen = getattr(thrower, "_log_traceback", False)  # A task has failed, and nobody has awaited it yet.
+            if caller in (thrower, self._root) and name not in self._names and not is_unseen:
+                self._write("fail", name, **error)
+                self._thrown.pop(name, None)
 
     def _write(self, action: str, name: str, **members: Any) -> dict[str, Any]:
         return dict(self._attempt.send("step", {"action": action, "name": name, **members}, has_grace=True))
@@ -185,23 +209,35 @@ class PlainJob(_JobFacts):
             self._attempt.stop("handed-back")  # Another worker can run the step without being interrupted.
         use = self._started[name] = next(self._uses)
         self.check()
-        step = self._write("start", name, use=use)
+        try:
+            step = self._write("start", name, use=use)
+        except BaseException:
+            self._withdraw(name)  # The fleet may have the intent, although its answer has not come.
+            raise
         if step["state"] != "started":
             self._started.pop(name, None)
             return step
         if self._attempt.stopped.done():
-            self._write("forget", name, use=use)
+            self._withdraw(name)
             self.check()
         return None
 
+    def _withdraw(self, name: str) -> None:
+        """An at-most-once step has had no effect."""
+        self._write("forget", name, use=self._started[name])
+        del self._started[name], self._names[name]
+
     def _abandon(self, name: str, repeatable: bool, error: BaseException) -> None:
         """The body has raised an error. The handler can try the step again, unless it may have had its one effect."""
-        if not repeatable:
-            if not (isinstance(error, Snooze) or (isinstance(error, Failure) and error.kind != "unsafe")):
-                return
-            self._write("forget", name, use=self._started[name])
-            self._started.pop(name, None)
-        self._names.discard(name)
+        caller = self._names[name]
+        if repeatable:
+            del self._names[name]
+        elif isinstance(error, Snooze) or (isinstance(error, Failure) and error.kind != "unsafe"):
+            self._withdraw(name)
+        else:
+            return
+        if members := caught.describe(error):
+            self._thrown[name] = caller, members
 
     def _record(self, name: str, output: Any, started: float) -> dict[str, Any]:
         try:
@@ -210,6 +246,7 @@ class PlainJob(_JobFacts):
             raise StepError("step.invalid", f"the result of the step '{name}' cannot be recorded: {error}") from error
         step = self._write("record", name, output=data, took_ms=round((time.monotonic() - started) * 1000))
         self._started.pop(name, None)
+        self._thrown.pop(name, None)
         return step
 
     def _wait(self, action: str, name: str, **members: Any) -> dict[str, Any]:
@@ -282,9 +319,50 @@ class Job(_JobFacts):
     @overload
     async def step(self, name: str, body: Callable[..., T], *arguments: Any, repeatable: bool = True) -> T: ...
     async def step(self, name: str, body: Callable[..., Any], *arguments: Any, repeatable: bool = True) -> Any:
-        """A plain `body` runs in a thread."""
+        """A plain `body` runs in a thread.
+
+        Once a step that is not `repeatable` has begun, a cancellation of its task waits for its end.
+        """
+        _caller.set(asyncio.current_task())
+        if repeatable:
+            return await self._step(name, body, arguments)
+        is_cancelled = False
+
+        async def shielded() -> tuple[Any, BaseException | None]:
+            _is_shielded.set(True)
+            try:
+                return await self._step(name, body, arguments, lambda: is_cancelled or has_returned()), None
+            except BaseException as error:  # Also SystemExit, which would end the loop of all handlers.
+                return None, error
+
+        def has_returned() -> bool:
+            return self._has_returned and not _in_step.get()
+
         with self._in_progress():
-            kind, step = _result_type(body), await self._in_thread(self._plain._begin, name, repeatable)
+            work = asyncio.create_task(shielded())
+            while not work.done():
+                try:
+                    await asyncio.wait([work])
+                except asyncio.CancelledError:
+                    is_cancelled = True
+        output, error = work.result()
+        if error is not None:
+            raise error
+        if is_cancelled:
+            raise asyncio.CancelledError
+        return output
+
+    async def _step(
+        self, name: str, body: Callable[..., Any], arguments: tuple[Any, ...], is_unwanted: Callable[[], bool] | None = None
+    ) -> Any:
+        """Only an at-most-once step has `is_unwanted`. It says whether the body must not begin any more."""
+        repeatable, task = is_unwanted is None, cast(asyncio.Task[Any], asyncio.current_task())
+        with self._in_progress():
+            kind = _result_type(body)
+            step = await self._in_thread(self._plain._begin, name, repeatable, keeps_result=not repeatable)
+            if step is None and is_unwanted and (is_unwanted() or task.cancelling() or self._attempt.stopped.done()):
+                await self._in_thread(self._plain._withdraw, name)
+                raise asyncio.CancelledError
             if step is None:
                 started, in_step = time.monotonic(), _in_step.set(True)
                 try:
@@ -292,7 +370,8 @@ class Job(_JobFacts):
                     is_async = inspect.iscoroutinefunction(body)
                     output = body(*arguments) if is_async else await self._in_thread(body, *arguments, keeps_result=True)
                     if inspect.isawaitable(output):
-                        self.check()
+                        if repeatable or not is_async:
+                            self.check()
                         output = await output
                 except BaseException as error:
                     await self._in_thread(self._plain._abandon, name, repeatable, error)
@@ -336,6 +415,7 @@ class Job(_JobFacts):
     async def _run(self, parameters: Any) -> tuple[Any, BaseException | None]:
         """Returns the handler's output or error, when none of its steps is in progress any more."""
         loop, task = asyncio.get_running_loop(), cast(asyncio.Task[Any], asyncio.current_task())
+        self._plain._root = task
 
         def cancel() -> None:
             for one in {task, *self._busy}:
@@ -373,11 +453,23 @@ class Job(_JobFacts):
             await self._in_thread(held.close)
 
     async def _wait(self, name: str, kind: Any, ask: Callable[[], dict[str, Any]]) -> Any:
+        _caller.set(asyncio.current_task())
+        if name not in self._attempt.claim["steps"]:
+            self._refuse_time_limit(name)
         with self._in_progress():
             step = await self._in_thread(ask)
         if step["state"] == "waiting":  # The wait can depend on a step beside it, so that step must finish first.
             await self._until_idle()
+            self._refuse_time_limit(name)  # The handler can set a limit after it has started this task.
         return self._plain._finish(name, step, kind)
+
+    def _refuse_time_limit(self, name: str) -> None:
+        if timeouts.has_time_limit(self._plain._root):
+            raise StepError(
+                "step.invalid",
+                f"the wait '{name}' ends the attempt, so a timeout of asyncio around it would never fire; "
+                "remove the timeout, and use within= for a signal, or deadline= for a call",
+            )
 
     async def _until_idle(self) -> None:
         while True:
@@ -391,7 +483,7 @@ class Job(_JobFacts):
     @contextmanager
     def _in_progress(self) -> Iterator[None]:
         task = cast(asyncio.Task[Any], asyncio.current_task())
-        if self._has_returned and task not in self._busy:
+        if self._has_returned and task not in self._busy and not _is_shielded.get():
             raise Stopped("the attempt has ended")
         self._busy.append(task)
         try:
@@ -436,6 +528,10 @@ def _result_type(body: Callable[..., Any]) -> Any:
 
 
 def _result(name: str, step: dict[str, Any], kind: Any) -> Any:
+    if step["state"] == "cancelled":
+        raise Cancelled(step["error"]["message"])
+    if step["state"] == "failed" and step.get("kind") == "step":
+        raise caught.rebuild(name, step["error"])
     if step["state"] != "succeeded":
         error = step.get("error") or {"code": "step.undecodable", "message": f"the result of '{name}' is {step['state']}"}
         raise {"timed-out": SignalTimedOut, "failed": CallFailed}.get(step["state"], StepError)(error["code"], error["message"])

@@ -18,7 +18,7 @@ from .connection import Connection, log
 from .errors import FleetError
 
 GRACE_SECONDS = 5
-"""How long a handler can take to stop. After that, its job is settled without it."""
+"""How long a handler can take to stop. After that, the worker reports it, or exits if its drain time is over."""
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _PR_SET_PDEATHSIG = 1
 

@@ -127,6 +127,7 @@ class _Ledger:
             for token in range(1, CLAIMS_MAX + 1):
                 claim = {"id": result.id, "key": self.key, "type": name, "token": token, "attempt": result.attempts}
                 claim |= {"payload": payload, "subject": self.subject, "steps": values.encode(result.steps)}
+                claim |= {"idempotency_key": result.id, "step_keys": {}}
                 attempt = Attempt(claim, definition, self.request, threading.Event())
                 with futures.ThreadPoolExecutor(1) as threads:
                     if definition.is_async:
@@ -177,8 +178,11 @@ class _Ledger:
                 return {"lock_token": body["token"]}
             step = self.step(body["action"], body["name"], body)
             if step["state"] in ("succeeded", "failed", "timed-out"):
-                self.result.steps[body["name"]] = step | {"kind": "step" if body["action"] == "record" else body["action"]}
-                if self.crashes:
+                action = body["action"]
+                self.result.steps[body["name"]] = step | {"kind": "step" if action in ("record", "fail") else action}
+                if action != "fail":
+                    self.result.attempts = 1
+                if self.crashes and action != "fail":
                     attempt.stop("lost")
                     raise Stopped("a simulated crash")
             return values.encode(step)
@@ -186,7 +190,11 @@ class _Ledger:
     def step(self, action: str, name: str, body: dict[str, Any]) -> dict[str, Any]:
         if action == "start":
             self.started.add(name)
+            self.result.steps.pop(name, None)  # A caught error.
             return {"state": "started"}
+        if action == "fail":
+            error = {member: body[member] for member in ("kind", "code", "message", "class") if member in body}
+            return {"state": "unchanged"} if name in self.result.steps else {"state": "failed", "error": error}
         if action in ("record", "forget"):
             self.started.discard(name)
             return {"state": "succeeded", "output": body["output"]} if action == "record" else {"state": "forgotten"}

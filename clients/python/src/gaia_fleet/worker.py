@@ -26,7 +26,7 @@ from typing import Any
 from . import traces
 from .attempt import Attempt, Outcome, failed
 from .connection import log, to_json
-from .errors import FleetError, Stopped
+from .errors import FleetError
 from .fleet import Fleet
 from .supervisor import GRACE_SECONDS, Lease
 
@@ -44,8 +44,7 @@ ClaimID = tuple[str, int]
 class Slot:
     attempt: Attempt
     is_running: bool = True
-    has_outcome: bool = False
-    is_settled: bool = False
+    is_not_stopping: bool = False  # Its handler was asked to stop GRACE_SECONDS ago.
     sent_progress: object = None
     task: asyncio.Task[None] | None = None  # The loop does not keep its tasks alive.
 
@@ -161,18 +160,13 @@ class Epoch:
             _exit("the supervisor has stopped working")
         for slot in list(self.slots.values()):
             attempt = slot.attempt
-            if slot.is_running and not slot.has_outcome:
-                is_late = attempt.check_time()
+            if slot.is_running:
+                attempt.check_time()
                 if must_stop:
                     attempt.stop("handed-back")
-                is_ignored = attempt.stopped.done() and time.monotonic() - attempt.stopped_at > GRACE_SECONDS
-                # A job that is handed back would start elsewhere at once. So it stays until its handler, its time or this
-                # process ends.
-                if is_ignored and (is_late or attempt.stopped.result() != "handed-back"):
-                    log.warning(
-                        "the handler of %s does not stop, and keeps its slot; call job.check() in it", attempt.claim["id"]
-                    )
-                    self.add_outcome(slot, attempt.outcome_of(Stopped(attempt.stopped.result())))
+                if attempt.stopped.done() and time.monotonic() - attempt.stopped_at > GRACE_SECONDS and not slot.is_not_stopping:
+                    slot.is_not_stopping = True
+                    log.warning("the handler of %s does not stop, and keeps its job; call job.check() in it", attempt.claim["id"])
 
     def stop_handlers(self) -> None:
         log.warning("the lease is lost, so %d jobs must stop: %s", self.lease.handlers, self.error)
@@ -281,23 +275,14 @@ class Epoch:
         with self.changed:
             slot.is_running = False
             self.lease.handlers -= 1
-            if slot.has_outcome:
-                log.warning("the handler of %s has ended too late, so its outcome is dropped", slot.attempt.claim["id"])
-                self.free(slot)
-            else:
-                self.add_outcome(slot, outcome)
+            self.add_outcome(slot, outcome)
             # To wake a thread costs more than a short job. So the first and the last outcome of a batch do it.
             if len(self.outbox) <= 1 or not self.lease.handlers:
                 self.changed.notify_all()
 
-    def free(self, slot: Slot) -> None:
-        if slot.is_settled and not slot.is_running:
-            del self.slots[slot.attempt.claim["id"], slot.attempt.claim["token"]]
-
     # Outcomes
 
     def add_outcome(self, slot: Slot, outcome: Outcome) -> None:
-        slot.has_outcome = True
         entry = slot.attempt.identity | outcome.members | slot.attempt.unsent_lines()
         self.outbox.append(Report(slot, outcome.verb, entry, len(to_json(entry)), time.monotonic()))
         if outcome.verb != "complete" or self.claims_sent != self.claims_answered:  # Otherwise the next claim takes it.
@@ -365,8 +350,7 @@ class Epoch:
                 log.warning("the last log lines of %s were not stored", receipt["id"])
         with self.changed:
             for report in batch:
-                report.slot.is_settled = True
-                self.free(report.slot)
+                del self.slots[report.entry["id"], report.entry["token"]]
             self.changed.notify_all()
 
     # The lease and the claims
@@ -380,8 +364,11 @@ class Epoch:
         while not self.ended.wait(due_at - time.monotonic()):
             with self.changed:
                 before, answered, sent_at = dict(self.slots), self.claims_answered, time.monotonic()
+            stuck = [job for (job, _), slot in before.items() if slot.is_running and slot.is_not_stopping]
             try:
-                answer = self.post("renew", {}, timeout=heartbeat, retry_while=lambda: False)
+                answer = self.post(
+                    "renew", {"not_stopping": stuck} if stuck else {}, timeout=heartbeat, retry_while=lambda: False
+                )
             except FleetError as error:
                 if 0 < error.status < 500 and error.status not in (408, 429):
                     raise
@@ -403,16 +390,17 @@ class Epoch:
                 self.try_post("release", [{"id": job, "token": token} for job, token in certain])
 
     def send_progress(self) -> None:
-        """Sends progress and log lines. It also extends the claims of silent handlers (rule 5), which their timeout limits."""
+        """Sends progress and log lines. It also extends the claims of silent handlers (rule 5), until they end."""
         while not self.ended.wait(min(PROGRESS_SECONDS, self.lease.heartbeat_seconds)):
             with self.changed:
-                slots = [slot for slot in self.slots.values() if not slot.has_outcome]
+                slots = [slot for slot in self.slots.values() if slot.is_running]
             due: dict[str, tuple[Slot, object, dict[str, Any]]] = {}
             size_bytes, now = 0, time.monotonic()
             for slot in sorted(slots, key=lambda slot: slot.attempt.reported_at):
                 attempt, progress = slot.attempt, slot.attempt.progress
                 entry = attempt.identity | progress | attempt.unsent_lines()
-                is_old = now - attempt.reported_at > attempt.claim["claim_limit_ms"] / 4000
+                # After a deadline, the fleet ends a claim that is silent for a few seconds.
+                is_old = attempt.stopped.done() or now - attempt.reported_at > attempt.claim["claim_limit_ms"] / 4000
                 if size_bytes < BATCH_BYTES and (is_old or "log" in entry or progress is not slot.sent_progress):
                     due[entry["id"]] = slot, progress, entry
                     size_bytes += len(to_json(entry))

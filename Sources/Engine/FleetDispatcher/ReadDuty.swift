@@ -1,0 +1,134 @@
+import AMQPClient
+import CoreMetrics
+import FleetBroker
+import FleetModel
+import FleetStore
+import FleetWorker
+import Logging
+import PostgresClient
+import ServiceLifecycle
+
+/// Brings the jobs that are still in the broker into the ledger, so that a bulk cancel can count them.
+///
+/// While an action waits for a queue, its subsystem uses the backlog: workers store all messages, even if they are paused or busy.
+/// If it has no worker, this duty runs an intake. As in ``QueueComparison``, a marker and the workers' reports show when that is done.
+struct ReadDuty: Sendable {
+    let context: DutyContext
+    let configuration: DispatcherConfiguration
+
+    private var store: FleetStore { context.store }
+
+    private static let idlePause: Duration = .milliseconds(500)
+    private static let stepPause: Duration = .milliseconds(200)
+    /// If a marker has not arrived after this time, another follows.
+    private static let markerInterval: Duration = .seconds(5)
+
+    func round(term _: Int64) async throws -> Duration {
+        let queues = try await store.unreadQueues()
+        if queues.isEmpty { return Self.idlePause }
+        do {
+            try await AMQPSession.withConnection(configuration.watchedAMQP) { session in
+                while let unserved = try await step(session) {
+                    if !unserved.isEmpty { try await serve(unserved, session) }
+                }
+            }
+        } catch let error as AMQPError {
+            let text = "The dispatcher cannot read the broker's queues, and tries again: \(error)"
+            try await store.noteReading(queues.map { ($0.subsystem, text) })
+            throw error
+        }
+        return Self.idlePause
+    }
+
+    /// Looks at each unread queue, and pauses.
+    ///
+    /// - Returns: the subsystems that have messages and no worker. Nil if no action waits for a queue.
+    private func step(_ session: AMQPSession) async throws -> [String]? {
+        let queues = try await store.unreadQueues()
+        if queues.isEmpty { return nil }
+        var waits: [(subsystem: String, text: String)] = []
+        var parked: [String] = []
+        var unserved: [String] = []
+        for queue in queues {
+            let subsystem = queue.subsystem
+            let isOrdered = subsystem == JobType.orderedLane
+            let name = isOrdered ? FleetBroker.orderedQueue : FleetBroker.jobsQueue(subsystem)
+            // Parked messages return to the queue behind the marker.
+            if !isOrdered, let count = try await session.queueStatus(FleetBroker.parkedQueue(subsystem))?.messages,
+                count > 0
+            {
+                parked.append(subsystem)
+                waits.append(
+                    (subsystem, "Waiting for a worker that can run \(counted(count, "parked job")) of \(subsystem)."))
+                continue
+            }
+            var count = 0
+            if !queue.isPassed { count = try await mark(name, of: subsystem, session) }
+            if count > 0 {
+                waits.append((subsystem, "Reading \(counted(count, "message")) from \(name)."))
+                if !isOrdered, !queue.hasWorkers { unserved.append(subsystem) }
+            } else {
+                waits.append((subsystem, "Waiting for the consumers of \(name) to store the messages that they hold."))
+            }
+        }
+        try await store.confirmMarkers()
+        try await store.noteReading(waits, restarting: parked)
+        try await Task.sleep(for: Self.stepPause)
+        return unserved
+    }
+
+    /// Publishes a marker, or notes that the queue is empty.
+    ///
+    /// - Returns: the number of messages in the queue.
+    private func mark(_ queue: String, of subsystem: String, _ session: AMQPSession) async throws -> Int {
+        guard let (marker, isDue) = try await store.marker(for: subsystem, patience: Self.markerInterval) else {
+            return 0
+        }
+        guard let status = try await session.queueStatus(queue) else {
+            try await store.passed(marker)
+            return 0
+        }
+        // `OrderedService` does not report the messages that it holds, so only a marker proves something there.
+        if status.messages == 0, subsystem != JobType.orderedLane {
+            // RabbitMQ also reports no messages and no consumers if the queue does not answer in time.
+            if status.consumers == 0, let delivery = try await session.get(queue) {
+                try await session.reject(delivery.tag, requeue: true)
+            } else {
+                try await store.passed(marker)
+            }
+        } else if isDue, status.consumers > 0 {
+            try await store.published(marker)
+            // If the broker does not take it, the next one follows after the interval.
+            _ = await context.publisher.publish([marker.message])
+        }
+        return status.messages
+    }
+
+    /// Runs an intake for these subsystems, until their queues are read.
+    private func serve(_ subsystems: [String], _ session: AMQPSession) async throws {
+        var settings = WorkerConfiguration(
+            amqp: configuration.amqp, database: configuration.database, name: configuration.name,
+            host: configuration.name)
+        settings.shared = configuration.shared
+        settings.intake = BacklogIntake(openSubsystems: Set(subsystems), pool: store.pool)
+        settings.drain = .zero
+        settings.lendsSlots = false
+        settings.database.poolSize = 2
+        let definitions = try subsystems.map { try JobDefinition.anyPayload(of: $0) }
+        let worker = Worker(
+            settings, definitions: definitions, logger: context.logger, metrics: NOOPMetricsHandler.instance)
+        var quiet = context.logger
+        quiet.logLevel = .critical
+        let service = ServiceGroup(services: [worker], logger: quiet)
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            group.addTask { try await service.run() }
+            group.addTask {
+                repeat {
+                    _ = try await step(session)
+                } while try await store.unreadQueues().contains(where: { subsystems.contains($0.subsystem) })
+                await service.triggerGracefulShutdown()
+            }
+            for try await _ in group {}
+        }
+    }
+}

@@ -1,0 +1,346 @@
+import FleetModel
+import FleetStatus
+import FleetStore
+import FleetWeb
+import HTTPTypes
+
+/// What a retry runs, what it keeps, and what it leaves alone and why.
+package struct RetryPlan: Codable, Sendable {
+    package struct Line: Codable, Sendable {
+        package let action: RetryLine.Action
+        package let reason: String?
+        /// `job` or `step`.
+        package let of: String
+        package let count: Int
+        package let examples: [String]
+        package let text: String
+    }
+
+    package let lines: [Line]
+    package fileprivate(set) var notes: [String] = []
+    /// Why the retry is not possible now.
+    package fileprivate(set) var refusal: String?
+    package let needsConfirmation: Bool
+    /// The fencing token of the job that the plan is for.
+    package fileprivate(set) var token: Int64?
+
+    enum CodingKeys: String, CodingKey {
+        case lines, notes, refusal, token
+        case needsConfirmation = "needs_confirmation"
+    }
+
+    /// - Parameter showsNames: false for the answer to a change, because it is stored and an erasure does not reach it.
+    fileprivate init(_ lines: [RetryLine], showsNames: Bool) {
+        self.lines = lines.map { Line($0, showsNames: showsNames) }
+        needsConfirmation = lines.repeatsEffects
+    }
+
+    package var sentences: [String] { lines.map(\.text) + notes }
+
+    fileprivate func requireConfirmation(_ confirm: Bool?) throws {
+        guard needsConfirmation, confirm != true else { return }
+        throw Problem(
+            .conflict, "the retry repeats something that may have had its effect; read its plan, then set 'confirm'")
+    }
+}
+
+extension RetryPlan.Line {
+    fileprivate init(_ line: RetryLine, showsNames: Bool) {
+        let (noun, examples) = (line.isStep ? "step" : "job", showsNames ? line.examples : [])
+        let more = line.count > examples.count ? ", …" : ""
+        let names = examples.isEmpty ? "" : " (\(examples.joined(separator: ", "))\(more))"
+        let what = "\(Format.count(line.count)) \(noun)\(line.count == 1 ? "" : "s")\(names)"
+        let each = line.count == 1 ? "" : "each "
+        let cause = line.reason.map { reason -> String in
+            if line.isStep, reason == "caught" { return "the handler has gone on after its failure" }
+            return RetryAdvice.cause(reason, other: showsNames && line.count == 1 ? line.other : nil)
+        }
+        let text: String
+        switch line.action {
+        case .run: text = "Runs again: \(what)\(cause.map { ", although \($0)" } ?? "")."
+        case .repeat:
+            let keys = line.isStep ? " A repeated step gets a new idempotency key." : ""
+            text = "Repeats: \(what). An effect that has happened already happens twice.\(keys)"
+        case .keep where line.reason == "clean-up":
+            text = "Keeps: \(what) for clean-up. A clean-up job runs again only if you name it to repeat."
+        case .keep: text = "Keeps: \(what). What has succeeded does not run again."
+        case .leave: text = "Leaves alone: \(what)\(cause.map { ", \(each)because \($0)" } ?? "")."
+        }
+        self.init(action: line.action, reason: line.reason, of: noun, count: line.count, examples: examples, text: text)
+    }
+}
+
+extension APISchema {
+    fileprivate static let retryPlan = APISchema.of(
+        RetryPlan.self,
+        [
+            "lines.examples": "The first names. Empty in the answer to a retry, and without the grant `view`.",
+            "lines.of": .choice(["job", "step"]), "refusal": "Why the retry is not possible now.",
+            "needs_confirmation": "Whether the retry needs `confirm`.", "token": "The `token` of the job's record.",
+        ]
+    ).named("RetryPlan")
+    fileprivate static let confirm: APISchema = "Must be true if the plan repeats something."
+    fileprivate static let repeatedJobs = APISchema.array(
+        of: .upstreamJob, "Clean-up jobs that have ended, and that wait and run again.", count: 0...repeatsMax)
+}
+
+/// The most names in `repeat`.
+private let repeatsMax = 1_000
+
+private func checkRepeats(_ names: [String], flaw: (String) -> String?) throws {
+    let found = names.count > repeatsMax ? "it can have at most \(repeatsMax) names" : names.compactMap(flaw).first
+    if let found { throw Problem(.unprocessableContent, "'repeat': \(found)") }
+}
+
+extension OperationContext {
+    /// A plan can name jobs of any type and subject.
+    fileprivate var seesAllNames: Bool { user == nil && has(.view) }
+}
+
+// MARK: Jobs
+
+/// Shows what ``RetryJob`` would do.
+package struct PlanJobRetry: FleetOperation {
+    fileprivate static let members: APIMembers = [
+        "payload": .object("A new payload."),
+        "patch": .object("Instead of `payload`: members that replace those of the payload."),
+        "repeat": .array(
+            of: .string(length: 1...200, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
+            "Steps that run again, each with a new idempotency key. If a name does not fit, the answer is 409.",
+            count: 0...repeatsMax),
+        "token": .integer(
+            "The `token` of the record. If the job has run since, the answer is 409.", in: 0...(1 << 53) - 1),
+    ]
+    package static let endpoint = Endpoint(
+        .post, "/v1/jobs/{subsystem}/{key}/retry-plan", needs: .grant(.operate), .jobs,
+        "Show what the retry of a job would do. It changes nothing.", members: members, returns: .retryPlan,
+        errors: [404, 409])
+    let subsystem, key: String
+    let payload, patch: RawJSON?
+    let `repeat`: [String]?
+    let token: Int64?
+
+    /// - Parameters:
+    ///   - patch: its members replace those of the payload.
+    ///   - token: the job's fencing token. If the job has run since, nothing happens.
+    package init(
+        _ job: JobIdentity, payload: RawJSON? = nil, patch: RawJSON? = nil, repeating steps: [String] = [],
+        token: Int64? = nil
+    ) {
+        (subsystem, key, self.payload, self.patch, self.token) = (job.subsystem, job.key, payload, patch, token)
+        self.repeat = steps
+    }
+
+    package func run(in context: OperationContext) async throws -> RetryPlan {
+        try await prepare(in: context, showsNames: context.seesAllNames).plan
+    }
+
+    fileprivate func prepare(in context: OperationContext, showsNames: Bool) async throws
+        -> (record: JobRecord, payload: String?, plan: RetryPlan)
+    {
+        let steps = self.repeat ?? []
+        try checkRepeats(steps) { StepLimit.flaw(inName: $0) }
+        let record = try await context.existingJob(subsystem, key)
+        try context.settings.features.require(subsystems: [subsystem])
+        let changed = try await changedPayload(of: record, context)
+        if let token, token != record.token { throw hasChanged(record.identity) }
+        let lines = try await explainingRefusal(ofStep: nil) {
+            try await context.store.retryPlan(record.identity, payload: changed, repeating: steps)
+        }
+        var plan = RetryPlan(lines, showsNames: showsNames)
+        plan.token = record.token
+        if !lines.runsJobs {
+            let reason = lines.first { !$0.isStep && $0.action == .leave }?.reason ?? record.state
+            plan.refusal = "\(record.identity) cannot be retried, because \(RetryAdvice.cause(reason, other: nil))"
+        } else if changed != nil {
+            plan.notes = ["With a changed payload, the job and the steps that still run get new idempotency keys."]
+        }
+        return (record, changed, plan)
+    }
+
+    private func changedPayload(of record: JobRecord, _ context: OperationContext) async throws -> String? {
+        guard let given = payload ?? patch else { return nil }
+        guard payload == nil || patch == nil, given.members != nil else {
+            throw Problem(.unprocessableContent, "give either 'payload' or 'patch', as a JSON object")
+        }
+        // Another payload makes it another job.
+        let type = try JobType(validating: record.type)
+        try context.require(Grant("enqueue", type.name))
+        try context.require(.whole, of: record)
+        try context.settings.features.refuseInternal(type)
+        let json: RawJSON
+        do { json = try payload.map { try RawJSON($0.text) } ?? RawJSON(record.payload).setting(given) } catch {
+            throw Problem(.unprocessableContent, "the payload cannot be changed: \(error)")
+        }
+        let bytesMax = context.settings.shared.payloadBytesMax
+        guard json.text.utf8.count <= bytesMax else {
+            throw Problem(.unprocessableContent, "a payload can have at most \(bytesMax) bytes (limits.payload_bytes)")
+        }
+        let job = Job(type: type, key: key, payload: Array(json.text.utf8), subject: record.subject)
+        if let caller = context.caller {
+            for feature in context.settings.features.on { try feature.admit(job, from: caller) }
+        }
+        try await context.checkPayload(of: JobDocument(job: job, payload: json.text, delay: nil))
+        return json.text
+    }
+}
+
+private func hasChanged(_ job: JobIdentity) -> Problem {
+    Problem.wrongState("\(job) has run again since; see: \(shell: "gaia job explain \(job)")")
+}
+
+/// Runs a discarded, cancelled or indeterminate job again.
+package struct RetryJob: ChangingOperation {
+    package struct Answer: Codable, Sendable {
+        package let subsystem, key, state: String
+        package let plan: RetryPlan
+    }
+
+    package static let endpoint = Endpoint(
+        .post, "/v1/jobs/{subsystem}/{key}/retry", needs: .grant(.operate), .jobs,
+        "Run a discarded, cancelled or indeterminate job again. It keeps its key, its errors and its succeeded steps, and starts at attempt 1. To change the payload, you also need `enqueue:TYPE` and `read:TYPE`.",
+        id: "retry", members: PlanJobRetry.members.adding(["confirm": .confirm]),
+        notes: ["state": .jobState, "plan": .retryPlan], errors: [404, 409])
+    let subsystem, key: String
+    let payload, patch: RawJSON?
+    let `repeat`: [String]?
+    let confirm: Bool?
+    let token: Int64?
+
+    /// - Parameter token: that of the plan, if the request has none.
+    package init(_ request: PlanJobRetry, confirm: Bool, token: Int64? = nil) {
+        (subsystem, key, payload, patch) = (request.subsystem, request.key, request.payload, request.patch)
+        (self.repeat, self.confirm, self.token) = (request.repeat, confirm, request.token ?? token)
+    }
+
+    private var job: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
+    package var change: Change { Change("retry", on: "\(subsystem)/\(key)") }
+    package var changedJob: JobIdentity? { job }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let steps = self.repeat ?? []
+        let request = PlanJobRetry(job, payload: payload, patch: patch, repeating: steps, token: token)
+        let (record, changed, plan) = try await request.prepare(in: context, showsNames: false)
+        if let refusal = plan.refusal {
+            throw Problem.wrongState("\(refusal); see: \(shell: "gaia job explain \(record.identity)")")
+        }
+        try plan.requireConfirmation(confirm)
+        let answer = try await explainingRefusal(ofStep: nil) {
+            try await context.store.retry(record.identity, payload: changed, repeating: steps, token: record.token)
+        }
+        guard answer == "retried" else { throw hasChanged(record.identity) }
+        let now = try await ChangedJob(record, in: context)
+        return Answer(subsystem: now.subsystem, key: now.key, state: now.state, plan: plan)
+    }
+
+    package func outcome(of _: Answer) -> String? {
+        payload ?? patch == nil ? "The job was retried." : "The job was retried with a new payload."
+    }
+}
+
+// MARK: Runs
+
+/// Shows what ``RetryRun`` would do.
+package struct PlanRunRetry: FleetOperation {
+    package static let endpoint = Endpoint(
+        .post, "/v1/runs/{name}/retry-plan", needs: .grant(.operate), .runs,
+        "Show what the retry of a run would do. It changes nothing.",
+        members: ["name": .runName, "repeat": .repeatedJobs], returns: .retryPlan, errors: [404, 409])
+    let name: String
+    let `repeat`: [String]?
+
+    package init(_ name: String, repeating jobs: [String] = []) { (self.name, self.repeat) = (name, jobs) }
+
+    package func check(in _: OperationContext) throws { try checkRun(name) }
+
+    package func run(in context: OperationContext) async throws -> RetryPlan {
+        let portion = try context.caller.map { try runRequests.take(for: $0) }
+        defer { portion?.giveBack() }
+        return try await plan(in: context, showsNames: context.seesAllNames)
+    }
+
+    fileprivate func plan(in context: OperationContext, showsNames: Bool) async throws -> RetryPlan {
+        let jobs = self.repeat ?? []
+        try checkRepeats(jobs) { text in
+            guard let job = JobIdentity(text), JobType.isSubsystem(job.subsystem) else {
+                return "name each job as SUBSYSTEM/KEY"
+            }
+            return Job.flaw(inKey: job.key)
+        }
+        guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
+        let stopped = (details.failures + details.jobs).filter { ["discarded", "cancelled"].contains($0.state) }
+        try context.settings.features.require(subsystems: Set(stopped.map(\.identity.subsystem)).sorted())
+        let lines = try await explainingRefusal(ofStep: nil) {
+            try await context.store.retryPlan(ofRun: name, repeating: jobs)
+        }
+        var plan = RetryPlan(lines, showsNames: showsNames)
+        if let busy = try await context.store.busyJob(ofRun: name) {
+            plan.refusal = isBusy(showsNames ? busy : nil)
+        } else if details.summary.cancellation != nil {
+            plan.notes = ["Lifts the cancellation of the run."]
+        } else if !lines.runsJobs {
+            plan.refusal = "the run has no job that can be retried"
+        }
+        return plan
+    }
+}
+
+private func isBusy(_ job: String?) -> String {
+    "\(job ?? "a job of the run") is still stopping or cleaning up; retry the run when it has ended"
+}
+
+/// Runs the failed and the cancelled jobs of a run again.
+package struct RetryRun: ChangingOperation {
+    package struct Answer: Codable, Sendable {
+        package let name: String
+        /// Jobs that run again.
+        package let retried: Int
+        package let wasCancelled: Bool
+        package let plan: RetryPlan
+
+        enum CodingKeys: String, CodingKey {
+            case name, retried, plan
+            case wasCancelled = "was_cancelled"
+        }
+
+        package var text: String {
+            "Retried \(Format.jobs(retried)).\(wasCancelled ? " The run is no longer cancelled." : "")"
+        }
+    }
+
+    package static let endpoint = Endpoint(
+        .post, "/v1/runs/{name}/retry", needs: .grant(.operate), .runs,
+        "Run the failed and the cancelled jobs of a run again. It leaves decisions alone. The answer is 409 if there is nothing to retry, or a job is still stopping or cleaning up.",
+        members: ["name": .runName, "repeat": .repeatedJobs, "confirm": .confirm], notes: ["plan": .retryPlan],
+        errors: [404, 409])
+    let name: String
+    let `repeat`: [String]?
+    let confirm: Bool?
+
+    package init(_ request: PlanRunRetry, confirm: Bool) {
+        (name, self.repeat, self.confirm) = (request.name, request.repeat, confirm)
+    }
+
+    package var change: Change { Change("retry run", on: name) }
+
+    package func check(in _: OperationContext) throws { try checkRun(name) }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let portion = try context.caller.map { try runRequests.take(for: $0) }
+        defer { portion?.giveBack() }
+        let jobs = self.repeat ?? []
+        let plan = try await PlanRunRetry(name, repeating: jobs).plan(in: context, showsNames: false)
+        if let refusal = plan.refusal { throw Problem(.conflict, "\(refusal); see: \(shell: "gaia run show \(name)")") }
+        try plan.requireConfirmation(confirm)
+        let answer = try await explainingRefusal(ofStep: nil) {
+            try await context.store.retryRun(name, repeating: jobs)
+        }
+        switch answer.outcome {
+        case .unknown: throw unknownRun(name)
+        case .busy: throw Problem(.conflict, isBusy(nil))
+        case .retried: return Answer(name: name, retried: answer.retried, wasCancelled: answer.wasCancelled, plan: plan)
+        }
+    }
+
+    package func outcome(of answer: Answer) -> String? { answer.text }
+}

@@ -1,0 +1,62 @@
+import ArgumentParser
+import FleetConfiguration
+import FleetHost
+import FleetModel
+
+/// The options of every command that retries something. Such a command first prints what it will do.
+struct RetryConsent: ParsableArguments {
+    @Flag(name: .long, help: "Only print what it would do.")
+    var dryRun = false
+    @Flag(name: .long, help: "Do not ask. Without a terminal, you need this only to repeat something.")
+    var yes = false
+
+    /// - Returns: false for a dry run.
+    /// - Throws: ``ProcessFailure`` if the retry is not possible, or the person does not agree.
+    func allows(_ sentences: [String], refusal: String? = nil, repeats: Bool = false) throws -> Bool {
+        for sentence in sentences { Terminal.print("\(sentence)") }
+        if let refusal { throw ProcessFailure(.refused, refusal) }
+        if dryRun { return false }
+        if yes || (Terminal.ask("Retry?") ?? !repeats) { return true }
+        let reason = Terminal.canAsk ? "" : ", because this repeats something; to confirm it, add --yes"
+        throw ProcessFailure(.refused, "nothing was retried\(reason)")
+    }
+}
+
+/// What `gaia job retry` and `gaia dead retry` can change.
+struct JobRetryOptions: ParsableArguments {
+    @Option(name: .long, help: "A new payload, as JSON.")
+    var payload: String?
+    @Option(name: .long, help: "A JSON object; its members replace those of the payload.")
+    var patch: String?
+    @Option(
+        name: .customLong("repeat"),
+        help: ArgumentHelp(
+            "A step that runs again, with a new idempotency key. You can name several.", valueName: "step"))
+    var steps: [String] = []
+    @OptionGroup var consent: RetryConsent
+
+    func validate() throws {
+        if payload != nil, patch != nil { throw ValidationError("give --payload or --patch, not both") }
+    }
+
+    func change() throws -> (payload: RawJSON?, patch: RawJSON?) {
+        func object(_ name: String, _ text: String?) throws -> RawJSON? {
+            guard let text else { return nil }
+            let json: RawJSON
+            do { json = try RawJSON(text) } catch { throw ProcessFailure(.usage, "\(name): \(error)") }
+            guard json.members != nil else { throw ProcessFailure(.usage, "\(name) must be a JSON object") }
+            return json
+        }
+        return try (object("--payload", payload), object("--patch", patch))
+    }
+
+    func retry(_ job: JobIdentity, _ settings: FleetConfiguration) async throws {
+        let given = try change()
+        let request = PlanJobRetry(job, payload: given.payload, patch: given.patch, repeating: steps)
+        let plan = try await settings.perform(request)
+        let refusal = plan.refusal.map { "\($0); see: \(shell: "gaia job explain \(job)")" }
+        guard try consent.allows(plan.sentences, refusal: refusal, repeats: plan.needsConfirmation) else { return }
+        _ = try await settings.perform(RetryJob(request, confirm: plan.needsConfirmation, token: plan.token))
+        Terminal.print("\(job) runs again")
+    }
+}

@@ -1,0 +1,138 @@
+"""Checks the fleet against the model, with random histories. docs/reliability.md explains it, and `./gaia test model` runs it."""
+
+import argparse
+import contextlib
+import re
+import secrets
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from hypothesis import HealthCheck, Phase, Verbosity, assume, given, seed, settings
+from rig import private_servers
+
+from histories import Action, histories
+from lane import KINDS, Lane
+from trial import Trial
+
+NOT_MODELLED = {
+    "/v1/workers": "the Python puppet speaks this protocol",
+    "/v1/limits": "a limit only delays the start of a job",
+    "/v1/backlogs/{subsystem}/weights": "the model has a slot for every job",
+    "/v1/bulk-actions/{id}/continue": "the model follows only the first wave of a retry",
+    "/v1/forget": "an erasure ends the life of a job, and test_hidden.py checks it",
+    "PATCH /v1/schedules": "the model starts each tick by hand",
+}
+"""The changes that the histories leave out, by the start of their paths."""
+OTHER_FEATURES = {"live", "registry", "gateway", "memories"}
+
+
+def missing(lane: Lane) -> Iterator[str]:
+    """The options and the operations that the fleet has, and the histories do not."""
+    source = "".join(Path(__file__).with_name(name).read_text() for name in ("trial.py", "lane.py"))
+    api = lane.request("GET /openapi.json")[1]
+    for path, methods in api["paths"].items():
+        for method, about in methods.items():
+            route = f"{method.upper()} {path}"
+            is_excused = any(route.startswith(start) or path.startswith(start) for start in NOT_MODELLED)
+            if method != "get" and not OTHER_FEATURES & set(about["tags"]) and not is_excused and f'"{route}"' not in source:
+                yield route
+    # The error lists all members of a job.
+    refusal = lane.request("POST /v1/jobs", body={"type": "gaia.noop.v1", "key": "k", "payload": {}, "unknown": 1})[1]
+    for member in re.findall(r"\w+", refusal["detail"].partition("allowed are")[2]) or ["the list of options"]:
+        if f'"{member}"' not in source and f'"{member.removesuffix("_ms")}"' not in source:
+            yield member
+
+
+@dataclass
+class Tally:
+    histories: int = 0
+    actions: int = 0
+    failures: list[str] = field(default_factory=list)
+
+
+def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
+    has_failed = False
+
+    @seed(f"{options.seed}/{number}")
+    @settings(
+        max_examples=-(-options.histories // options.lanes),
+        deadline=None,
+        database=None,
+        verbosity=Verbosity.quiet,
+        report_multiple_bugs=False,
+        suppress_health_check=list(HealthCheck),
+        phases=[Phase.generate, Phase.shrink],
+    )
+    @given(histories())
+    def agrees(history: list[Action]) -> None:
+        nonlocal has_failed
+        assume(any(action.verb in ("send", "tick") for action in history))
+        # One lane shrinks its failure, and the others stop.
+        if tally.failures and not has_failed and not options.keep_going:
+            return
+        trial = Trial(lane)
+        try:
+            trial.run(history)
+        except Exception as error:
+            report = "".join(traceback.format_exception(error, limit=-2)).replace(trial.prefix, "")
+            if not has_failed:
+                print(report, flush=True)
+            has_failed = not options.keep_going
+            tally.failures.append(report)
+            if has_failed:
+                raise
+        tally.histories += 1
+        tally.actions += trial.actions
+
+    # The tally has the failures, also if one does not happen again.
+    with contextlib.suppress(Exception):
+        agrees()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--histories", type=int, default=120)
+    parser.add_argument("--lanes", type=int, default=12, help="how many histories run at a time")
+    parser.add_argument("--seed", default=secrets.token_hex(4))
+    parser.add_argument("--keep-going", action="store_true", help="print each failure, and shrink none")
+    options, tally, began = parser.parse_args(), Tally(), time.monotonic()
+    names = [f"m{number}" for number in range(options.lanes)]
+    # Only `brief` jobs are ever deleted. The short time for no-op jobs makes retention look every 15 seconds.
+    rules = ", ".join([f"{name}.brief.v1 succeeded=1h discarded=1h" for name in names] + ["gaia.noop.v1 succeeded=1m"])
+    retention = {f"GAIA_RETENTION_{kind}_HOURS": "80000" for kind in ("SUCCEEDED", "DISCARDED", "DETAILS")}
+
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gaia-model-")))
+        servers = stack.enter_context(private_servers(folder, GAIA_RETENTION_TYPES=rules, **retention))
+        lanes = []
+        for number, name in enumerate(names):
+            (folder / name).mkdir()
+            lanes.append(stack.enter_context(contextlib.closing(Lane(servers, name, KINDS[number % len(KINDS)], folder / name))))
+        if gaps := list(missing(lanes[0])):
+            print(f"the histories lack: {', '.join(gaps)}")
+            return 1
+        with ThreadPoolExecutor(len(lanes)) as pool:
+            running = {pool.submit(explore, lane, number, options, tally) for number, lane in enumerate(lanes)}
+            while running := wait(running, timeout=60).not_done:
+                print(f"{tally.histories} of {options.histories} histories, {len(tally.failures)} failures", flush=True)
+        for log in sorted(folder.rglob("*.log")) if tally.failures else []:
+            errors = [line for line in log.read_text().splitlines() if re.search(r"\b(error|critical)\b", line[:50])]
+            print(*(f"{log.relative_to(folder)}: {line}\n" for line in errors[:5]), sep="", end="")
+
+    if tally.failures and not options.keep_going:
+        print("The shortest history that fails:", min(tally.failures, key=lambda report: report.count("\n")), sep="\n")
+    seconds = time.monotonic() - began
+    counts = f"{tally.histories} histories with {tally.actions} actions in {seconds:.0f} s"
+    print(f"{counts}, {len(tally.failures)} failures, seed {options.seed}")
+    return int(bool(tally.failures) or tally.histories < options.histories)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

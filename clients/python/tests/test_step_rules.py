@@ -1,0 +1,214 @@
+"""What a handler sees of at-most-once steps, caught errors, cancelled waits and time limits. These tests need no servers."""
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from gaia_fleet import Cancelled, Failure, Fleet, Job, PlainJob, StepError, testing
+from gaia_fleet.attempt import Attempt, Outcome
+
+Handler = Callable[[Job], Awaitable[Any]]
+DECLINED = Failure("no", kind="permanent", code="declined")
+
+
+def declare(handler: Handler) -> Any:
+    async def handle(params: dict[str, Any], job: Job) -> Any:
+        return await handler(job)
+
+    return Fleet().job("shop.test.v1", attempts=2)(handle)
+
+
+def attempt(handler: Handler, request: Callable[[dict[str, Any]], Any], **claim: Any) -> Outcome:
+    claim = {"id": "shop/k", "key": "k", "type": "shop.test.v1", "token": 1, "attempt": 1, "payload": {}} | claim
+    claim = {"steps": {}, "idempotency_key": "shop/k", "step_keys": {}} | claim
+    definition = declare(handler).fleet.definitions["shop.test.v1"]
+    return asyncio.run(Attempt(claim, definition, lambda _, verb, body, wait: request(body), threading.Event()).run())
+
+
+async def in_group(*coroutines: Any) -> None:
+    async with asyncio.TaskGroup() as group:
+        for coroutine in coroutines:
+            group.create_task(coroutine)
+
+
+@pytest.mark.parametrize("together", [in_group, asyncio.gather])
+def test_the_error_of_a_sibling_does_not_interrupt_an_at_most_once_step(together: Any) -> None:
+    async def handler(job: Job) -> None:
+        has_begun = asyncio.Event()
+
+        async def charge() -> int:
+            has_begun.set()
+            for _ in range(100):
+                await asyncio.sleep(0)
+            return 1
+
+        async def fail() -> None:
+            await has_begun.wait()
+            raise DECLINED
+
+        await together(job.step("charge", charge, repeatable=False), fail())
+
+    result = testing.run(declare(handler), {})
+    assert (result.state, result.steps["charge"]["output"]) == ("discarded", 1)
+
+
+def test_a_step_that_is_cancelled_before_its_body_withdraws_its_intent() -> None:
+    actions: list[str] = []
+    is_asked, is_cancelled = threading.Event(), threading.Event()
+
+    def request(body: dict[str, Any]) -> Any:
+        actions.append(body["action"])
+        is_asked.set()
+        is_cancelled.wait()
+        return {"state": "started"}
+
+    async def handler(job: Job) -> None:
+        task = asyncio.create_task(job.step("charge", actions.append, "body", repeatable=False))
+        await asyncio.to_thread(is_asked.wait)
+        task.cancel()
+        await asyncio.sleep(0)
+        is_cancelled.set()
+        with suppress(asyncio.CancelledError):
+            await task
+
+    assert attempt(handler, request).verb == "complete"
+    assert actions == ["start", "forget"]
+
+
+class RefusedError(Failure):
+    pass
+
+
+def local_error() -> Exception:
+    class LocalError(Exception):
+        pass
+
+    return LocalError("no")
+
+
+@pytest.mark.parametrize(
+    ("error", "again"),
+    [
+        (DECLINED, ["Failure", "declined"]),
+        (RefusedError("no", code="refused"), ["RefusedError", "refused"]),
+        (ConnectionError("no"), ["ConnectionError", None]),
+        (local_error(), ["StepError", "step.failed"]),
+    ],
+)
+def test_a_caught_error_comes_again_without_the_body(error: Exception, again: list[str | None]) -> None:
+    runs: list[int] = []
+
+    def first() -> None:
+        runs.append(1)
+        raise error
+
+    def handler(params: dict[str, Any], job: PlainJob) -> Any:
+        try:
+            job.step("first", first)
+        except Exception as caught:
+            job.step("second", int)
+            return [type(caught).__name__, getattr(caught, "code", None)]
+
+    assert testing.run(Fleet().job("shop.test.v1")(handler), {}, crash_after_each_step=True).output == again
+    assert runs == [1]
+
+
+def test_attempts_start_again_with_each_step_and_an_error_that_nobody_has_seen_is_not_caught() -> None:
+    failed: set[int] = set()
+
+    def flaky(number: int) -> None:
+        if number not in failed:
+            failed.add(number)
+            raise ConnectionError
+
+    async def handler(job: Job) -> None:
+        task = asyncio.create_task(job.step("beside", flaky, -1))
+        await asyncio.wait([task])
+        await job.step("other", int)
+        await task
+        for number in range(12):
+            await job.step(f"step-{number}", flaky, number)
+
+    assert testing.run(declare(handler), {}).state == "succeeded"
+
+
+def test_a_cancelled_wait_lets_the_handler_undo_its_steps() -> None:
+    keys: list[str] = []
+
+    async def handler(job: Job) -> None:
+        try:
+            await job.signal("approved")
+        except Cancelled:
+            await job.step("refund", keys.extend, [job.step_key("refund"), job.step_key("label")])
+            raise
+
+    steps = {"approved": {"kind": "signal", "state": "cancelled", "error": {"code": "cancelled", "message": "stop"}}}
+    claim = {"steps": steps, "idempotency_key": "shop/k~2", "step_keys": {"label": "shop/k~2/label~3"}}
+    outcome = attempt(handler, lambda _: {"state": "succeeded"}, **claim)
+    assert outcome == Outcome("fail", {"kind": "permanent", "code": "cancelled", "message": "stop"})
+    assert keys == ["shop/k~2/refund", "shop/k~2/label~3"]
+
+
+async def limited(wait: Awaitable[Any]) -> Any:
+    async with asyncio.timeout(60):
+        return await wait
+
+
+async def gathered(wait: Awaitable[Any]) -> Any:
+    return await asyncio.gather(wait)
+
+
+async def first_of(*waits: Any, timeout: float | None = None) -> Any:
+    done, _ = await asyncio.wait(map(asyncio.create_task, waits), timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+    return done.pop().result()
+
+
+@pytest.mark.parametrize(
+    "wrap",
+    [
+        lambda wait: asyncio.wait_for(wait, 60),
+        lambda wait: asyncio.wait_for(gathered(wait), 60),
+        limited,
+        lambda wait: limited(gathered(wait)),
+        lambda wait: limited(in_group(wait)),
+        lambda wait: first_of(wait, timeout=60),
+        lambda wait: first_of(gathered(wait), asyncio.sleep(60)),
+    ],
+)
+@pytest.mark.parametrize("kind", ["signal", "sleep", "call"])
+def test_a_time_limit_around_a_wait_is_refused_before_the_wait_is_written(wrap: Any, kind: str) -> None:
+    async def handler(job: Job) -> None:
+        arguments: Any = {"signal": [], "sleep": [timedelta(1)], "call": [Fleet().type("shop.child.v1"), {}]}[kind]
+        await wrap(getattr(job, kind)("wait", *arguments))
+
+    written: list[Any] = []
+    members = attempt(handler, written.append).members
+    assert (members["kind"], members["code"], "within=" in members["message"], written) == ("permanent", "step.invalid", True, [])
+
+
+def test_a_time_limit_around_something_else_is_allowed() -> None:
+    async def heartbeat() -> None:
+        while True:
+            await asyncio.sleep(60)
+
+    async def handler(job: Job) -> Any:
+        others = [asyncio.create_task(limited(asyncio.sleep(60))), asyncio.create_task(heartbeat())]
+        await asyncio.wait_for(job.step("first", int), 60)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(job.signal("a"))
+            await limited(job.step("second", int))
+        try:
+            return await first_of(job.signal("b"), heartbeat())
+        except StepError as error:
+            return error.code
+        finally:
+            for other in others:
+                other.cancel()
+
+    answer = {"state": "succeeded", "output": 7}
+    assert attempt(handler, lambda _: answer) == Outcome("complete", {"output": 7})
