@@ -32,10 +32,10 @@ JUMPS = [40, 40, 10 * HOUR + 10, 8 * DAY + 10]
 # others can call too. `race` puts a timeout of asyncio around a wait.
 INSTRUCTIONS = ["step", "step", "once", "beside", "sleep", "signal", "timed-signal", "call", "call", "share", "enqueue", "race"]
 # What happens next in a handler. `hang` leaves it where it is. `block` does so too, and it then ignores a cancellation.
-FATES = ["ok"] * 5 + ["transient", "transient", "permanent", "permanent", "permanent", "own", "snooze", "hang", "block"]
-ACTIONS = {"send": 10, "work": 16, "pass-time": 3, "cancel": 3, "retry": 4, "advice": 3, "signal": 2, "repeat": 1, "pause": 2}
-ACTIONS |= {"cancel-run": 2, "retry-run": 3, "bulk": 2, "resolve": 2, "skip": 1, "run-now": 1, "tick": 2, "crash": 1, "mode": 1}
-ACTIONS |= {"finish": 1, "burst": 1}
+FATES = ["ok"] * 5 + ["transient", "transient", *["permanent"] * 4, "own", "snooze", "hang", "block"]
+ACTIONS = {"send": 5, "work": 16, "pass-time": 3, "cancel": 3, "retry": 8, "advice": 3, "signal": 3, "repeat": 1, "pause": 2}
+ACTIONS |= {"cancel-run": 2, "retry-run": 5, "bulk": 2, "resolve": 5, "skip": 4, "run-now": 1, "tick": 1, "crash": 2, "mode": 1}
+ACTIONS |= {"finish": 1, "burst": 2}
 
 
 @dataclass(frozen=True)

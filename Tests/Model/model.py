@@ -223,10 +223,11 @@ class Model:
             job.steps.pop(name, None)
         return "ok" if outcome == "ok" else "failed"
 
-    def catch(self, job: Job, name: str) -> None:
-        """The body of a step has thrown an error, and the handler goes on with another step."""
+    def catch(self, job: Job, name: str, next_step: str) -> None:
+        """Rule 2: a step or a wait has failed, and the handler goes on with another step."""
         if name not in job.steps:
             self._record(job, name, Step("step", "failed", is_caught=True))
+        job.steps[name].is_caught |= next_step not in job.steps
 
     def _record(self, job: Job, name: str, step: Step) -> Step:
         """Rule 2: to go on after a failure is a decision."""
@@ -265,12 +266,16 @@ class Model:
                     return "step.invalid"
                 child.is_child = True
                 child.priority = job.priority * self.is_fair if options.priority is None else options.priority
-            elif step and not self._own_objection(child):
+            elif self._is_orphan(child) or (step and not self._own_objection(child)):
                 self._run_again([child], is_named=True, version=version if child.is_child else None)
             job.children.add(key)
             step = step or self._record(job, name, Step("call", "waiting"))
             step.state, step.child = "waiting", key
         return self._ask(job, name)
+
+    def _is_orphan(self, child: Job) -> bool:
+        """Rule 2: a child that was cancelled only because of one caller runs again for another."""
+        return child.is_child and child.state == "cancelled" and not self._own_objection(child)
 
     def _ask(self, job: Job, name: str) -> str:
         step = job.steps[name]
@@ -300,9 +305,14 @@ class Model:
         """Rule 5: no part of a plan starts before the whole plan exists."""
         is_new = key not in self.jobs
         try:
-            job = self.send(key, type, options, parent=parent)
+            job = self.send(key, type, options, parent.version, parent)
         except Refused:
             return "workflow.invalid"
+        if job.version != parent.version:
+            # The payload of a child follows from that of its parent. It can be corrected until the child is released.
+            if all(need.kind != "plan" for need in job.needs):
+                return "workflow.invalid"
+            job.version = parent.version
         if is_new and not parent.is_undoing:
             job.needs.append(Need(parent.key, "plan", self.now))
         if before and all(need.key != key for need in before.needs):
@@ -310,7 +320,10 @@ class Model:
         return "ok"
 
     def end_attempt(self, job: Job, outcome: str) -> None:
-        """The outcome is `ok`, `wait`, `snooze` (for an hour), `cancelled`, or the kind of an error."""
+        """The outcome is `ok`, `wait`, `snooze` (for an hour), `cancelled`, or the kind of an error.
+
+        `handled` is a permanent error of a step that the handler has caught, and has thrown again after other steps.
+        """
         age = self.now - (job.aged_from or 0)
         if outcome == "ok":
             self._end(job, "cancelled" if job.is_undoing else "succeeded")
@@ -328,8 +341,8 @@ class Model:
         else:
             pause = min(max(HOUR, age // 10), DAY) if outcome == "snooze" else job.options.backoff
             is_spent = outcome != "snooze" and job.attempt >= (job.options.attempts or ATTEMPTS)
-            if outcome == "permanent" or is_spent or age + pause > WEEK:
-                self._end(job, "discarded")
+            if outcome in ("permanent", "handled") or is_spent or age + pause > WEEK:
+                self._end(job, "discarded", outcome)
             else:
                 job.state, job.not_before = "waiting", self.now + pause
                 job.attempt -= outcome == "snooze"
@@ -415,11 +428,13 @@ class Model:
 
     def retry(self, job: Job, version: int | None = None, repeat: Iterable[str] = ()) -> None:
         """The operator names one job. That overrides decisions about it. `repeat` names the steps that run again."""
+        if job.state != "cancelled" and any(job.steps[name].state == "cancelled" for name in repeat):
+            raise Refused("it must first finish undoing its steps")
         if not self._run_again([job], is_named=True, version=version, repeat=set(repeat)):
             raise Refused(self.judge([job], is_named=True, repeat=set(repeat))[job])
 
     def retry_run(self, run: str, repeat: Iterable[str] = ()) -> int:
-        """`repeat` names clean-up jobs that wait and run again. Returns how many jobs run again."""
+        """`repeat` names jobs that run again even if they have succeeded. Returns how many jobs run again."""
         jobs, repeat = [job for job in self.jobs.values() if job.run == run], set(repeat)
         if any(self._is_stopping_or_cleaning(job) for job in jobs):
             raise Refused("busy")
@@ -488,6 +503,8 @@ class Model:
             # Rule 2: a decision stands.
             if self._is_decided(job):
                 return "decided"
+            if job.code == "handled":
+                return "handled"
             # Rule 1: it may have succeeded.
             if job.state == "indeterminate":
                 return "indeterminate"
@@ -544,10 +561,11 @@ class Model:
             job.is_given_up &= job.is_undoing
             job.must_stop, job.can_be_replaced, job.expires_at, job.stopping = False, False, None, set()
             self._restart(job)
-        for job in chosen:
-            for need in job.needs:
-                need.is_met = need.is_met and self.jobs[need.key].has_ended
-                need.since = self.now
+        runs = {job.run for job in chosen if job.key in repeat}
+        for job in self.jobs.values():
+            if job in chosen or (job.run in runs and not job.has_ended and not job.has_begun):
+                for need in job.needs:
+                    need.is_met, need.since = need.is_met and self.jobs[need.key].has_ended, self.now
         return len(chosen)
 
     def _reopen_steps(self, job: Job, repeat: set[str]) -> None:
@@ -728,7 +746,7 @@ class Model:
     def _end_calls(self, job: Job) -> bool:
         for name, step in job.steps.items():
             if step.child and step.state == "waiting" and (end := self._end_of(job, name)):
-                step.state = end
+                step.state = "again" if not job.has_ended and self._is_orphan(self.jobs[step.child]) else end
                 return True
         return False
 

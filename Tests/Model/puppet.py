@@ -27,7 +27,8 @@ class OwnError(Exception):
 
 def end(order: Order) -> None:
     if order["verb"] == "fail":
-        raise OwnError if order["kind"] == "own" else Failure("as ordered", kind=order["kind"], code="puppet")
+        message = order.get("name", "as ordered")
+        raise OwnError(message) if order["kind"] == "own" else Failure(message, kind=order["kind"], code="puppet")
 
 
 def options_of(document: dict[str, Any]) -> dict[str, Any]:

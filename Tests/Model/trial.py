@@ -18,7 +18,7 @@ from model import HOUR, STOPPED, WEEK, Job, Model, Options, Refused
 T = TypeVar("T")
 SPENT = __import__("collections").defaultdict(list)  # TMP
 
-PATIENCE = float(os.environ.get("GAIA_MODEL_PATIENCE", "90"))
+PATIENCE = float(os.environ.get("GAIA_TEST_MODEL_PATIENCE", "90"))
 """For how many seconds the fleet can differ from the model."""
 MINUTE_MS = 60_000
 JOBS_MAX = 9
@@ -62,6 +62,7 @@ class Trial:
         self.idempotency_keys: dict[tuple[object, ...], str] = {}
         self.answered: set[tuple[Job, str]] = set()
         """The steps whose end a handler has seen."""
+        self.errors: dict[tuple[Job, str], str] = {}
         self.child_keys: dict[tuple[Job, str, int], str] = {}
         self.compared: dict[object, object] = {}
         self.has_crashed = self.has_schedule = False
@@ -457,12 +458,14 @@ class Trial:
                 continue
             if result == "wait" or is_in_doubt or instruction.on_error == "raise" or result.endswith(".invalid"):
                 return pass_on(result)
-            if instruction.verb in ("step", "once", "beside"):
-                self.model.catch(job, name)
+            self.model.catch(job, name, f"{name}-else")
+            # A later attempt gets only `failed`.
+            error = self.errors[job, name] = self.errors[job, name] if result == "failed" else result
             if (result := (yield from self.perform(job, connection, f"{name}-else", Instruction("step")))) != "ok":
                 return pass_on(result)
             if instruction.on_error == "undo":
-                return end("permanent")
+                can_throw_again = error not in ("transient", "own") and job.steps[name].is_caught
+                return end("handled", "raise") if can_throw_again else end("permanent")
         fate = self.fate()
         return (
             end(fate, "return") if fate == "ok" else end(fate, "snooze", ms=HOUR * MINUTE_MS) if fate == "snooze" else end(fate)
@@ -506,7 +509,7 @@ class Trial:
                 self.log[-1] += " hangs"
                 yield
             fate = "transient" if fate == "snooze" else fate
-            answer = connection.ask("return") if fate == "ok" else connection.ask("fail", kind=fate)
+            answer = connection.ask("return") if fate == "ok" else connection.ask("fail", kind=fate, name=f"<{name}>")
             result = self.model.end_step(job, name, fate)
         self.log[-1] += f"={fate}" if "body" in answer or fate != "ok" else ""
         expect(f"the result of {name}", {"ok": "ok", None: None}.get(answer.get("result"), "failed"), result)
@@ -550,7 +553,7 @@ class Trial:
         ]
         before = waiting[0] if waiting and is_new and instruction.number % 2 and not job.revisions.get("") else None
         self.log[-1] += f" ({describe(sketch)})" * is_new + (f" before {before.key}" if before else "")
-        answer = connection.ask("enqueue", job=self.document(key, sketch), before=before and self.id(before))
+        answer = connection.ask("enqueue", job=self.document(key, sketch, job.version), before=before and self.id(before))
         return answer, self.model.enqueue(job, key, sketch.type, sketch.options, before)
 
     def crash(self, _: Action) -> None:
@@ -671,7 +674,8 @@ class Trial:
         ended = [
             job for job in self.model.jobs.values() if job.run == run and job.state in ("succeeded", "discarded", "cancelled")
         ]
-        repeat = [job for job in ended if job.is_cleanup and not job.is_child and job.type != "brief" and action.number % 2][:1]
+        repeat = [job for job in ended if not (job.is_child or job.options.group or job.type == "brief") and action.number % 2]
+        repeat = repeat[-1 - action.number // 12 :]
         body, counts = {"repeat": [self.id(job) for job in repeat]}, {}
 
         def in_fleet() -> bool:

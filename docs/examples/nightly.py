@@ -1,4 +1,4 @@
-"""Each night: fetch pages, count their words, write a report and call a webhook. README.md says how to run it."""
+"""Each night: fetch pages, count their words, write a report and call a webhook. See docs/how-to/runs.md to run it."""
 
 import json
 import sys

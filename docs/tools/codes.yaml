@@ -2,7 +2,7 @@
 
 # The kind, and the meaning.
 jobs:
-  call.failed: [permanent, "The job that a step called was discarded or cancelled. Catch the error, or retry the job."]
+  call.failed: [permanent, "The job that a step called was discarded or cancelled. A handler can catch the error."]
   cancelled: [cancelled, "Somebody cancelled the job, its run or a job that it waits for. The message has the reason."]
   claim.lost: [throttled, The attempt no longer owns the job.]
   dead-lettered: ["", "The message of an upstream job was dead-lettered. Only the jobs that wait for it see this code."]
@@ -28,7 +28,7 @@ jobs:
   pull-only: [permanent, A Swift worker got a job that only pull workers can run.]
   retried: [retried, An operator ran the job again. This is a note in the list of errors.]
   resolved: [resolved, An operator decided about an indeterminate job. This is a note in the list of errors.]
-  signal.timed-out: [permanent, "No signal came in time. Catch the error, or retry the job."]
+  signal.timed-out: [permanent, "No signal came in time. A handler can catch the error."]
   step.failed: [permanent, "A step failed in an earlier attempt, and the handler went on. Later attempts get this error; catch it too."]
   step.indeterminate: [unsafe, "A step that must not be repeated has begun and has no result. Resolve the step, or retry the job and repeat it."]
   step.invalid: [permanent, "A step breaks a rule, such as a limit or the form of its name. Change the handler."]

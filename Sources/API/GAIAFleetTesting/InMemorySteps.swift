@@ -71,9 +71,9 @@ package struct InMemorySteps: Sendable {
         let key = ExactText(name)
         if case .record = write { runs[key, default: 0] += 1 }
         guard token == self.token else { return .stale }
+        if case .fail = write, let step = steps[key] { return step.answer }
         if let flaw = flaw(in: write, step: name) { return .invalid(flaw) }
         if let step = steps[key], step.kind == .step {
-            if case .fail = write { return step.answer }
             // The next use of its name replaces a caught error.
             if case .failed = step.answer { steps[key] = nil }
         }

@@ -31,7 +31,13 @@ package final class AttemptSteps: Sendable {
         var thrown: [ExactText: (task: Int, error: CaughtError)] = [:]
         /// The steps that have thrown their recorded error in this attempt. The next use of such a name runs its body.
         var rethrown: Set<ExactText> = []
-        /// The tasks of the steps that must not be repeated.
+        /// The waits that have failed or timed out. Their errors are in `thrown` too, but their names stay used.
+        var failedWaits: Set<ExactText> = []
+        /// The tasks that have got the job's cancellation.
+        var undoing: Set<Int> = []
+        /// The error of the last step of each such task. A task group drops it if another task has thrown first.
+        var undoErrors: [Int: any Error] = [:]
+        /// The tasks of the steps that must not be repeated, and of all steps and waits of an undo.
         var shielded: Set<Task<StepAnswer, any Error>> = []
         var isInterrupted = false
         var stepEndedAt: ContinuousClock.Instant?
@@ -58,18 +64,21 @@ package final class AttemptSteps: Sendable {
 
     private let ledger: any StepLedger
     private let hasSteps: Bool
+    private let isUndoing: Bool
     private let linger: Duration
     private let shouldHandBack: @Sendable () -> Bool
     private let state = Mutex(State())
 
     /// - Parameters:
     ///   - hasSteps: whether earlier attempts have written steps. Otherwise nothing is read.
+    ///   - isUndoing: whether the job was cancelled, and runs only to undo its steps.
     ///   - shouldHandBack: asked before a step that must not be repeated. True if the worker stops, and the job can run again.
     package init(
-        _ ledger: any StepLedger, hasSteps: Bool, linger: Duration = lingerDefault,
+        _ ledger: any StepLedger, hasSteps: Bool, isUndoing: Bool = false, linger: Duration = lingerDefault,
         shouldHandBack: @escaping @Sendable () -> Bool = { false }
     ) {
         (self.ledger, self.hasSteps, self.linger, self.shouldHandBack) = (ledger, hasSteps, linger, shouldHandBack)
+        self.isUndoing = isUndoing
     }
 
     // MARK: The end of the attempt
@@ -86,6 +95,8 @@ package final class AttemptSteps: Sendable {
                 _ = await step.result
                 state.withLock { _ = $0.shielded.remove(step) }
             }
+            if case .failure(let error) = result, !(error is JobCancellation) { throw error }
+            if let error = state.withLock({ $0.undoErrors.values.first }) { throw error }
             return try result.get()
         } onCancel: {
             let steps = self.state.withLock { state -> Set<Task<StepAnswer, any Error>> in
@@ -169,11 +180,19 @@ package final class AttemptSteps: Sendable {
         _ name: String, isRepeatable: Bool, isolation: isolated (any Actor)? = #isolation,
         _ body: () async throws -> String
     ) async throws -> String {
-        let answer = try await perform(name, kind: .step) {
-            if isRepeatable { return try await record(name, for: Self.currentTask, body) }
+        let task = Self.currentTask
+        return try await shieldIfUndoing(name) { try await runStep(name, isRepeatable: isRepeatable, for: task, body) }
+    }
+
+    private func runStep(
+        _ name: String, isRepeatable: Bool, for task: Int, isolation: isolated (any Actor)? = #isolation,
+        _ body: () async throws -> String
+    ) async throws -> String {
+        let answer = try await perform(name, kind: .step, for: task) {
+            if isRepeatable { return try await record(name, for: task, body) }
             // Inside another step it is too late to stop.
             if enclosingStep == nil, shouldHandBack() { return .waiting }
-            return try await shield(name, body)
+            return try await shield(name, onceFor: task, body)
         }
         if answer == .waiting { throw await suspend(at: name, isHandBack: true) }
         return try Self.output(of: answer, step: name)
@@ -191,9 +210,50 @@ package final class AttemptSteps: Sendable {
                 "the step '\(name)' cannot wait inside the step '\(outer)', which would run again; move it out of that step"
             )
         }
-        let answer = try await perform(name, kind: kind) { try await register { try await write($0, step: name) } }
+        let task = Self.currentTask
+        return try await shieldIfUndoing(name) { try await runWait(name, kind: kind, for: task, register) }
+    }
+
+    private func runWait(
+        _ name: String, kind: StepKind, for task: Int,
+        _ register: ((StepWrite) async throws -> StepAnswer) async throws -> StepAnswer
+    ) async throws -> String {
+        let answer = try await perform(name, kind: kind, for: task) {
+            try await register { try await write($0, step: name) }
+        }
         if answer == .waiting { throw await suspend(at: name, isHandBack: false) }
-        return try Self.output(of: answer, step: name)
+        do { return try Self.output(of: answer, step: name) } catch let error as StepError {
+            if !Task.isCancelled, let caught = CaughtError(error) {
+                state.withLock { state in
+                    state.failedWaits.insert(ExactText(name))
+                    state.thrown[ExactText(name)] = (task: task, error: caught)
+                }
+            }
+            throw error
+        }
+    }
+
+    /// In an undo, a task group cancels the siblings of the first branch that ends. They must still reach their own waits, and undo
+    /// their own steps.
+    private func shieldIfUndoing(
+        _ name: String, isolation: isolated (any Actor)? = #isolation, _ work: () async throws -> String
+    ) async throws -> String {
+        guard isUndoing else { return try await work() }
+        let task = Self.currentTask
+        state.withLock { $0.undoErrors[task] = nil }
+        do {
+            let answer = try await shield(name, onceFor: nil, work)
+            return try Self.output(of: answer, step: name)
+        } catch {
+            state.withLock { state in
+                if error is JobCancellation {
+                    state.undoing.insert(task)
+                } else if state.undoing.contains(task), state.root != task {
+                    state.undoErrors[task] = error
+                }
+            }
+            throw error
+        }
     }
 
     private var enclosingStep: String? {
@@ -202,7 +262,7 @@ package final class AttemptSteps: Sendable {
 
     /// Takes the name, and keeps the attempt open while `work` runs. That is skipped if an earlier attempt has finished the step.
     private func perform(
-        _ name: String, kind: StepKind, isolation: isolated (any Actor)? = #isolation,
+        _ name: String, kind: StepKind, for task: Int, isolation: isolated (any Actor)? = #isolation,
         _ work: () async throws -> StepAnswer
     ) async throws -> StepAnswer {
         try state.withLock { state in
@@ -220,8 +280,9 @@ package final class AttemptSteps: Sendable {
             closeWhenIdle()
         }
         do {
-            try await recordCaughtErrors()
-            if let step = try await finishedStep(name) {
+            let finished = try await finishedStep(name)
+            try await recordCaughtErrors(of: task, isReplay: finished != nil)
+            if let step = finished {
                 guard step.kind == kind else {
                     throw StepError.invalid(
                         "the step '\(name)' was recorded as a \(step.kind), and is a \(kind) now; give it another name")
@@ -244,14 +305,20 @@ package final class AttemptSteps: Sendable {
 
     /// This task begins a step, so it has caught the errors of its earlier steps. The handler's own task also counts for the permanent
     /// failures of other tasks. Not for their other errors, because it may not have awaited an `async let` yet.
-    private func recordCaughtErrors() async throws {
+    ///
+    /// - Parameter isReplay: an earlier attempt has finished the step, so it has also recorded the failed waits before it.
+    private func recordCaughtErrors(of task: Int, isReplay: Bool) async throws {
         if Task.isCancelled { return }
-        let task = Self.currentTask
         var caught: [(name: ExactText, error: CaughtError)] = []
         state.withLock { state in
             for (name, thrown) in state.thrown
             where thrown.task == task || state.root == task && thrown.error.kind == "permanent" {
-                if !state.names.contains(name), state.started[name] == nil { caught.append((name, thrown.error)) }
+                let isWait = state.failedWaits.contains(name)
+                if isWait, isReplay {
+                    state.thrown[name] = nil
+                } else if isWait || !state.names.contains(name), state.started[name] == nil {
+                    caught.append((name, thrown.error))
+                }
             }
         }
         for (name, error) in caught.sorted(by: { $0.name < $1.name }) {
@@ -297,24 +364,29 @@ package final class AttemptSteps: Sendable {
 
     /// Runs a step that must not be repeated in a task of its own. Otherwise a sibling's error would cancel it, and nobody would
     /// know whether it has had its effect.
+    ///
+    /// - Parameter caller: the task that has asked for the step. With nil, the body only runs, and nothing is written.
     private func shield(
-        _ name: String, isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> String
+        _ name: String, onceFor caller: Int?, isolation: isolated (any Actor)? = #isolation,
+        _ body: () async throws -> String
     ) async throws -> StepAnswer {
         try await withoutActuallyEscaping(body) { (borrowed) async throws -> StepAnswer in
             _ = isolation
             let shielded = ShieldedBody(borrowed)
             // The task can outlive this scope by a moment, and the body must not.
             defer { shielded.body = nil }
-            return try await self.runInOwnTask(name, shielded)
+            return try await self.runInOwnTask(name, onceFor: caller, shielded)
         }
     }
 
-    private func runInOwnTask(_ name: String, _ body: ShieldedBody) async throws -> StepAnswer {
-        let caller = Self.currentTask
+    private func runInOwnTask(_ name: String, onceFor caller: Int?, _ body: ShieldedBody) async throws -> StepAnswer {
         let task = try state.withLock { state -> Task<StepAnswer, any Error> in
             if state.isClosed { throw JobSuspension() }
             if state.isInterrupted { throw CancellationError() }
-            let task = Task { try await self.runOnce(name, for: caller, body) }
+            let task = Task<StepAnswer, any Error> {
+                guard let caller else { return StepAnswer.succeeded(output: try await body.run()) }
+                return try await self.runOnce(name, for: caller, body)
+            }
             state.shielded.insert(task)
             return task
         }

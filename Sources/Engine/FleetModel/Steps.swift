@@ -69,11 +69,11 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
     public var description: String {
         switch self {
         case .timedOut(let step):
-            "the step '\(step)' got no signal in time; catch StepError.timedOut, or retry the job"
+            "the step '\(step)' got no signal in time; a handler can catch StepError.timedOut"
         case .callFailed(let step, let state, let code, _):
             // Without the message: the type of the called job may be hidden, and the job may be erased.
-            "the job that the step '\(step)' called has ended as \(state.rawValue) (\(code)); catch "
-                + "StepError.callFailed, or retry the job"
+            "the job that the step '\(step)' called has ended as \(state.rawValue) (\(code)); a handler can catch "
+                + "StepError.callFailed"
         case .failed(let step, let code, let message):
             "the step '\(step)' failed in an earlier attempt, and the handler went on (\(code): \(message.prefix(1_000))); "
                 + "catch StepError.failed too, or throw a JobFailure in the step"
@@ -81,7 +81,7 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
             "the step '\(step)' was used twice in one attempt; give each step its own name, in a loop for example with the index"
         case .undecodable(let step, let reason):
             "the recorded result of the step '\(step)' cannot be decoded: \(reason.prefix(1_000)); deploy a handler that accepts "
-                + "it, or retry the job and repeat the step"
+                + "it, or repeat the step"
         case .indeterminate(let step, let reason):
             "the step '\(step)' has begun, has no result, and must not be repeated (\(reason.prefix(1_000))); find out "
                 + "whether it took effect, then resolve it or repeat it"

@@ -16,6 +16,7 @@ package struct BulkAction: Sendable {
     package let filter: JobFilter?
     package let types: [String]
     package let states, leftAlone: [String: Int]
+    package let examples: [String: [String]]
     package let isCut, continues: Bool
     package let jobs, longerSubjects, downstream, changed, skipped, failures, waves: Int
     /// As `SUBSYSTEM/KEY`.
@@ -44,6 +45,7 @@ package struct BulkAction: Sendable {
         (self.verb, self.state) = (verb, state)
         filter = try row.get("filter", as: String?.self).map { try decoded($0) }
         (states, leftAlone) = try (decoded(row.get("states")), decoded(row.get("left_alone")))
+        examples = try decoded(row.get("examples"))
         (types, wave, failedJob) = try (row.get("types"), row.get("wave"), row.get("failed_job"))
         (isCut, continues) = try (row.get("is_cut"), row.get("continues"))
         (jobs, changed, skipped) = try (row.get("jobs"), row.get("changed"), row.get("skipped"))

@@ -9,7 +9,7 @@ package struct RetryLine: Sendable {
     package let reason: String?
     package let isStep: Bool
     package let count: Int
-    /// The first names of steps, or of jobs as `SUBSYSTEM/KEY`.
+    /// The first jobs as `SUBSYSTEM/KEY`, or steps. Those of other jobs than the named one are `STEP of SUBSYSTEM/KEY`.
     package let examples: [String]
     /// The job, step or run that the reason is about, for one of them.
     package let other: String?

@@ -307,7 +307,7 @@ extension FleetStore {
         try await pool.execute(SQL.busyJobOfRun, [.text(name)]).only().get(0, as: String?.self)
     }
 
-    /// - Parameter jobs: clean-up jobs that have ended and run again, as `SUBSYSTEM/KEY`.
+    /// - Parameter jobs: those that have ended and run again, as `SUBSYSTEM/KEY`.
     package func retryRun(_ name: String, repeating jobs: [String] = []) async throws -> RunRetryAnswer {
         let row = try await pool.execute(SQL.retryRun, [.text(name), .textArray(jobs)]).only()
         let word: String = try row.get("outcome")

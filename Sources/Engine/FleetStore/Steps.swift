@@ -100,16 +100,16 @@ extension StepAnswer {
         case "invalid": self = .invalid(result ?? "")
         case "erased":
             self = .invalid(
-                "the result of the step '\(name)' was erased; retry the job and repeat the step"
+                "the result of the step '\(name)' was erased; repeat the step"
             )
         case "removed":
             self = .invalid(
                 "the step '\(name)' has called a job whose output retention has removed; call one with another key, "
-                    + "then retry the job and repeat the step")
+                    + "then repeat the step")
         case "too-large":
             self = .invalid(
                 "the result of the step '\(name)' exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; "
-                    + "send or return references instead, then retry the job and repeat the step")
+                    + "send or return references instead, then repeat the step")
         default: throw UnknownState(name: answer)
         }
     }

@@ -155,7 +155,8 @@ extension Worker {
             grace: min(configuration.lease / 20, .seconds(2)))
         let canRunAgain = run.arrival.run.isRepeatable
         // The end of the drain time could interrupt a step that must not be repeated.
-        let steps = AttemptSteps(ledger, hasSteps: run.ownership.hasSteps) { [weak self] in
+        let isUndoing = run.ownership.undoReason != nil
+        let steps = AttemptSteps(ledger, hasSteps: run.ownership.hasSteps, isUndoing: isUndoing) { [weak self] in
             canRunAgain && self?.state.withLock { $0.core?.isDraining } == true
         }
         run.handler.steps.withLock { $0 = steps }

@@ -79,11 +79,11 @@ package struct JobExplainer: Sendable {
         case .discarded where job.claimedAt == nil:
             return ("discarded", "No worker could run it: \(lastError(record)).")
         case .discarded:
-            return (
-                "discarded",
-                "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record))."
-            )
-        case .cancelled: return ("cancelled", "It was cancelled: \(lastError(record)).")
+            let count = job.attempt == 0 ? "" : " after \(job.attempt) of \(job.attemptsMax) attempts"
+            return ("discarded", "It was discarded\(count): \(lastError(record)).")
+        case .cancelled:
+            let reason = lastError(record)
+            return ("cancelled", "It was \(reason.hasPrefix("cancelled ") ? "" : "cancelled: ")\(reason).")
         case .indeterminate:
             let step = record.summary.steps.first(where: \.isStarted).map {
                 "Its step '\($0.name)' began at \($0.startedAt), has no result, and must not be repeated."

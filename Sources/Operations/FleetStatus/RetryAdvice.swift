@@ -22,9 +22,10 @@ package struct RetryAdvice: Sendable {
         case "run-cancelled": "its run\(name) is cancelled; retry the run"
         case "upstream": "a job that it needs\(name) was cancelled or dropped"
         case "child": "a job that it has called\(name) cannot run again with it"
-        case "step-indeterminate": "a step\(name) has begun and has no result; resolve or repeat that step"
-        case "undone":
-            "its handler has undone its steps after a cancelled wait\(name); only repeating that wait runs it"
+        case "step-indeterminate": "a step\(name) has begun and has no result"
+        case "undone": "its handler has undone its steps after a cancelled wait\(name)"
+        case "handled":
+            "its handler has caught the failure of a step\(name), run other steps, and failed with that error"
         case "decided": "a person has cancelled it"
         case "dropped": "a person has dropped it, or resolved it as discarded"
         case "indeterminate": "it may have taken effect; resolve it, or retry it by name"
@@ -34,6 +35,25 @@ package struct RetryAdvice: Sendable {
         case "not-needed": "it runs only on failure"
         default: "its state is \(reason)"
         }
+    }
+
+    /// How to override a reason, as a sentence. It has no command to paste, because that could repeat work.
+    package static func remedy(_ reason: String, other: String?) -> String? {
+        func option(_ what: String) -> String {
+            guard let other else { return "--repeat and the name of that \(what)" }
+            return "\(shell: "--repeat \(other)")"
+        }
+        let way: String
+        switch reason {
+        case "decided", "dropped", "may-have-run": way = "retry it by name"
+        case "compensated": way = "retry its run with \(option("job")), or retry it by name"
+        case "caught": way = "retry the caller with --repeat and the name of the step"
+        case "undone": way = "retry it with \(option("wait")), and also name the steps that it has undone"
+        case "handled": way = "retry it with \(option("step")), and also name the steps that it has undone"
+        case "step-indeterminate": way = "retry it with \(option("step")), if that step had no effect"
+        default: return nil
+        }
+        return "To run it all the same, \(way)."
     }
 
     /// Empty if there is nothing to say. It ends with a period, unless it ends with a command.
@@ -49,11 +69,24 @@ package struct RetryAdvice: Sendable {
             return namesCommands
                 ? "fix the cause, then: \(shell: "gaia run retry \(run.name)")" : "Fix the cause, and retry the run."
         }
-        var next = ""
+        let start = "A retry of its run or of a filter leaves \(it) alone"
+        var next = Self.remedy(reason, other: stopped.other) ?? ""
         switch (reason, stopped.other) {
         case ("decided", _), ("dropped", _):
             let plan = try await store.retryPlan(job)
-            if plan.runsJobs, !plan.repeatsEffects { next = "To run \(it) anyway: \(retry)" }
+            // The decision can hide a reason that also stops a retry by name.
+            if !plan.runsJobs, let line = plan.first(where: { !$0.isStep }), let hidden = line.reason {
+                let remedy = Self.remedy(hidden, other: line.other) ?? ""
+                return JobExplainer.joined([
+                    "A retry leaves \(it) alone, because \(Self.cause(hidden, other: line.other)).", remedy,
+                ])
+            }
+            if !namesCommands {
+                next = "To run \(it) anyway, retry it on its own page."
+            } else if !plan.repeatsEffects {
+                next = "To run \(it) anyway: \(retry)"
+            }
+            if reason == "decided" { return "\(start), because that was a decision. \(next)" }
         case ("run-cancelled", let name?):
             if let busy = try await busyJob(ofRun: name) {
                 return "Its run is cancelled. You can retry the run when \(busy) has ended."
@@ -61,13 +94,11 @@ package struct RetryAdvice: Sendable {
             return JobExplainer.joined([
                 "Its run is cancelled.", command("To retry the run: \(shell: "gaia run retry \(name)")"),
             ])
-        case ("upstream", let other?), ("child", let other?): next = "See: \(shell: "gaia job explain \(other)")"
+        case ("upstream", let other?), ("child", let other?):
+            next = command("See: \(shell: "gaia job explain \(other)")")
         default: break
         }
-        let cause = Self.cause(reason, other: stopped.other)
-        return JobExplainer.joined([
-            "\(it.prefix(1).uppercased())\(it.dropFirst()) is left alone, because \(cause).", command(next),
-        ])
+        return JobExplainer.joined(["\(start), because \(Self.cause(reason, other: stopped.other)).", next])
     }
 
     private func busyJob(ofRun name: String) async throws -> String? {

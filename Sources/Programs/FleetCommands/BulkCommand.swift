@@ -80,7 +80,8 @@ struct BulkCommand: AsyncParsableCommand {
                 try BulkCommand.print(action, asJSON: json)
                 guard action.jobs == 0 else { return }
                 let other = action.verb == .cancel ? ", or use gaia bulk add drop or retry for discarded jobs" : ""
-                throw ProcessFailure(.notFound, "there is no job to \(verb); change the filter\(other)")
+                let advice = action.leavesDecisions ? "retry each match by name" : "change the filter\(other)"
+                throw ProcessFailure(.notFound, "there is no job to \(verb); \(advice)")
             }
         }
     }
@@ -177,6 +178,7 @@ extension FleetConfiguration {
     /// Starts an action and waits for its success. It goes on if this process ends.
     func complete(_ counted: BulkView, patience: Duration) async throws -> BulkView {
         let action = try await follow(perform(StartBulkAction(counted.id)), while: .running, patience: patience)
+        if action.state != .done || action.failedJob != nil { Terminal.error("\(action.progress)") }
         try action.requireSuccess()
         if !action.leftAlone.isEmpty {
             Terminal.error("gaia: some jobs were left alone; see: \(shell: "gaia bulk show \(action.id)")")
@@ -190,7 +192,9 @@ extension FleetConfiguration {
         var (action, since) = (action, ContinuousClock.now)
         defer { Progress.shared.clear() }
         while action.state == state, patience.map({ ContinuousClock.now < since + $0 }) ?? true {
-            Progress.shared.show("\(state == .counting ? action.reading ?? action.title : action.progress)")
+            if state == .counting || action.changed > 0 {
+                Progress.shared.show("\(state == .counting ? action.reading ?? action.title : action.progress)")
+            }
             try await Task.sleep(for: .milliseconds(500))
             let next = try await perform(ShowBulkAction(action.id))
             if next.changedAt != action.changedAt { since = .now }

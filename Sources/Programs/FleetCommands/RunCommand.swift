@@ -80,13 +80,10 @@ struct RunCommand: AsyncParsableCommand {
             var lines: [PrintableText] = ["\(run.name)"]
             lines += facts.compactMap { name, value in value.map { Terminal.field(name, $0, width: 11) } }
             if !answer.failures.isEmpty { lines.append("  Failures") }
-            for (index, failure) in answer.failures.enumerated() {
+            for failure in answer.failures {
                 let error = [failure.code, failure.message].compactMap(\.self).joined(separator: ": ")
                 lines.append("    \(failure.job)  \(failure.state)  \(error)")
-                // Jobs in a row can share a remedy.
-                if answer.failures.dropFirst(index + 1).first?.remedy != failure.remedy {
-                    lines.append("      → \(failure.remedy)")
-                }
+                if !failure.remedy.isEmpty { lines.append("      → \(failure.remedy)") }
             }
             if answer.furtherFailures > 0 { lines.append("    and \(Format.count(answer.furtherFailures)) more") }
             if !answer.tree.isEmpty { lines.append("  Jobs") }
@@ -137,7 +134,8 @@ struct RunCommand: AsyncParsableCommand {
         @Option(
             name: .customLong("repeat"),
             help: ArgumentHelp(
-                "A clean-up job that runs again, as SUBSYSTEM/KEY. You can name several.", valueName: "job"))
+                "An ended job that runs again with new idempotency keys, as SUBSYSTEM/KEY. It cannot be a called child or have a group. You can name several.",
+                valueName: "job"))
         var jobs: [String] = []
         @OptionGroup var consent: RetryConsent
         @Flag(name: .long, help: "Print JSON.")

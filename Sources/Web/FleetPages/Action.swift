@@ -89,11 +89,12 @@ extension PageContext {
 
     /// The same form again, with the question. The script shows it in a dialog.
     private func confirmation(_ verb: String, _ target: String, _ question: String, back: String) -> WebPage {
-        WebPage(
+        let lines: [String] = question.split(separator: "\n").map { String($0) }
+        return WebPage(
             title: "Confirm",
             content: """
                 <form class='prompt' method='post' action='/action'>\(HTML.hidden(fields))\(HTML.hidden(["confirmed": "yes"]))
-                <h1>\(target, max: 500)</h1><p>\(question)</p><div class='controls'>
+                <h1>\(target, max: 500)</h1>\(for: lines, { "<p>\($0)</p>" })<div class='controls'>
                 <a class='button' href='\(back)' data-close>Go back</a><button class='primary'>Yes, \(verb)</button></div></form>
                 """)
     }

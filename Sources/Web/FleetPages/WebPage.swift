@@ -91,10 +91,12 @@ package struct PageError: Error {
 
     var page: WebPage {
         let title = status == 404 ? "Not found" : status == 503 ? "No answer" : "That did not work"
+        let lines: [String] = text.split(separator: "\n", maxSplits: 12).map { String($0) }
+        let rest: HTML = "\(for: lines.dropFirst(), { " <br>\($0, max: 1_000)" })"
         return WebPage(
             title: title,
             content: """
-                <div class='prompt'><h1>\(title)</h1><p role='alert'>\(text, max: 2_000)</p>
+                <div class='prompt'><h1>\(title)</h1><p role='alert'>\(lines.first ?? "", max: 2_000)\(rest)</p>
                 <div class='controls'><a class='button' href='/' data-close>Close</a></div></div>
                 """)
     }

@@ -50,7 +50,8 @@ struct RetentionTests {
             _ = try await ledger.complete("a", ledger.own("a", by: worker), .discard(failure))
             _ = try await ledger.complete("b", ledger.own("b", by: worker), .succeed(output: "1"))
             let short = Retention(succeededHours: 1, discardedHours: 1)
-            let age = "update gaia.job set created_at = now() - interval '1 day', finished_at = now() - interval '1 day'"
+            let age =
+                "update gaia.job set created_at = now() - interval '1 day', finished_at = now() - interval '1 day'"
             try await ledger.pool.script("update gaia.job set run = 'r'; \(age) where key = 'a'")
             #expect(try await ledger.store.retainAll(short, term: term) == 0)
             #expect(try await ledger.lines("select key from gaia.job where outlived") == ["a"])

@@ -43,7 +43,9 @@ struct AttemptStepsTests {
             undoReason: String? = nil,
             middleware: [any JobMiddleware] = [], _ handler: @escaping @Sendable (JobContext) async throws -> Int
         ) async throws -> String {
-            let steps = AttemptSteps(self, hasSteps: hasSteps || !finished.isEmpty) { isStopping }
+            let steps = AttemptSteps(self, hasSteps: hasSteps || !finished.isEmpty, isUndoing: undoReason != nil) {
+                isStopping
+            }
             let context = JobContext(
                 type: Ship.type, key: "k", attempt: 1, token: 7, subject: nil, traceparent: nil, steps: steps)
             let definition = JobDefinition(Ship.self) { (_: Ship, context: JobContext) async throws -> Int in
@@ -263,6 +265,51 @@ struct AttemptStepsTests {
             return try await context.step("refund") { 1 }
         }
         #expect(outcome == "cancelled" && script.log.value.last == "record refund")
+    }
+
+    @Test(
+        "A cancelled branch gets the job's cancellation and undoes its steps, and its failure or its call wins",
+        arguments: [("step", "cancelled"), ("failure", "transient Broken"), ("call", "suspended")])
+    func parallelUndo(last: String, expected: String) async throws {
+        let script = Script(finished: [
+            "book": (.step, .succeeded(output: "1")), "a": (.signal, .cancelled(reason: "stop")),
+            "b": (.signal, .cancelled(reason: "stop")),
+        ])
+        let outcome = try await script.run(undoReason: "stop") { context in
+            try await withThrowingTaskGroup(of: Int.self) { group in
+                group.addTask { try await context.signal("a", as: Int.self) }
+                group.addTask {
+                    while !Task.isCancelled { await Task.yield() }
+                    _ = try await context.step("book") { 1 }
+                    do { return try await context.signal("b", as: Int.self) } catch let error as JobCancellation {
+                        try await context.step("prepare", isRepeatable: false) { try Task.checkCancellation() }
+                        try await context.step("unbook") { try Task.checkCancellation() }
+                        if last == "failure" { _ = try await context.step("last") { () -> Int in throw Broken() } }
+                        if last == "call" { try await context.call("last", Ship()) }
+                        throw error
+                    }
+                }
+                for try await _ in group {}
+            }
+            return 1
+        }
+        #expect(outcome == expected)
+        #expect(script.log.value.contains("record unbook"))
+    }
+
+    @Test("The error of a wait is caught when its own task goes on, and not when a sibling does")
+    func caughtWait() async throws {
+        let script = Script(finished: ["a": (.signal, .timedOut), "b": (.signal, .timedOut)])
+        let outcome = try await script.run { context in
+            _ = try? await context.signal("a", as: Int.self)
+            _ = try? await context.signal("b", as: Int.self)
+            async let sibling = context.step("sibling") { 1 }
+            _ = try await sibling
+            _ = try await context.step("next") { 1 }
+            return try await context.signal("a", as: Int.self)
+        }
+        #expect(outcome == "permanent step.repeated")
+        #expect(script.log.value == ["read", "record sibling", "fail b", "record next"])
     }
 
     @Test("A wait lets the steps beside it end, and all concurrent waits are registered")

@@ -60,7 +60,7 @@ private struct Child: Decodable {
     }
 }
 
-private struct OwnError: Error {}
+private struct OwnError: Error { var message = "" }
 
 /// One attempt, with its own connection to the test.
 private final class Puppet: Sendable {
@@ -133,8 +133,9 @@ private final class Puppet: Sendable {
 
     private func end(_ order: Order) throws {
         guard order.verb == "fail" else { return }
-        if order.kind == "own" { throw OwnError() }
-        throw JobFailure(order.kind == "permanent" ? .permanent : .transient, code: "puppet", message: "as ordered")
+        let message = order.name ?? "as ordered"
+        if order.kind == "own" { throw OwnError(message: message) }
+        throw JobFailure(order.kind == "permanent" ? .permanent : .transient, code: "puppet", message: message)
     }
 
     private func obey(_ order: Order) async throws {

@@ -214,14 +214,14 @@ def test_a_handler_continues_the_trace_of_the_sender(rig: Rig) -> None:
 def test_a_job_in_a_psycopg_transaction_exists_only_after_the_commit(rig: Rig) -> None:
     rig.worker()
     second = timedelta(seconds=1)
-    options: dict[str, Any] = {"subject": "acme", "run": "r", "priority": 3, "group": "g", "group_failure": "skip", "attempts": 4}
+    options: dict[str, Any] = {"subject": "acme", "priority": 3, "group": "g", "group_failure": "skip", "attempts": 4}
     options |= {"deadline": second * 600, "backoff": "fixed 1s", "debounce": second / 10, "debounce_max": second}
     options |= {"expires_in": second * 3600}
     with psycopg.connect(rig.servers.database_url) as connection:
         dropped = rig.send("echo", key="dropped", transaction=connection)
         connection.rollback()
         kept = rig.send("echo", {"n": 1}, key="kept", transaction=connection, **options)
-        last = rig.send("echo", key="last", transaction=connection, after=[kept.id], delay=second / 10)
+        last = rig.send("echo", key="last", transaction=connection, after=[kept.id], delay=second / 10, run="r")
         unreadable = rig.send("order", {"id": "seventeen"}, transaction=connection)
         past = datetime(2020, 1, 1, tzinfo=UTC)
         late = [

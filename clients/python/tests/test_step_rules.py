@@ -154,6 +154,56 @@ def test_a_cancelled_wait_lets_the_handler_undo_its_steps() -> None:
     assert keys == ["shop/k~2/refund", "shop/k~2/label~3"]
 
 
+@pytest.mark.parametrize("together", [in_group, asyncio.gather])
+@pytest.mark.parametrize(("last", "expected"), [("step", "cancelled"), ("failure", "declined"), ("call", "suspend")])
+def test_each_branch_undoes_its_steps_and_its_failure_or_its_call_wins(together: Any, last: str, expected: str) -> None:
+    written: list[str] = []
+
+    def request(body: dict[str, Any]) -> Any:
+        written.append(body["name"])
+        return {"state": {"start": "started", "call": "waiting"}.get(body["action"], "succeeded")}
+
+    async def slow(job: Job) -> None:
+        for number in range(20):
+            await job.step(f"book-{number}", list)
+        try:
+            await job.signal("b")
+        except Cancelled:
+            await job.step("prepare", asyncio.sleep, 0, repeatable=False)
+            await job.step("unbook", asyncio.sleep, 0)
+            if last == "failure":
+                raise DECLINED from None
+            if last == "call":
+                await job.call("last", Fleet().type("shop.child.v1"), {})
+            raise
+
+    async def handler(job: Job) -> None:
+        await together(job.signal("a"), slow(job))
+
+    steps: dict[str, Any] = {f"book-{number}": {"kind": "step", "state": "succeeded", "output": []} for number in range(20)}
+    steps |= {name: {"kind": "signal", "state": "cancelled", "error": {"message": "stop"}} for name in "ab"}
+    outcome = attempt(handler, request, steps=steps)
+    assert (outcome.members.get("code", outcome.verb), written[:3]) == (expected, ["prepare", "prepare", "unbook"])
+
+
+def test_the_error_of_a_wait_is_caught_when_its_own_task_goes_on_and_not_when_a_sibling_does() -> None:
+    written: list[str] = []
+
+    def request(body: dict[str, Any]) -> Any:
+        written.append(f"{body['action']} {body['name']}")
+        return {"state": "succeeded" if body["action"] == "record" else "timed-out", "output": 0}
+
+    async def handler(job: Job) -> None:
+        with suppress(StepError):
+            await job.signal("a")
+        await asyncio.create_task(job.step("sibling", int))
+        await job.step("next", int)
+        await job.signal("a")
+
+    assert attempt(handler, request).members["code"] == "step.repeated"
+    assert written == ["signal a", "record sibling", "fail a", "record next"]
+
+
 async def limited(wait: Awaitable[Any]) -> Any:
     async with asyncio.timeout(60):
         return await wait

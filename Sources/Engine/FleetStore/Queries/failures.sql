@@ -212,8 +212,12 @@ select case when $5::int8 <> (select token from gaia.job where subsystem = $1 an
 -- name: retryPlan
 -- What the retry of a job or of a run would do, with one row for each action and reason.
 -- $1 subsystem, $2 key and $3 a new payload, or nulls; $4 a run or null; $5 what to repeat
-select action, reason, step is not null as is_step, count(*) as count, (array_agg(coalesce(step, job)))[1:3] as examples,
-    min(other) as other
+select action, reason, step is not null as is_step, count(*) as count, min(other) as other,
+    (array_agg(
+        case when job = $1::text || '/' || $2::text then coalesce(step, job) else concat_ws(' of ', step, job) end
+        order by job <> $1::text || '/' || $2::text, job, case when step is not null then (
+            select s.number from gaia.step s
+            where s.subsystem = split_part(job, '/', 1) and s.key = substr(job, strpos(job, '/') + 1) and s.name = step) end))[1:3] as examples
 from (
     select * from gaia.retry_plan($1::text, $2::text, $3::text, $5::text[]) where $4::text is null
     union all

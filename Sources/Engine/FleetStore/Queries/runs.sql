@@ -99,7 +99,7 @@ with due as materialized (
 select s.cancelled from due, gaia.sweep_run(request, false) s;
 
 -- name: retryRun
--- $1 run, $2 the clean-up jobs to repeat
+-- $1 run, $2 the jobs to repeat
 select * from gaia.retry_run($1, $2::text[]);
 
 -- name: busyJobOfRun

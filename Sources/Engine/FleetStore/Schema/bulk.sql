@@ -101,8 +101,14 @@ begin
         array(select unnest(a.types) union select type from taken order by 1),
         gaia.add_counts(a.states, (select jsonb_object_agg(state, n) from (select state, count(*) n from taken group by 1) s)),
         gaia.add_counts(a.left_alone, (
-            select jsonb_object_agg(objection, n) from (select objection, count(*) n from matched where objection is not null group by 1) s))
-    into a.jobs, a.is_cut, a.longer_subjects, a.types, a.states, a.left_alone;
+            select jsonb_object_agg(objection, n) from (select objection, count(*) n from matched where objection is not null group by 1) s)),
+        a.examples || (
+            select coalesce(jsonb_object_agg(
+                objection, jsonb_path_query_array(coalesce(a.examples -> objection, '[]') || names, '$[0 to 4]')), '{}')
+            from (
+                select objection, jsonb_agg(subsystem || '/' || key order by subsystem, key) as names from matched
+                where objection is not null and a.verb = 'retry' group by 1) s)
+    into a.jobs, a.is_cut, a.longer_subjects, a.types, a.states, a.left_alone, a.examples;
     if next_cursor is null or a.is_cut then
         a.state := 'ready';
         if a.verb <> 'retry' and a.jobs <= followed_max then
@@ -116,7 +122,7 @@ begin
     end if;
     update gaia.bulk_action
     set (state, filter, jobs, is_cut, types, states, left_alone) = (a.state, a.filter, a.jobs, a.is_cut, a.types, a.states, a.left_alone),
-        longer_subjects = a.longer_subjects, downstream = a.downstream,
+        longer_subjects = a.longer_subjects, downstream = a.downstream, examples = a.examples,
         search_cursor = case a.state when 'counting' then next_cursor else '' end, changed_at = now()
     where id = a.id;
 end $$;

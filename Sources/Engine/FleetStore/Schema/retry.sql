@@ -7,16 +7,26 @@
 create or replace function gaia.revision_suffix(revisions jsonb, name text) returns text
 language sql immutable as $$ select coalesce('~' || (revisions ->> name), '') $$;
 
--- Gives these names a revision that the job has not used yet.
+-- Gives these names a new revision. It is random, so that the new key is not that of another job, such as 'order~2'.
 create or replace function gaia.with_revision(revisions jsonb, names text[]) returns jsonb
-language sql immutable as $$
-    select coalesce(revisions, '{}') || coalesce(jsonb_object_agg(name, number), '{}')
-    from unnest(names) name, (select coalesce(max(value::integer), 1) + 1 as number from jsonb_each_text(revisions)) next
+language sql as $$
+    select coalesce(revisions, '{}') || coalesce(jsonb_object_agg(name, 100000000 + floor(random() * 900000000)::integer), '{}')
+    from unnest(names) name
 $$;
 
 -- Whether a step has failed, and the handler went on to another step. That is a decision, so the failure stands.
 create or replace function gaia.is_caught(s gaia.step, steps integer) returns boolean
 language sql immutable as $$ select coalesce(s.steps_before < steps, false) $$;
+
+-- Whether the handler has caught the failure of this step, has run other steps such as a refund, and has then failed with the same error.
+create or replace function gaia.is_thrown_again(j gaia.job, s gaia.step) returns boolean
+language sql stable as $$
+    select j.state = 'discarded' and gaia.is_caught(s, j.steps) and coalesce(case
+        when s.kind = 'step' then error ->> 'code' in (s.output::json ->> 'code', 'step.failed')
+            and strpos(error ->> 'message', s.output::json ->> 'message') > 0
+        else error ->> 'code' in ('call.failed', 'signal.timed-out') and strpos(error ->> 'message', '''' || s.name || '''') > 0 end, false)
+    from (select j.errors -> -1) last (error)
+$$;
 
 -- Whether a person has given a job up: cancelled it, dropped it, or resolved it as discarded.
 create or replace function gaia.is_given_up(j gaia.job) returns boolean
@@ -82,6 +92,10 @@ begin
         return;
     end if;
     for one in select * from gaia.step where key = j.key and subsystem = j.subsystem and state <> 'succeeded' order by number loop
+        if not is_named and gaia.is_thrown_again(j, one) then
+            select 'handled', one.name into reason, other;
+            return;
+        end if;
         if one.name <> all (repeat) then
             reason := case
                 when one.state = 'started' then 'step-indeterminate'
@@ -129,8 +143,30 @@ language sql stable as $$
     select subsystem || '/' || key, min(other) from earlier where not is_first group by 1
 $$;
 
+-- The cancelled or dropped jobs that a job needs, as SUBSYSTEM/KEY. It would be cancelled again, unless they run again too.
+create or replace function gaia.lost_upstreams(the_subsystem text, the_key text) returns setof text
+language sql stable as $$
+    select upstream_subsystem || '/' || upstream_key from gaia.dependency d
+    where subsystem = the_subsystem and key = the_key and not always and not is_call and state <> 'met' and (
+        select (u.state = 'cancelled' or gaia.is_given_up(u)) and (d.plan_token <= u.waited_token) is not true
+        from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key)
+    offset 0
+$$;
+
+-- gaia.own_objection for a job that a retry begins with. It also objects if nobody needs the job.
+create or replace function gaia.first_objection(j gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
+language plpgsql stable as $$
+begin
+    select * into reason, other from gaia.own_objection(j, is_named, repeat, lifted_run);
+    if reason is null and gaia.is_not_needed(j.state, j.errors) then
+        reason := 'not-needed';
+    elsif reason is null and j.is_child and not is_named and not gaia.is_wanted(j, true) then
+        select 'caught', j.producer into reason, other;
+    end if;
+end $$;
+
 -- Decides about these jobs, and about those that were cancelled only because of them. A job without a reason runs again. `repeat` has
--- steps of a named job, or else clean-up jobs. The other arguments are those of gaia.own_objection.
+-- steps of a named job, or else jobs. The other arguments are those of gaia.own_objection.
 create or replace function gaia.judge_retry(subsystems text[], keys text[], is_named boolean, repeat text[], lifted_run text)
 returns table (subsystem text, key text, reason text, other text)
 language plpgsql stable set enable_seqscan = off set jit = off as $$
@@ -138,14 +174,9 @@ language plpgsql stable set enable_seqscan = off set jit = off as $$
 begin
     return query
     with recursive reached (subsystem, key, reason, other) as (
-        select n.subsystem, n.key, v.reason, case v.reason when 'caught' then v.producer else v.other end
+        select n.subsystem, n.key, case when is_named or n.subsystem || '/' || n.key <> all (repeat) then v.reason end, v.other
         from unnest(subsystems, keys) n (subsystem, key), lateral (
-            select o.other, j.producer, case
-                when not is_named and n.subsystem || '/' || n.key = any (repeat) then null
-                when o.reason is not null then o.reason
-                when gaia.is_not_needed(j.state, j.errors) then 'not-needed'
-                when j.is_child and not is_named and not gaia.is_wanted(j, true) then 'caught' end as reason
-            from gaia.job j, gaia.own_objection(j, is_named, repeat, lifted_run) o
+            select o.* from gaia.job j, gaia.first_objection(j, is_named, repeat, lifted_run) o
             where j.subsystem = n.subsystem and j.key = n.key offset 0) v
         union
         select d.subsystem, d.key, v.reason, v.other
@@ -165,14 +196,7 @@ begin
             using (job)
         order by job, r.reason nulls first
     ), needs as materialized (
-        -- A job that needs a cancelled or dropped job would be cancelled again, unless that job runs again too.
-        select n.job, d.upstream from judged n, lateral (
-            select upstream_subsystem || '/' || upstream_key as upstream from gaia.dependency d
-            where subsystem = n.subsystem and key = n.key and not always and not is_call and state <> 'met' and (
-                select (u.state = 'cancelled' or gaia.is_given_up(u)) and (d.plan_token <= u.waited_token) is not true
-                from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key)
-            offset 0) d
-        where n.reason is null
+        select n.job, upstream from judged n, gaia.lost_upstreams(n.subsystem, n.key) upstream where n.reason is null
     ), stuck (job, upstream) as (
         select * from needs where upstream not in (select job from judged where reason is null)
         union
@@ -182,16 +206,17 @@ begin
     from judged n left join (select job, min(upstream) as upstream from stuck group by job) s using (job);
 end $$;
 
--- Why a retry leaves this job alone. The reason is null if the job would run again.
+-- What gaia.judge_retry says about this job alone. The reason is null if the job would run again.
 create or replace function gaia.retry_objection(j gaia.job, is_named boolean, out reason text, out other text)
 language plpgsql stable as $$
 begin
-    select * into reason, other from gaia.own_objection(j, is_named, '{}', null);
-    -- Most jobs have no relatives.
-    if reason is null and (j.is_child or exists (select from gaia.dependency d where d.subsystem = j.subsystem and d.key = j.key)
-        or exists (select from gaia.dependency where upstream_subsystem || '/' || upstream_key = j.subsystem || '/' || j.key)) then
-        select v.reason, v.other into reason, other from gaia.judge_retry(array[j.subsystem], array[j.key], is_named, '{}', null) v
-        where v.subsystem = j.subsystem and v.key = j.key;
+    select * into reason, other from gaia.first_objection(j, is_named, '{}', null);
+    if reason is null then
+        select 'upstream', min(upstream) into reason, other from gaia.lost_upstreams(j.subsystem, j.key) upstream having count(*) > 0;
+    end if;
+    if reason is null and not is_named then
+        select 'compensated', c.other into reason, other from gaia.compensated(array[j.subsystem || '/' || j.key], '{}') c
+        where c.job = j.subsystem || '/' || j.key;
     end if;
 end $$;
 
@@ -358,6 +383,10 @@ begin
     into flaw
     from unnest(repeat) n (name)
     left join lateral (select * from gaia.step where key = j.key and subsystem = j.subsystem and name = n.name offset 0) s on true;
+    if flaw is null and j.is_undoing and j.state <> 'cancelled' and exists (
+        select from gaia.step where key = j.key and subsystem = j.subsystem and name = any (repeat) and state = 'cancelled') then
+        flaw := 'the job has failed while it undid its steps; let it finish that with a retry, and then repeat its wait';
+    end if;
     if flaw is not null and j.state in ('discarded', 'cancelled', 'indeterminate') then
         raise exception '%', flaw using errcode = 'invalid_parameter_value';
     end if;
@@ -399,6 +428,8 @@ declare
     child gaia.job;
 begin
     for one in select * from gaia.step where j.steps > 0 and key = j.key and subsystem = j.subsystem order by number loop
+        -- The job goes on undoing its steps.
+        continue when one.state = 'cancelled' and j.state <> 'cancelled' and one.name <> all (repeat);
         select * into child from gaia.job where subsystem = one.child_subsystem and key = one.child_key;
         line.job := j.subsystem || '/' || j.key;
         line.step := one.name;
@@ -443,7 +474,12 @@ begin
                 select 'compensated', other into line.reason, line.other from gaia.compensated(array[line.job], '{}') where job = line.job;
             end if;
             line.action := case when line.reason is null then 'run' else 'repeat' end;
-            line.reason := coalesce(line.reason, case when gaia.is_given_up(j) then (gaia.retry_objection(j, false)).reason end);
+            if line.reason is null and j.is_undoing and j.state <> 'cancelled' then
+                line.reason := 'undoing';
+            elsif line.reason is null then
+                select * into line.reason, line.other from gaia.retry_objection(j, false) o
+                where o.reason in ('decided', 'dropped') or o.reason = 'handled' and o.other <> all (repeat);
+            end if;
         end if;
         return next line;
         if one.is_named and one.reason is null then
@@ -452,7 +488,7 @@ begin
     end loop;
 end $$;
 
--- The jobs of a run that a retry decides about, the oldest first. Raises an error unless `repeat` names clean-up jobs that have ended.
+-- The jobs of a run that a retry decides about, the oldest first. Raises an error unless it can repeat the jobs in `repeat`.
 create or replace function gaia.stopped_in_run(the_run text, repeat text[], out subsystems text[], out keys text[])
 language plpgsql stable as $$
 declare
@@ -462,12 +498,12 @@ begin
     select job into wrong from unnest(repeat) job
     where not exists (
         select from gaia.job
-        where subsystem = split_part(job, '/', 1) and key = substr(job, strpos(job, '/') + 1) and run || '' = the_run and is_cleanup
+        where subsystem = split_part(job, '/', 1) and key = substr(job, strpos(job, '/') + 1) and run || '' = the_run and group_name is null
           and not (is_child or erased or details_removed) and state in ('succeeded', 'discarded', 'cancelled')
         offset 0);
     if found then
-        raise exception 'cannot repeat ''%''; name a clean-up job of this run, as SUBSYSTEM/KEY, that has ended and still has its payload',
-            left(wrong, 250) using errcode = 'invalid_parameter_value';
+        raise exception 'cannot repeat ''%''; name a job of this run as SUBSYSTEM/KEY. It must have ended, still have its payload, '
+            'have no group, and not be a called child', left(wrong, 250) using errcode = 'invalid_parameter_value';
     end if;
     select array_agg(subsystem), array_agg(key) into subsystems, keys
     from (
@@ -512,7 +548,10 @@ begin
             lateral (select j as whole from gaia.job j where subsystem = v.subsystem and key = v.key offset 0) j
     )
     select job, null::text, case when reason is not null then 'leave' when is_repeated then 'repeat' else 'run' end,
-        coalesce(reason, case when is_repeated then (whole).state end), other
+        coalesce(reason, case
+            when not is_repeated then case when (whole).is_undoing and (whole).state <> 'cancelled' then 'undoing' end
+            when gaia.is_not_needed((whole).state, (whole).errors) then 'not-needed'
+            when (whole).is_cleanup and gaia.has_begun(whole) then 'clean-up' else (whole).state end), other
     from judged
     union
     select l.* from judged n, gaia.step_lines(n.whole, '{}') l
@@ -523,7 +562,7 @@ begin
 end $$;
 
 -- Ends the cancellation of a run, and runs its discarded and cancelled jobs again, in the caller's transaction. It leaves decisions alone.
--- The clean-up jobs in `repeat` wait and run again, although they have ended.
+-- The jobs in `repeat` run again with all their steps and with new idempotency keys, even if they have succeeded.
 --   select * from gaia.retry_run('import-may', repeat => '{shop/import-may/tidy}');
 -- `outcome` is 'retried'; 'unknown'; or 'busy' if nothing was changed, because `busy_job` must end first.
 -- This can take the lock of a backlog, so commit at once.
@@ -544,7 +583,8 @@ begin
     end if;
     perform from gaia.job j
     where run = the_run
-      and (state in ('discarded', 'cancelled') or is_cleanup and not gaia.has_begun(j) or subsystem || '/' || key = any (repeat))
+      and (state in ('discarded', 'cancelled') or subsystem || '/' || key = any (repeat)
+           or finished_at is null and not gaia.has_begun(j) and (is_cleanup or repeat <> '{}'))
     order by subsystem, key
     for no key update;
     stopped := gaia.stopped_in_run(the_run, repeat);
@@ -561,9 +601,10 @@ begin
         select c.ctid from gaia.job j, lateral (select ctid, * from gaia.cancellation where subsystem = j.subsystem and key = j.key offset 0) c
         where was_cancelled and j.run = the_run and not c.is_decision and not j.is_undoing));
     retried := gaia.run_again(stopped.subsystems, stopped.keys, false, repeat, 'run again with its run');
-    -- Clean-up jobs that have not started wait again too.
+    -- Jobs that have not started wait for them again.
     perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from gaia.job j
-    where retried > 0 and run = the_run and is_cleanup and not gaia.has_begun(j) and not_before is distinct from gaia.never();
+    where retried > 0 and run = the_run and finished_at is null and not gaia.has_begun(j)
+      and (repeat <> '{}' or is_cleanup and not_before is distinct from gaia.never());
 end $$;
 
 revoke execute on function gaia.reopen_steps, gaia.run_again, gaia.wait_again, gaia.retry, gaia.retry_run from public;

@@ -30,6 +30,16 @@ begin
     insert into gaia.wake (subsystem, key) values (the_subsystem, the_key);
 end $$;
 
+-- Whether a child was cancelled only because of its caller, and can run again for another one.
+create or replace function gaia.is_orphan(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return exists (
+        select from gaia.job c
+        where subsystem = the_subsystem and key = the_key and is_child and state = 'cancelled'
+          and (gaia.own_objection(c, false, '{}', null)).reason is null);
+end $$;
+
 -- Ends those waits of a locked job that are over, or only the named one. A signal goes only to a wait that the last attempt has
 -- reached, because a deploy may have removed the others.
 create or replace function gaia.end_waits(j gaia.job, only_name text default null) returns void
@@ -56,6 +66,11 @@ begin
             from gaia.job c
             where c.subsystem = one.child_subsystem and c.key = one.child_key and c.state in ('succeeded', 'discarded', 'cancelled');
             continue when not found;
+            -- It was cancelled with another caller. This one calls it again.
+            if only_name is null and j.finished_at is null and gaia.is_orphan(one.child_subsystem, one.child_key) then
+                update gaia.step set state = 'again' where key = j.key and subsystem = j.subsystem and name = one.name;
+                continue;
+            end if;
             if is_erased and one.state <> 'removed' then
                 one.output := gaia.erased_output(one.state, one.output);
             end if;
@@ -91,7 +106,11 @@ begin
         end if;
         update gaia.step
         set state = one.state, output = one.output, finished_at = now(),
-            steps_before = case when one.state in ('failed', 'timed-out') then greatest(j.steps, one.number) end
+            -- Beside other waits, a later step can belong to another branch. Then the attempt must say that it has caught the error.
+            steps_before = case when one.state in ('failed', 'timed-out') then (
+                select greatest(j.steps, one.number) where not exists (
+                    select from gaia.step o
+                    where o.key = j.key and o.subsystem = j.subsystem and o.name <> one.name and o.awaited_by = one.token)) end
         where key = j.key and subsystem = j.subsystem and name = one.name;
         bytes := bytes + coalesce(octet_length(one.output), 0);
     end loop;
@@ -358,7 +377,7 @@ begin
     select * into existing from gaia.job where subsystem = child_subsystem and key = child_key;
     -- A job that exists keeps its own group.
     child_group := case when not found then child ->> 'group'
-                        when existing.finished_at is null or is_again and existing.state <> 'succeeded' then existing.group_name end;
+                        when existing.state <> 'succeeded' then existing.group_name end;
     with recursive caller (subsystem, key, depth) as (
         select j.subsystem, j.key, 1
         union
@@ -386,12 +405,12 @@ begin
     if flaw is not null then
         return;
     end if;
-    if is_again and existing.key is not null then
+    if is_again and existing.key is not null or gaia.is_orphan(child_subsystem, child_key) then
         select * into existing from gaia.job where subsystem = child_subsystem and key = child_key for no key update;
         if (gaia.own_objection(existing, false, '{}', null)).reason is null then
             perform gaia.run_again(
                 array[child_subsystem], array[child_key], true, '{}', format('run again with its caller %s/%s', j.subsystem, j.key),
-                array[case when existing.is_child then child ->> 'payload' end]);
+                array[case when is_again and existing.is_child then child ->> 'payload' end]);
         end if;
     end if;
     if j.priority <> 0 and gaia.is_fair(child_subsystem) then
@@ -440,7 +459,7 @@ language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subs
 --   'record'   the output               how long the step took
 --   'start'    a number                                              the intent of a step that must not be repeated
 --   'forget'   the same number                                       withdraws that intent: the step has had no effect
---   'fail'     the error                                             the body threw, and the handler goes on
+--   'fail'     the error                                             the step or the wait has failed, and the handler goes on
 --   'sleep'                             how long
 --   'signal'   the name of the signal   the longest wait, or null
 --   'call'     a job document
@@ -478,6 +497,12 @@ begin
     end if;
     if j.steps > 0 then
         select * into one from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
+    end if;
+    if verb = 'fail' and one.kind <> 'step' then
+        update gaia.step set steps_before = 0
+        where key = the_key and subsystem = the_subsystem and name = the_name and state in ('failed', 'timed-out');
+        select one.state, one.output into answer, result;
+        return;
     end if;
     is_again := one.state = 'again' and verb = 'call';
     -- The handler tries a step again that has failed, or makes a call again. The new row gets the number of the old one.

@@ -159,7 +159,7 @@ create table gaia.job (
     steps integer not null default 0,
     steps_started integer not null default 0,
     step_bytes bigint not null default 0,
-    -- Retries have given these a new idempotency key: the job, named '', and steps. For example {"": 2, "label": 3}.
+    -- Retries have given these a new idempotency key: the job, named '', and steps. For example {"label": 518302941}.
     revisions jsonb,
     -- The token of the last attempt that has ended to wait in a step.
     waited_token bigint,
@@ -681,6 +681,8 @@ create table gaia.bulk_action (
     types text[] not null default '{}',
     states jsonb not null default '{}',
     left_alone jsonb not null default '{}',
+    -- For a retry: up to 5 jobs for each member of `left_alone`, as SUBSYSTEM/KEY.
+    examples jsonb not null default '{}',
     -- The jobs whose subject is longer than that of the filter, and at least how many other jobs a cancel or a drop would cancel.
     longer_subjects bigint not null default 0,
     downstream bigint not null default 0,

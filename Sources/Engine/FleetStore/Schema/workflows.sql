@@ -251,6 +251,7 @@ declare
     the_run text;
     is_from_cleanup boolean;
     is_held boolean;
+    corrected_since bigint;
     child_subsystem text;
 begin
     if next_key is not null then
@@ -260,8 +261,9 @@ begin
             return 'absent';
         end if;
     end if;
-    select j.subject, j.run, j.is_cleanup or j.is_undoing, not (fan_out.is_call or j.is_undoing)
-    into the_subject, the_run, is_from_cleanup, is_held from gaia.job j
+    select j.subject, j.run, j.is_cleanup or j.is_undoing, not (fan_out.is_call or j.is_undoing),
+        case when j.revisions ? '' then coalesce(j.waited_token, 0) end
+    into the_subject, the_run, is_from_cleanup, is_held, corrected_since from gaia.job j
     where j.subsystem = the_subsystem and j.key = the_key and j.token = the_token and j.state = 'running'
       and gaia.lock_lives(j.worker, j.epoch, null);
     if not found then
@@ -278,6 +280,18 @@ begin
         select j from jsonb_array_elements(jobs) with ordinality as e (j, number)
         order by case when j ? 'group' then number end, split_part(j ->> 'type', '.', 1), j ->> 'key'
     loop
+        child_subsystem := split_part(child ->> 'type', '.', 1);
+        if corrected_since is not null then
+            -- An operator has corrected this job's payload. A child that still waits for this job gets its new payload too.
+            update gaia.job c
+            set payload = child ->> 'payload',
+                payload_hash = case when payload_hash is not null then sha256(convert_to(child ->> 'payload', 'UTF8')) end
+            where subsystem = child_subsystem and key = child ->> 'key' and not erased and not details_removed
+              and not gaia.is_same_json(payload, child ->> 'payload') and exists (
+                  select from gaia.dependency d
+                  where (d.subsystem, d.key, upstream_subsystem, upstream_key) = (c.subsystem, c.key, the_subsystem, the_key)
+                    and plan_token > corrected_since);
+        end if;
         if gaia.enqueue_after(
             after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
             coalesce(child ->> 'subject', the_subject), coalesce((child ->> 'max_attempts')::integer, 0),
@@ -288,7 +302,6 @@ begin
             coalesce(child ->> 'run', case when not child ? 'debounce_ms' then the_run end),
             coalesce((child ->> 'expires_at')::timestamptz, now() + (child ->> 'expires_in_ms')::bigint * interval '1 millisecond')
         ) = 'scheduled' then
-            child_subsystem := split_part(child ->> 'type', '.', 1);
             update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, is_child = fan_out.is_call,
                 is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
             where subsystem = child_subsystem and key = child ->> 'key';

@@ -74,7 +74,7 @@ extension DashboardPages {
             content: """
                 <form class='prompt' method='post' action='/action'>\
                 \(HTML.hidden(["verb": "start bulk action", "id": action.id]))<h1>\(title)</h1>\(cause)
-                <p>\(for: findings, { "\($0, max: 1_500) " })</p><p class='hint'>\(action.effect)</p>
+                \(for: findings, { "<p>\($0, max: 1_500)</p>" })<p class='hint'>\(action.effect)</p>
                 \(if: canStart && action.verb == .retry, options)<div class='controls'><a class='button' href='\(back)' data-close>Go back</a>
                 \(if: canStart, "<button class='primary'>Yes, \(action.title.lowercased())</button>")\
                 \(if: isOperator && action.leftAlone["clean-up"] != nil, cleanup)</div></form>

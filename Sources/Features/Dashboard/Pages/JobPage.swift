@@ -208,7 +208,7 @@ extension DashboardPages {
         if let patch = fields["patch"] {
             payload = try SchemaForm.object(record.payload).setting(SchemaForm.object(patch))
         }
-        var question = "Run this job again from its first attempt?"
+        var question = "Retry this job?"
         if let payload {
             // A changed address could send the rest of the payload anywhere.
             if record.level < .masked {
@@ -227,9 +227,9 @@ extension DashboardPages {
     where Request.Answer == RetryPlan {
         guard fields["confirmed"] == nil else { return question }
         let plan = try await request.perform(in: operations)
-        let text = plan.sentences.joined(separator: " ")
-        if let refusal = plan.refusal { throw PageError("Nothing was done: \(refusal). \(text)", status: 409) }
-        return "\(question) \(text)"
+        let text = plan.sentences.joined(separator: "\n")
+        if let refusal = plan.refusal { throw PageError("Nothing was done: \(refusal).\n\(text)", status: 409) }
+        return "\(question)\n\(text)"
     }
 
     func resolve() throws -> Action {

@@ -89,7 +89,7 @@ extension DashboardPages {
             [
                 "<a href='\(address("/job", ["id": failure.job]))'>\(failure.job, max: 120)</a>", .state(failure.state),
                 "\(failure.code ?? "", max: 100)<small>\(content(failure.message ?? "", of: failure.type, max: 300))</small>",
-                "\(failure.remedy, max: 500)",
+                "\(failure.remedy, max: 1_000)",
             ]
         }
         return "\(table)\(if: answer.furtherFailures > 0, "<p class='hint'>And \(answer.furtherFailures) more.</p>")"
@@ -105,7 +105,7 @@ extension DashboardPages {
         let input: HTML =
             "<label>One SUBSYSTEM/KEY on each line<textarea name='repeat' rows='2' required></textarea></label>"
         let form = button("Retry and repeat", "retry run", ["run": run.name], inputs: input)
-        return "<details class='stacked'><summary>Repeat clean-up jobs</summary>\(form)</details>"
+        return "<details class='stacked'><summary>Repeat jobs that have ended</summary>\(form)</details>"
     }
 
     private func buttons(of run: RunView) -> HTML {

@@ -17,19 +17,19 @@ begin
     return (head || case s.state
         when 'succeeded' then ',"output":' || coalesce(s.output, 'null')
         when 'timed-out' then ',"error":' || json_build_object('code', 'signal.timed-out', 'message', format(
-            'the step ''%s'' got no signal ''%s'' in time; catch it, or retry the job', s.name, s.signal))::text
+            'the step ''%s'' got no signal ''%s'' in time; a handler can catch that', s.name, s.signal))::text
         when 'cancelled' then ',"error":' || json_build_object('code', 'cancelled', 'message', coalesce(s.output, '""')::json)::text
         when 'failed' then ',"error":' || json_build_object('code', 'call.failed', 'message', format(
-            'the step ''%s'' has called %s, which did not succeed; catch it, or retry the job',
+            'the step ''%s'' has called %s, which did not succeed; a handler can catch that',
             s.name, child), 'cause', s.output::json)::text
         when 'erased' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
-            'the result of the step ''%s'' was erased; retry the job and repeat the step', s.name))::text
+            'the result of the step ''%s'' was erased; repeat the step', s.name))::text
         when 'removed' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
             'the step ''%s'' has called a job whose output retention has removed; call one with another key, '
-            'then retry the job and repeat the step', s.name))::text
+            'then repeat the step', s.name))::text
         when 'too-large' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
             'the result of the step ''%s'' exceeds the limit of %s bytes for the results of a job; send or return references instead, '
-            'then retry the job and repeat the step', s.name, (gaia.step_limits()).total_bytes))::text
+            'then repeat the step', s.name, (gaia.step_limits()).total_bytes))::text
         else '' end || '}')::json;
 end $$;
 
@@ -63,7 +63,9 @@ begin
     else
         select * into one from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
     end if;
-    result := gaia.pulled_step(one);
+    -- Without the result of a wait, because nothing has checked that the principal may read a called job.
+    result := case when verb = 'fail' and one.kind <> 'step' then json_build_object('state', one.state, 'kind', one.kind)
+        else gaia.pulled_step(one) end;
 end $$;
 
 revoke execute on function gaia.write_pulled_step from public;

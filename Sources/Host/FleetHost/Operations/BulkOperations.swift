@@ -13,6 +13,8 @@ package struct BulkView: Codable, Sendable {
     package let filter: String
     package let types: [String]
     package let states, leftAlone: [String: Int]
+    /// Some of the jobs that a retry leaves alone, by the keys of ``leftAlone``.
+    package let examples: [String: [String]]
     package let isCut, pastFailures: Bool
     package let jobs, longerSubjects, downstream, changed, skipped, failures, waves, waiting: Int
     /// As `SUBSYSTEM/KEY`: one of the ``waiting`` jobs of the wave, and the latest job that failed again.
@@ -22,7 +24,7 @@ package struct BulkView: Codable, Sendable {
 
     enum CodingKeys: String, CodingKey {
         case id, actor, verb, state, filter, types, states, jobs, downstream, changed, skipped, failures, waves, waiting
-        case reading
+        case reading, examples
         case longerSubjects = "longer_subjects"
         case createdAt = "created_at"
         case changedAt = "changed_at"
@@ -44,6 +46,9 @@ package struct BulkView: Codable, Sendable {
         (longerSubjects, downstream, reading) = (action.longerSubjects, action.downstream, action.reading)
         let wave = action.state == .running ? action.wave : []
         (waiting, waitsFor) = (wave.count, wave.first)
+        // The names would show which jobs have a subject, also those of hidden types.
+        let showsNames = context.seesAllNames && (context.caller == nil || action.filter?.subject.isEmpty == true)
+        examples = showsNames && !isStored ? action.examples : [:]
         var shown = action.filter
         if shown?.subject.isEmpty == false, isStored || action.types.contains(where: context.access.hides) {
             shown?.subject = "(hidden)"
@@ -59,28 +64,45 @@ package struct BulkView: Codable, Sendable {
 
     /// What was counted, in sentences.
     package var findings: [String] {
-        func list(_ counts: [String: Int]) -> String {
-            let words = [
-                "clean-up": "for clean-up", "run-cancelled": "in a cancelled run", "decided": "cancelled by a person",
-                "caught": "whose caller has gone on", "compensated": "whose failure another job has handled",
-                "upstream": "behind a cancelled or dropped job", "child": "whose called job cannot run again",
-                "unpatchable": "whose payload or patch the database cannot read",
-            ]
-            return counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }
-                .map { "\(Format.count($0.value)) \(words[$0.key] ?? $0.key)" }.joined(separator: ", ")
+        let words = [
+            "clean-up": "for clean-up", "run-cancelled": "in a cancelled run", "decided": "cancelled by a person",
+            "caught": "whose caller has gone on", "compensated": "whose failure another job has handled",
+            "upstream": "behind a cancelled or dropped job", "child": "whose called job cannot run again",
+            "unpatchable": "whose payload or patch the database cannot read",
+            "handled": "whose handler has dealt with the failure", "undone": "whose handler has undone its steps",
+        ]
+        func list(_ counts: [String: Int], _ names: [String: [String]] = [:]) -> [String] {
+            counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.map { entry -> String in
+                let text = "\(Format.count(entry.value)) \(words[entry.key] ?? entry.key)"
+                guard let jobs = names[entry.key] else { return text }
+                return "\(text) (\(jobs.joined(separator: ", "))\(entry.value > jobs.count ? ", …" : ""))"
+            }
         }
+        let counted = list(states).joined(separator: ", ")
+        let left: [String?] = list(leftAlone, examples).map { "Left alone: \($0)." }
         let more = types.count > 5 ? " and \(types.count - 5) more" : ""
-        let lines: [String?] = [
+        let first: [String?] = [
             "Filter: \(filter).",
-            states.isEmpty ? nil : "Counted: \(list(states)), of \(types.prefix(5).joined(separator: ", "))\(more).",
+            states.isEmpty ? nil : "Counted: \(counted), of \(types.prefix(5).joined(separator: ", "))\(more).",
             longerSubjects == 0 ? nil : "This includes \(Format.jobs(longerSubjects)) with a longer subject.",
-            leftAlone.isEmpty ? nil : "Left alone: \(list(leftAlone)).",
+        ]
+        let last: [String?] = [
+            leavesDecisions ? "A retry of a filter leaves decisions alone. You can retry each such job by name." : nil,
             downstream == 0
                 ? nil : "Acting on all of them also cancels at least \(Format.jobs(downstream)) downstream.",
             reading,
             isCut ? "More jobs match than one action takes. Repeat it for the rest." : nil,
         ]
-        return lines.compactMap(\.self)
+        return (first + left + last).compactMap(\.self)
+    }
+
+    /// Whether a retry leaves jobs alone that a retry by name can run.
+    package var leavesDecisions: Bool {
+        let reasons = [
+            "decided", "dropped", "indeterminate", "may-have-run", "caught", "compensated", "handled", "undone",
+            "step-indeterminate",
+        ]
+        return verb == .retry && reasons.contains { leftAlone[$0] != nil }
     }
 
     /// What a start does, in sentences.
@@ -91,7 +113,7 @@ package struct BulkView: Codable, Sendable {
                 + "are left alone. So are indeterminate jobs, and decisions of people and handlers."
         case .cancel:
             "Waiting jobs will not run, and workers stop the running ones. Jobs that need them to succeed are cancelled too. "
-                + "Jobs that arrive later are left alone."
+                + "Jobs that arrive later are left alone. You can retry the cancelled jobs only one by one, by name."
         case .drop:
             "The jobs leave the failures, and stay in the ledger as discarded. Their groups go on, "
                 + "and jobs that need them to succeed are cancelled."
@@ -240,7 +262,10 @@ package struct StartBulkAction: ChangingOperation {
         }
         // The types are known only at the end of the count.
         if action.state == .counting { throw Problem(.conflict, "the jobs are still being counted; try again soon") }
-        if action.jobs == 0 { throw Problem(.conflict, "the action has no jobs; change its filter") }
+        if action.jobs == 0 {
+            let advice = action.leavesDecisions ? "retry each of its matches by name" : "change its filter"
+            throw Problem(.conflict, "the action has no jobs; \(advice)")
+        }
         if action.verb == .cancel { for type in action.types { try context.require(Grant("cancel", type)) } }
         if action.verb == .retry {
             try context.settings.features.require(subsystems: action.types.map { String($0.prefix { $0 != "." }) })
@@ -322,6 +347,8 @@ extension APISchema {
             "filter": "In words.", "jobs": "The jobs that it acts on.", "states": "The counted jobs by state.",
             "left_alone":
                 "The other matches: by state, by a reason of a retry's plan, or as `clean-up` or `unpatchable`.",
+            "examples":
+                "For a retry: up to 5 jobs for each member of `left_alone`. Empty without `view`, for a filter with a subject, and in the answer to a change.",
             "longer_subjects": "Counted jobs whose subject is longer than that of the filter.",
             "downstream": "At least this many other jobs are cancelled with them. Not counted for over 10,000 jobs.",
             "is_cut": "Whether more jobs match than one action takes.", "changed": "Jobs that it has acted on.",

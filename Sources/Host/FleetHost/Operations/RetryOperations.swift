@@ -50,23 +50,49 @@ extension RetryPlan.Line {
         let more = line.count > examples.count ? ", …" : ""
         let names = examples.isEmpty ? "" : " (\(examples.joined(separator: ", "))\(more))"
         let what = "\(Format.count(line.count)) \(noun)\(line.count == 1 ? "" : "s")\(names)"
-        let each = line.count == 1 ? "" : "each "
-        let cause = line.reason.map { reason -> String in
-            if line.isStep, reason == "caught" { return "the handler has gone on after its failure" }
-            return RetryAdvice.cause(reason, other: showsNames && line.count == 1 ? line.other : nil)
-        }
+        let other = showsNames && line.count == 1 ? line.other : nil
+        let (reason, each) = (line.reason ?? "", line.count == 1 ? "" : "each ")
+        let cause = RetryAdvice.cause(reason, other: other)
         let text: String
         switch line.action {
-        case .run: text = "Runs again: \(what)\(cause.map { ", although \($0)" } ?? "")."
+        case .run where line.isStep:
+            text = "Goes on with: \(what), which \(line.count == 1 ? "has" : "have") no result yet."
+        case .run where reason == "undoing":
+            text = "Goes on undoing its steps: \(what). It was cancelled, and will end as cancelled."
+        case .run: text = "Runs again: \(what)\(reason.isEmpty ? "" : ", although \(cause)")."
         case .repeat:
-            let keys = line.isStep ? " A repeated step gets a new idempotency key." : ""
-            text = "Repeats: \(what). An effect that has happened already happens twice.\(keys)"
-        case .keep where line.reason == "clean-up":
+            let keys = line.isStep && reason != "started" ? " A repeated step gets a new idempotency key." : ""
+            text = "Repeats: \(what), \(each)with this risk: \(Self.risk(of: line, other: other)).\(keys)"
+        case .keep where reason == "clean-up":
             text = "Keeps: \(what) for clean-up. A clean-up job runs again only if you name it to repeat."
         case .keep: text = "Keeps: \(what). What has succeeded does not run again."
-        case .leave: text = "Leaves alone: \(what)\(cause.map { ", \(each)because \($0)" } ?? "")."
+        case .leave where line.isStep:
+            text = "Leaves alone: \(what), \(each)because the handler has gone on after its failure."
+        case .leave:
+            let remedy = RetryAdvice.remedy(reason, other: other).map { " \($0)" } ?? ""
+            text = "Leaves alone: \(what), \(each)because \(cause).\(remedy)"
         }
         self.init(action: line.action, reason: line.reason, of: noun, count: line.count, examples: examples, text: text)
+    }
+
+    private static func risk(of line: RetryLine, other: String?) -> String {
+        switch line.reason ?? "" {
+        case "indeterminate", "started", "may-have-run": "if it took effect, that happens twice"
+        case "compensated":
+            "\(other ?? "another job") has already handled its failure, for example with a refund, and that is not undone"
+        case "caught":
+            "its caller\(other.map { " \($0)" } ?? "") has gone on without it, and may have done the work in another way"
+        case "clean-up":
+            "it has run, and that is not undone; it waits again, and runs again with new keys if it is needed. "
+                + "If it undid other jobs, name those too"
+        case "not-needed": "it was skipped; it waits again, and runs if it is needed"
+        case "discarded" where !line.isStep, "cancelled" where !line.isStep:
+            "it starts over with new idempotency keys, and keeps none of its steps"
+        case "failed", "timed-out", "cancelled":
+            "if the handler went on after it, for example with a refund, the steps after it are kept and not undone. "
+                + "If they undid earlier steps, name those too"
+        default: "its effect happens a second time"
+        }
     }
 }
 
@@ -81,7 +107,9 @@ extension APISchema {
     ).named("RetryPlan")
     fileprivate static let confirm: APISchema = "Must be true if the plan repeats something."
     fileprivate static let repeatedJobs = APISchema.array(
-        of: .upstreamJob, "Clean-up jobs that have ended, and that wait and run again.", count: 0...repeatsMax)
+        of: .upstreamJob,
+        "Ended jobs of the run that run again with new idempotency keys. No called child, and none with a group.",
+        count: 0...repeatsMax)
 }
 
 /// The most names in `repeat`.
@@ -94,7 +122,7 @@ private func checkRepeats(_ names: [String], flaw: (String) -> String?) throws {
 
 extension OperationContext {
     /// A plan can name jobs of any type and subject.
-    fileprivate var seesAllNames: Bool { user == nil && has(.view) }
+    var seesAllNames: Bool { user == nil && has(.view) }
 }
 
 // MARK: Jobs
@@ -279,7 +307,7 @@ package struct PlanRunRetry: FleetOperation {
         } else if details.summary.cancellation != nil {
             plan.notes = ["Lifts the cancellation of the run."]
         } else if !lines.runsJobs {
-            plan.refusal = "the run has no job that can be retried"
+            plan.refusal = "the run has no job that can be retried, for the reasons in its plan"
         }
         return plan
     }

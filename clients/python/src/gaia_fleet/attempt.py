@@ -192,7 +192,7 @@ class JobLog(logging.Handler):
 
 
 def _cause(error: BaseException) -> BaseException:
-    """Picks the error that counts from those of a task group: an unsafe one, the cancellation, or else any that is not a wait."""
+    """Picks the error that counts from those of a task group: an unsafe one, any other failure, a wait, or the cancellation."""
     if not isinstance(error, BaseExceptionGroup):
         return error
     causes = map(_cause, error.exceptions)
@@ -200,7 +200,7 @@ def _cause(error: BaseException) -> BaseException:
         causes,
         key=lambda one: (
             getattr(one, "kind", "") != "unsafe",
-            not isinstance(one, Cancelled),
+            isinstance(one, Cancelled),
             isinstance(one, Suspended),
             isinstance(one, Failure | Snooze),
         ),

@@ -236,7 +236,7 @@ class Run:
         return self._request("POST", "/cancel", {"reason": reason, "all": includes_cleanup})
 
     def retry(self, *, repeat: Sequence[str] = (), confirm: bool = False) -> dict[str, Any]:
-        """`repeat` names clean-up jobs that run again, as SUBSYSTEM/KEY. That needs `confirm`."""
+        """`repeat` names ended jobs of the run that run again, as SUBSYSTEM/KEY. That needs `confirm`."""
         return self._request("POST", "/retry", {"repeat": list(repeat), "confirm": confirm})
 
     def _request(self, method: str, action: str, body: object) -> dict[str, Any]:

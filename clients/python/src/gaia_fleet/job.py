@@ -89,6 +89,7 @@ class PlainJob(_JobFacts):
         self._root: object = threading.current_thread()  # The thread or the task of the handler itself.
         self._names: dict[str, object] = {}  # The names that are used, each with its thread or task.
         self._thrown: dict[str, tuple[object, dict[str, str]]] = {}  # The errors of steps, until the handler goes on.
+        self._failed_waits: set[str] = set()  # Their errors count like those of steps, but their names stay used.
         self._rethrown: set[str] = set()  # The steps that have raised their recorded error. Their next use runs the body.
         self._started: dict[str, int] = {}  # The at-most-once steps that have no result yet, each with its use.
         self._uses = itertools.count(1)  # So that a late copy of a request cannot end a later use of the same name.
@@ -178,8 +179,8 @@ class PlainJob(_JobFacts):
         if not 0 < len(name.encode()) <= 200 or "/" in name or not name.isprintable():
             raise StepError("step.invalid", f"the step name {name!r} must be 1 to 200 bytes of printable text without a slash")
         caller = self._names[name] = _caller.get() or threading.current_thread()
-        self._record_caught(caller)
         step: dict[str, Any] | None = self._attempt.claim["steps"].get(name)
+        self._record_caught(caller, is_replay=step is not None)
         if step and step["kind"] != kind:
             raise StepError("step.invalid", f"'{name}' was a {step['kind']} in an earlier attempt; choose another name")
         if step and kind == "step" and step["state"] == "failed":
@@ -189,12 +190,14 @@ class PlainJob(_JobFacts):
             del self._names[name]
         return step
 
-    def _record_caught(self, caller: object) -> None:
+    def _record_caught(self, caller: object, is_replay: bool) -> None:
         """The caller begins a step, so it has caught the errors of its earlier steps. The handler itself counts for all."""
         for name, (thrower, error) in list(self._thrown.items()):
             is_unseen = getattr(thrower, "_log_traceback", False)  # A task has failed, and nobody has awaited it yet.
-            if caller in (thrower, self._root) and name not in self._names and not is_unseen:
-                self._write("fail", name, **error)
+            is_over = name not in self._names or name in self._failed_waits
+            if caller in (thrower, self._root) and is_over and not is_unseen:
+                if not (is_replay and name in self._failed_waits):  # Otherwise an earlier attempt has recorded it.
+                    self._write("fail", name, **error)
                 self._thrown.pop(name, None)
 
     def _write(self, action: str, name: str, **members: Any) -> dict[str, Any]:
@@ -265,6 +268,9 @@ class PlainJob(_JobFacts):
         if step["state"] == "waiting":
             self._attempt.is_suspended = True
             raise Suspended
+        if step["state"] in ("failed", "timed-out"):
+            self._failed_waits.add(name)
+            self._thrown[name] = self._names[name], {"message": step["state"]}
         return _result(name, step, kind)
 
     def _acquire(self, verb: str, members: dict[str, Any], within: timedelta, snooze: dict[str, Any]) -> Any:
@@ -313,6 +319,8 @@ class Job(_JobFacts):
         self._holders: list[asyncio.Task[Any]] = []  # The tasks that hold a lock or a permit.
         self._changed = asyncio.Event()
         self._has_returned = False
+        self._is_undoing = any(step["state"] == "cancelled" for step in attempt.claim["steps"].values())
+        self._branches: dict[asyncio.Task[Any], bool] = {}  # The tasks with steps in an undo, and whether each got Cancelled.
 
     @overload
     async def step(self, name: str, body: Callable[..., Awaitable[T]], *arguments: Any, repeatable: bool = True) -> T: ...
@@ -323,15 +331,30 @@ class Job(_JobFacts):
 
         Once a step that is not `repeatable` has begun, a cancellation of its task waits for its end.
         """
-        _caller.set(asyncio.current_task())
-        if repeatable:
+        self._note_caller()
+        if repeatable and not self._is_undoing:
             return await self._step(name, body, arguments)
+        return await self._shield(lambda is_unwanted: self._step(name, body, arguments, None if repeatable else is_unwanted))
+
+    def _note_caller(self) -> asyncio.Task[Any]:
+        task = cast(asyncio.Task[Any], asyncio.current_task())
+        _caller.set(task)
+        if self._is_undoing and not _in_step.get():
+            self._branches.setdefault(task, False)
+        return task
+
+    def _heeds_cancellation(self) -> bool:
+        """In an undo, a task group cancels the siblings of the first branch that ends. They must go on."""
+        return not self._is_undoing or self._attempt.stopped.done()
+
+    async def _shield(self, run: Callable[[Callable[[], bool]], Awaitable[Any]]) -> Any:
+        """Runs it in a task that only a stop of the attempt cancels. It can ask whether its caller still wants it."""
         is_cancelled = False
 
         async def shielded() -> tuple[Any, BaseException | None]:
             _is_shielded.set(True)
             try:
-                return await self._step(name, body, arguments, lambda: is_cancelled or has_returned()), None
+                return await run(lambda: is_cancelled or has_returned()), None
             except BaseException as error:  # Also SystemExit, which would end the loop of all handlers.
                 return None, error
 
@@ -344,7 +367,7 @@ class Job(_JobFacts):
                 try:
                     await asyncio.wait([work])
                 except asyncio.CancelledError:
-                    is_cancelled = True
+                    is_cancelled = self._heeds_cancellation()
         output, error = work.result()
         if error is not None:
             raise error
@@ -418,7 +441,7 @@ class Job(_JobFacts):
         self._plain._root = task
 
         def cancel() -> None:
-            for one in {task, *self._busy}:
+            for one in {task, *self._busy, *self._branches}:
                 one.cancel()
 
         self._attempt.stopped.add_done_callback(lambda _: loop.call_soon_threadsafe(cancel))
@@ -427,6 +450,8 @@ class Job(_JobFacts):
             result = await self._attempt.definition.handler(parameters, self), None
         except BaseException as error:  # Also SystemExit, which would end the loop of all handlers.
             result = None, error
+        if self._is_undoing:
+            result = await self._end_undo(*result)
         self._has_returned = True
         while self._busy:  # After an error, `asyncio.gather` leaves its other tasks running.
             try:
@@ -442,6 +467,20 @@ class Job(_JobFacts):
             self._threads.shutdown(wait=False)
         return result
 
+    async def _end_undo(self, output: Any, error: BaseException | None) -> tuple[Any, BaseException | None]:
+        """Waits for the branches that the handler has left behind, and adds their errors to its own."""
+        # The handler has dealt with the other tasks that have ended.
+        settled = {one for one, is_told in self._branches.items() if one.done() and not (is_told and error)} | {self._plain._root}
+        while not self._attempt.stopped.done():
+            with suppress(asyncio.CancelledError):
+                await self._until_idle()
+                if not (running := [one for one in self._branches if one not in settled and not one.done()]):
+                    break
+                await asyncio.wait(running)
+        ended = [one.exception() for one in self._branches if one not in settled and one.done() and not one.cancelled()]
+        errors = [one for one in (error, *ended, Suspended() if self._attempt.is_suspended else None) if one is not None]
+        return output, BaseExceptionGroup("the branches of an undo", errors) if errors else None
+
     @asynccontextmanager
     async def _hold(self, scope: AbstractContextManager[T]) -> AsyncIterator[T]:
         held, task = ExitStack(), cast(asyncio.Task[Any], asyncio.current_task())
@@ -453,13 +492,20 @@ class Job(_JobFacts):
             await self._in_thread(held.close)
 
     async def _wait(self, name: str, kind: Any, ask: Callable[[], dict[str, Any]]) -> Any:
-        _caller.set(asyncio.current_task())
+        task = self._note_caller()
         if name not in self._attempt.claim["steps"]:
             self._refuse_time_limit(name)
-        with self._in_progress():
-            step = await self._in_thread(ask)
+        step = await (self._shield(lambda _: self._in_thread(ask)) if self._is_undoing else self._in_thread(ask))
+        if step["state"] == "cancelled":
+            self._branches[task] = True
         if step["state"] == "waiting":  # The wait can depend on a step beside it, so that step must finish first.
-            await self._until_idle()
+            while True:
+                try:
+                    await self._until_idle()
+                    break
+                except asyncio.CancelledError:
+                    if self._heeds_cancellation():
+                        raise
             self._refuse_time_limit(name)  # The handler can set a limit after it has started this task.
         return self._plain._finish(name, step, kind)
 
