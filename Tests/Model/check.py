@@ -17,32 +17,44 @@ from typing import Any
 from hypothesis import HealthCheck, Phase, Verbosity, assume, given, seed, settings
 from rig import private_servers
 
+from examples import EXAMPLES
 from histories import Action, histories
 from lane import KINDS, Lane
 from trial import Trial
 
 NOT_MODELLED = {
-    "/v1/workers": "the Python puppet speaks this protocol",
-    "/v1/limits": "a limit only delays the start of a job",
+    "/v1/workers/{worker}/lock /v1/workers/{worker}/unlock": "a lock belongs to an attempt, and the simulation checks it",
+    "/v1/workers/{worker}/progress /v1/workers/{worker}/upstream": "they change nothing in a job's life",
+    "/v1/limits /v1/workers/{worker}/permit /v1/workers/{worker}/return-permit /v1/workers/{worker}/spend": "a limit only delays",
     "/v1/backlogs/{subsystem}/weights": "the model has a slot for every job",
-    "/v1/bulk-actions/{id}/continue": "the model follows only the first wave of a retry",
+    "/v1/bulk-actions/{id}/continue past_failures": "the model follows only the first wave of a retry",
     "/v1/forget": "an erasure ends the life of a job, and test_hidden.py checks it",
-    "PATCH /v1/schedules": "the model starts each tick by hand",
+    "paused": "the model starts each tick by hand",
+    "reason": "it is only a text for people",
+    "token": "only the dashboard sends it, to refuse an action from an old page",
 }
-"""The changes that the histories leave out, by the start of their paths."""
+"""What the histories leave out: the starts of paths, and the members of requests."""
 OTHER_FEATURES = {"live", "registry", "gateway", "memories"}
+USED_BY_PUPPET = ["", "/claim", "/complete", "/fail", "/snooze", "/suspend", "/release", "/step", "/enqueue", "/renew", "/leave"]
 
 
 def missing(lane: Lane) -> Iterator[str]:
     """The options and the operations that the fleet has, and the histories do not."""
     source = "".join(Path(__file__).with_name(name).read_text() for name in ("trial.py", "lane.py"))
-    api = lane.request("GET /openapi.json")[1]
+    api, excused = lane.request("GET /openapi.json")[1], " ".join(NOT_MODELLED).split()
     for path, methods in api["paths"].items():
+        if path.startswith(tuple(excused)) or path.removeprefix("/v1/workers").removeprefix("/{worker}") in USED_BY_PUPPET:
+            continue
         for method, about in methods.items():
+            if method == "get" or OTHER_FEATURES & set(about["tags"]):
+                continue
             route = f"{method.upper()} {path}"
-            is_excused = any(route.startswith(start) or path.startswith(start) for start in NOT_MODELLED)
-            if method != "get" and not OTHER_FEATURES & set(about["tags"]) and not is_excused and f'"{route}"' not in source:
+            body = about.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
+            members = api["components"]["schemas"].get(body.get("$ref", "").rpartition("/")[2], body).get("properties", {})
+            wanted = [member for member in members if member not in excused]
+            if f'"{route}"' not in source and (wanted or not members):
                 yield route
+            yield from (f"{member} of {route}" for member in wanted if not re.search(rf'"{member}"|\b{member}=', source))
     # The error lists all members of a job.
     refusal = lane.request("POST /v1/jobs", body={"type": "gaia.noop.v1", "key": "k", "payload": {}, "unknown": 1})[1]
     for member in re.findall(r"\w+", refusal["detail"].partition("allowed are")[2]) or ["the list of options"]:
@@ -57,8 +69,20 @@ class Tally:
     failures: list[str] = field(default_factory=list)
 
 
+def describe(error: Exception, trial: Trial) -> str:
+    return "".join(traceback.format_exception(error, limit=-2)).replace(trial.prefix, "")
+
+
 def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
     has_failed = False
+    peers = range(number % len(KINDS), options.lanes, len(KINDS))
+    for name, example in list(EXAMPLES.items())[peers.index(number) :: len(peers)]:
+        trial = Trial(lane)
+        try:
+            trial.run([*example, Action("finish")])
+        except Exception as error:
+            tally.failures.append(f"The example '{name}' fails.\n{describe(error, trial)}")
+            print(tally.failures[-1], flush=True)
 
     @seed(f"{options.seed}/{number}")
     @settings(
@@ -81,7 +105,7 @@ def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
         try:
             trial.run(history)
         except Exception as error:
-            report = "".join(traceback.format_exception(error, limit=-2)).replace(trial.prefix, "")
+            report = describe(error, trial)
             if not has_failed:
                 print(report, flush=True)
             has_failed = not options.keep_going
@@ -99,7 +123,7 @@ def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--histories", type=int, default=120)
-    parser.add_argument("--lanes", type=int, default=12, help="how many histories run at a time")
+    parser.add_argument("--lanes", type=int, default=9, help="how many histories run at a time")
     parser.add_argument("--seed", default=secrets.token_hex(4))
     parser.add_argument("--keep-going", action="store_true", help="print each failure, and shrink none")
     options, tally, began = parser.parse_args(), Tally(), time.monotonic()

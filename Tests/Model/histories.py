@@ -15,7 +15,7 @@ OPTIONS: dict[str, list[Any]] = {
     "subject": ["x", "x", "y"],
     "run": ["r", "r", "r", "s"],
     "priority": [100, 0, -5],
-    "group": ["a", "a", "a", "b"],
+    "group": ["a", "a", "b"],
     "skips": [True],
     "debounce": [70],
     "debounce_max": [90],
@@ -85,12 +85,13 @@ class Generator:
     options: list[str]
     instructions: list[str]
     types: list[str]
+    fates: list[str]
+    one_without_in: int
+    """How rarely a job lacks one of the options."""
 
     def sketch(self, depth: int) -> Sketch:
         draw = self.draw
-        chosen = {
-            name: draw(st.sampled_from(OPTIONS[name])) for name in self.options if draw(COIN) or (name == "run" and draw(COIN))
-        }
+        chosen = {name: draw(st.sampled_from(OPTIONS[name])) for name in self.options if not chance(draw, self.one_without_in)}
         if "after" in chosen:
             kinds = [chosen["after"]] + [draw(st.sampled_from(OPTIONS["after"]))] * chance(draw, 3)
             chosen["after"] = tuple((str(draw(NUMBERS)), kind) for kind in kinds)
@@ -108,23 +109,52 @@ class Generator:
         return Instruction(verb, child, self.draw(st.sampled_from(["raise", "raise", "go-on", "undo"])), self.draw(NUMBERS))
 
     def action(self, verb: str) -> Action:
-        if verb == "nothing":
-            return Action(verb)
         sketch = self.sketch(0) if verb in ("send", "tick") else Sketch()
-        fates = tuple(self.draw(st.sampled_from(FATES)) for _ in range(3)) if verb == "work" else ()
+        fates = tuple(self.draw(st.sampled_from(self.fates)) for _ in range(3)) if verb == "work" else ()
         return Action(verb, self.draw(NUMBERS), self.draw(NUMBERS), sketch, fates)
+
+
+@dataclass(frozen=True)
+class Theme:
+    """Features that must meet for some faults to show. Chance alone would rarely bring them together."""
+
+    options: list[str]
+    instructions: list[str]
+    actions: list[str]
+    fates: list[str]
+
+
+THEMES = [
+    Theme(["attempts"], ["step", "once"], ["retry", "advice"], ["ok", "ok", "transient", "permanent"]),
+    Theme(["run"], ["step", "call", "sleep"], ["retry", "retry-run", "cancel-run", "advice"], ["ok", "permanent"]),
+    Theme(["run", "after"], ["enqueue"], ["retry-run", "cancel-run", "cancel", "retry"], ["ok", "permanent", "hang"]),
+    Theme(["backoff", "deadline"], ["step", "call"], ["pause", "pass-time", "tick", "long-pause"], ["ok", "transient", "snooze"]),
+    Theme(["group"], ["call"], ["skip", "retry", "advice"], ["ok", "ok", "ok", "permanent"]),
+    Theme(["group", "after"], [], ["cancel", "retry", "burst"], ["ok", "block", "block", "permanent"]),
+    Theme(["group", "debounce"], [], ["cancel", "pass-time", "retry", "skip"], ["ok", "permanent"]),
+    Theme(["subject"], ["signal"], ["pause", "bulk", "signal"], ["ok", "permanent"]),
+]
 
 
 @st.composite
 def histories(draw: st.DrawFn) -> list[Action]:
     assert set(OPTIONS) == {option.name for option in fields(Options)}
-    options = [name for name in OPTIONS if (draw(COIN) if name in ("run", "group", "after") else chance(draw, 3))]
     # A `once` job must not be repeated. A `brief` one has a short retention.
     types = ["work"] * 4 + ["once"] * draw(COIN) + ["brief"] * 3 * chance(draw, 12)
-    generator = Generator(draw, options, [verb for verb in INSTRUCTIONS if chance(draw, 3)], types)
-    rarities = {"send": 1, "work": 1, "crash": 6, "mode": 6, "burst": 60}
-    verbs = [verb for verb, weight in ACTIONS.items() for verb in [verb] * weight * chance(draw, rarities.get(verb, 2))]
+    if draw(COIN):
+        theme = draw(st.sampled_from(THEMES))
+        generator = Generator(draw, theme.options, theme.instructions, types, theme.fates, one_without_in=6)
+        verbs = ["send"] * 2 + ["work"] * 7 + theme.actions * 2
+        # A burst takes as long as ten histories.
+        verbs = [verb for verb in verbs if verb != "burst" or chance(draw, 12)]
+    else:
+        options = [name for name in OPTIONS if (draw(COIN) if name in ("run", "group", "after") else chance(draw, 3))]
+        generator = Generator(draw, options, [verb for verb in INSTRUCTIONS if chance(draw, 3)], types, FATES, one_without_in=2)
+        rarities = {"send": 1, "work": 1, "crash": 6, "mode": 6, "burst": 200}
+        verbs = [verb for verb, weight in ACTIONS.items() for verb in [verb] * weight * chance(draw, rarities.get(verb, 2))]
     # A history shrinks towards `nothing`. It begins with jobs, and later has more of the other actions.
     first, later = st.sampled_from(["nothing", "send", "send", "send", "work"]), st.sampled_from(["nothing", *verbs])
-    actions = [generator.action(draw(first if number < 3 else later)) for number in range(draw(st.sampled_from(LENGTHS)))]
-    return [action for action in actions if action.verb != "nothing"]
+    chosen = [draw(first if number < 3 else later) for number in range(draw(st.sampled_from(LENGTHS)))]
+    # The second `pause` resumes.
+    parts = {"nothing": [], "long-pause": ["pause", "send", "pass-time", "pause"]}
+    return [generator.action(part) for verb in chosen for part in parts.get(verb, [verb])]

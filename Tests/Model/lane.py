@@ -74,7 +74,7 @@ class Lane:
         self.listener = socket.create_server(("127.0.0.1", 0), backlog=200)
         servers.gaia("subsystem", "add", name, *(["--pull"] if kind == "python" else []))
         if kind == "swift-fair":
-            self.set_mode("fair")
+            assert self.set_mode("fair")
         self.start_worker()
 
         self.broker = pika.BlockingConnection(pika.URLParameters(servers.environment["GAIA_AMQP_URL"] + "?heartbeat=0"))
@@ -136,8 +136,8 @@ class Lane:
             arguments, env=environment, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=PATIENCE
         )
 
-    def set_mode(self, mode: str) -> None:
-        assert self.request("PUT /v1/subsystems/{subsystem}/mode", self.name, body={"mode": mode})[0] == 200
+    def set_mode(self, mode: str) -> bool:
+        return self.request("PUT /v1/subsystems/{subsystem}/mode", self.name, body={"mode": mode})[0] == 200
 
     def jobs(self, prefix: str) -> list[Document]:
         found: list[Document] = []

@@ -137,6 +137,7 @@ class Model:
         self.cancelled_runs: dict[str, bool] = {}
         """For each, whether its clean-up is cancelled too."""
         self.cancelled_early: set[str] = set()
+        self.schedule: Options | None = None
         self._places = 0
 
     # Producers
@@ -191,9 +192,10 @@ class Model:
             raise Refused("nobody would read it")
         job.signals[name] = self.now
 
-    def tick(self, schedule: str, key: str, type: str, options: Options) -> Job:
-        """A schedule that skips overlapping ticks starts a run. Rule 5: any job of an earlier run counts."""
-        for job in self.jobs.values():
+    def tick(self, schedule: str, key: str, type: str, options: Options, can_overlap: bool) -> Job:
+        """A schedule starts a run. Rule 5: for its overlap, any job of an earlier run counts."""
+        self.schedule = options
+        for job in [] if can_overlap else self.jobs.values():
             if (
                 (job.run or "").startswith(schedule)
                 and not job.has_ended
@@ -390,6 +392,11 @@ class Model:
 
     def _is_run_cancelled(self, job: Job) -> bool:
         return job.run in self.cancelled_runs and (self.cancelled_runs[job.run] or not job.is_cleanup)
+
+    def switch_mode(self) -> None:
+        if self.is_fair and self.schedule and (self.schedule.group or self.schedule.priority):
+            raise Refused("rule 10: a schedule needs the mode fair")
+        self.is_fair = not self.is_fair
 
     def drop(self, job: Job) -> None:
         if job.state != "discarded" or job.is_dropped:

@@ -16,7 +16,6 @@ from lane import Connection, Document, Lane
 from model import HOUR, STOPPED, WEEK, Job, Model, Options, Refused
 
 T = TypeVar("T")
-SPENT = __import__("collections").defaultdict(list)  # TMP
 
 PATIENCE = float(os.environ.get("GAIA_TEST_MODEL_PATIENCE", "90"))
 """For how many seconds the fleet can differ from the model."""
@@ -70,12 +69,11 @@ class Trial:
     def run(self, history: Sequence[Action]) -> None:
         try:
             for action in history:
-                lines, began = len(self.log), time.monotonic()
+                lines = len(self.log)
                 getattr(self, action.verb.replace("-", "_"))(action)
                 if len(self.log) > lines:
                     self.actions += 1
                     self.compare()
-                    SPENT[action.verb].append(time.monotonic() - began)  # TMP
             self.compare_lists()
         except Exception as error:
             error.add_note(f"in the lane {self.lane.kind}, after:\n  " + "\n  ".join(self.log).replace(self.prefix, ""))
@@ -96,7 +94,7 @@ class Trial:
         if self.has_schedule:
             self.lane.request("DELETE /v1/schedules/{name}", f"{self.prefix}c")
         if self.model.is_fair != (self.lane.kind != "swift-fifo"):
-            self.lane.set_mode("fifo" if self.model.is_fair else "fair")
+            assert self.lane.set_mode("fifo" if self.model.is_fair else "fair")
 
     def note(self, line: str) -> None:
         self.log.append(line)
@@ -203,8 +201,8 @@ class Trial:
             expected = job.state, model.wait_of(job)
             if job.state == "running" and (job not in self.attempts or self.attempts[job].connection.has_ended):
                 yield f"no handler runs {job.key}, which is {self.record(job)['state']}"
-            # A handler shows that its job still runs.
-            if job.state in ("running", "succeeded") and self.compared.get(job) == expected:
+            # A handler shows that its job still runs, or that it runs again. `compare_lists` looks at these jobs once more.
+            if job.state != "waiting" and self.compared.get(job) == expected:
                 continue
             record = self.record(job)
             if job.key in self.in_broker and job.state == "waiting" and "all" in model.paused:
@@ -218,10 +216,12 @@ class Trial:
         yield from self.detailed_differences()
 
     def compare_lists(self) -> None:
-        """Finds jobs that only one side has."""
+        """Finds jobs that only one side has, and those whose end has changed."""
         starts = {key[: key.index(self.prefix) + len(self.prefix)] for key in self.model.jobs}
-        listed = {job["key"] for start in starts for job in self.lane.jobs(start)}
-        expect("the jobs", sorted(listed | self.in_broker), sorted(self.model.jobs))
+        listed = {job["key"]: job["state"] for start in starts for job in self.lane.jobs(start)}
+        expect("the jobs", sorted(listed.keys() | self.in_broker), sorted(self.model.jobs))
+        ends = {key: job.state for key, job in self.model.jobs.items() if job.has_ended}
+        expect("the ends", {key: listed.get(key) for key in ends}, ends)
 
     def detailed_differences(self) -> Iterator[str]:
         """Each of these costs a request, so it is compared only when the model has changed it."""
@@ -384,12 +384,13 @@ class Trial:
         key, options = f"cron/{name}/run-{id}", replace(action.sketch.options, run=None, after=(), delay=None, debounce=None)
         options = options if self.model.is_fair else replace(options, group=None, priority=None)
         sketch = self.complete(key, replace(action.sketch, options=options), [])
-        schedule = self.document(key, sketch) | {"key": name, "cron": {"every": "0 0 29 2 *", "overlap": "skip"}}
+        overlap, is_forced = ["skip", "skip", "wait", "allow"][action.number % 4], action.pick == 23
+        schedule = self.document(key, sketch) | {"key": name, "cron": {"every": "0 0 29 2 *", "overlap": overlap}}
         self.has_schedule = self.lane.send("http", schedule)
         self.both(
-            f"tick {key}: {describe(sketch)}",
-            lambda: self.model.tick(f"cron/{name}/", key, sketch.type, sketch.options),
-            lambda: self.lane.request("POST /v1/schedules/{name}/run", name, body={"id": id})[0] < 300,
+            f"tick {key}, overlap {overlap}{', forced' * is_forced}: {describe(sketch)}",
+            lambda: self.model.tick(f"cron/{name}/", key, sketch.type, sketch.options, is_forced or overlap == "allow"),
+            lambda: self.lane.request("POST /v1/schedules/{name}/run", name, body={"id": id, "force": is_forced})[0] < 300,
         )
 
     # Handlers
@@ -623,7 +624,8 @@ class Trial:
     # Operators
 
     def cancel(self, action: Action) -> None:
-        job = self.choose(action, lambda job: not job.has_ended or action.number == 22)
+        job = self.choose(action, lambda job: job in self.attempts and self.attempts[job].is_stubborn and not job.must_stop)
+        job = job or self.choose(action, lambda job: not job.has_ended or action.number == 22)
         key = job.key if job and action.number != 23 else f"{self.prefix}late"
         if job:
             route = "DELETE /v1/jobs/{subsystem}/{key}"
@@ -654,7 +656,9 @@ class Trial:
             and "shared" not in (step.child or "")
         ]
         repeat += [named[action.pick % len(named)]] if named and action.number % 2 else []
-        body: Document = {"repeat": repeat} | ({} if version is None else {"patch": {"version": version}})
+        body: Document = {"repeat": repeat}
+        if version is not None:
+            body |= {"patch": {"version": version}} if action.pick % 2 else {"payload": {"name": job.key, "version": version}}
         route, must_confirm = "POST /v1/jobs/{subsystem}/{key}/retry", bool(repeat) or self.model.may_repeat_work(job)
 
         def in_fleet() -> bool:
@@ -694,18 +698,20 @@ class Trial:
         model, verb = self.model, ["cancel", "retry", "drop"][action.number % 3]
         if not (example := self.choose(action, lambda job: job.has_ended != (verb == "cancel"))):
             return
+        includes_cleanup = verb == "cancel" and action.pick % 3 == 2
         filters: list[Document] = [{"key": self.prefix}, {"key": example.key}, {"subject": example.subject}, {"run": example.run}]
         filter = choose([one for one in filters if all(one.values())], action.number // 3) or {}
         jobs = [job for job in model.jobs.values() if job.key.startswith(filter.get("key", ""))]
         jobs = [job for job in jobs if (job.subject, job.run) == (filter.get("subject", job.subject), filter.get("run", job.run))]
         tests: dict[str, Callable[[Job], bool]] = {
-            "cancel": lambda job: not job.has_ended and not job.is_cleanup,
+            "cancel": lambda job: not job.has_ended and (includes_cleanup or not job.is_cleanup),
             "retry": lambda job: not model.objection(job),
             "drop": lambda job: job.state == "discarded" and not job.is_dropped,
         }
         jobs = [job for job in jobs if tests[verb](job)]
-        self.note(f"{verb} all jobs with {filter}")
-        id = self.lane.request("POST /v1/bulk-actions", body={"verb": verb, "filter": filter | {"type": self.lane.name}})[1]["id"]
+        self.note(f"{verb} all jobs with {filter}" + ", also clean-up jobs" * includes_cleanup)
+        body = {"verb": verb, "filter": filter | {"type": self.lane.name}} | ({"all": True} if includes_cleanup else {})
+        id = self.lane.request("POST /v1/bulk-actions", body=body)[1]["id"]
 
         def when(test: Callable[[Any], object]) -> Any:
             return until(lambda: view if test(view := self.lane.request("GET /v1/bulk-actions/{id}", id)[1]) else None)
@@ -731,11 +737,14 @@ class Trial:
             decision = ["succeeded", "discarded"][action.number % 2]
             started = [name for name, step in job.steps.items() if step.state == "started" and decision == "succeeded"]
             body = {"decision": decision} | ({"step": started[0]} if started and action.number != 22 else {})
-            self.both(
+            output = {"output": "by hand"} if body == {"decision": "succeeded"} else {}
+            is_accepted = self.both(
                 f"resolve {job.key} {body}",
                 lambda: self.model.resolve(job, decision == "succeeded", body.get("step")),
-                lambda: self.post("POST /v1/jobs/{subsystem}/{key}/resolve", job, **body),
+                lambda: self.post("POST /v1/jobs/{subsystem}/{key}/resolve", job, **body, **output),
             )
+            if is_accepted and output:
+                expect("the output", self.record(job).get("output"), "by hand")
 
     def skip(self, action: Action) -> None:
         if job := self.choose(action, self.model.blocks_group):
@@ -773,9 +782,8 @@ class Trial:
 
     def mode(self, _: Action) -> None:
         if self.lane.kind != "python":
-            self.model.is_fair = not self.model.is_fair
-            self.note(f"switch to {(mode := 'fair' if self.model.is_fair else 'fifo')}")
-            self.lane.set_mode(mode)
+            mode = "fifo" if self.model.is_fair else "fair"
+            self.both(f"switch to {mode}", self.model.switch_mode, lambda: self.lane.set_mode(mode))
 
     # Rule 9: advice
 

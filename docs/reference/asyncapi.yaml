@@ -789,7 +789,7 @@ components:
           type: string
         overlap:
           default: allow
-          description: 'What a tick does while an earlier job of the schedule has not ended: create its job anyway, be skipped, or wait.'
+          description: 'What a tick does while an earlier run of the schedule has not ended: create its job anyway, be skipped, or wait.'
           enum: [allow, skip, wait]
           type: string
         zone:

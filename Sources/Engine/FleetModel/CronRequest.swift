@@ -68,7 +68,7 @@ public struct CronRequest: Sendable, Equatable {
     }
 }
 
-/// What a tick does while an earlier job of its schedule has not reached a final state.
+/// What a tick does while an earlier run of its schedule has not ended.
 public enum CronOverlap: String, Sendable, CaseIterable {
     /// It creates its job anyway.
     case allow

@@ -146,7 +146,7 @@ package struct CronRunAnswer: Sendable, Equatable {
         case duplicate
         /// Another producer's job has the key of the run.
         case conflict
-        /// The schedule allows no overlap, and an earlier job has not ended.
+        /// The schedule allows no overlap, and an earlier run has not ended.
         case overlap
     }
 
@@ -195,7 +195,7 @@ package struct CronProblem: Sendable, Equatable {
     package let isSkipping: Bool
     /// Whether the leader has paused it.
     package let isInvalid: Bool
-    /// Whether a tick that was due more than an hour ago waits for an earlier job.
+    /// Whether a tick that was due more than an hour ago waits for an earlier run.
     package let isBehind: Bool
     /// How many runs have failed since the last one that succeeded. 0 if the schedule is paused.
     package var failures = 0

@@ -88,10 +88,13 @@ extension FleetStore {
     @discardableResult
     package func published(_ results: [(due: DueResult, pause: Duration?)], term: Int64) async throws -> Int {
         if results.isEmpty { return 0 }
+        let replies = results.flatMap { result in result.due.replies.map { (job: result.due.identity, to: $0) } }
         let values: [PostgresValue] = [
             .int64(term), .textArray(results.map(\.due.identity.subsystem)),
             .textArray(results.map(\.due.identity.key)),
             .timestampArray(results.map(\.due.dueAt)), .int64Array(results.map { $0.pause?.milliseconds }),
+            .textArray(replies.map(\.job.subsystem)), .textArray(replies.map(\.job.key)),
+            .textArray(replies.map(\.to.queue)), .textArray(replies.map(\.to.correlationID)),
         ]
         return try await pool.execute(SQL.resultsPublished, values).only().get(0, as: Int.self)
     }

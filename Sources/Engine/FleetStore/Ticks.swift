@@ -12,7 +12,7 @@ package struct DueTick: Sendable {
     /// Whether it creates a job however many ticks are due after it.
     fileprivate let ignoresLaterTicks: Bool
 
-    /// With `catch_up: all`, at most this many ticks wait for an earlier job.
+    /// With `catch_up: all`, at most this many ticks wait for an earlier run.
     package static let waitingMax = 1_000
     /// The most ticks that one statement looks at.
     fileprivate static let followingMax = 2 * waitingMax
@@ -61,7 +61,7 @@ package struct DueTick: Sendable {
 package struct TickOutcome: Sendable {
     package enum Kind: Sendable, Equatable {
         case created
-        /// The tick has begun to wait for an earlier job.
+        /// The tick has begun to wait for an earlier run.
         case waiting
         /// An open transaction holds the key of the tick. The leader tries again.
         case locked

@@ -15,7 +15,7 @@ extension Rules {
             add(
                 level,
                 isOne ? "The schedule \(first) \(what.0)." : "The schedules \(Format.list(names)) \(what.1).",
-                advice, command: "see \(shell: "gaia cron show \(isOne ? first : "NAME")")",
+                advice, command: "see \(shell: "gaia cron show \(first)")",
                 link: isOne
                     ? .init("Show the schedule", "/schedules", ["name": first])
                     : .init("Show schedules", "/schedules"),
@@ -34,7 +34,7 @@ extension Rules {
         report(
             .warning, failing,
             ("is failing: its last \(runs) did not succeed", "are failing: their last runs did not succeed"))
-        let waits = "waited for an earlier job for over an hour"
+        let waits = "waited for an earlier run for over an hour"
         report(.warning, overview.schedules.filter(\.isBehind), ("has \(waits)", "have \(waits)"))
         report(.warning, overview.schedules.filter(\.isSkipping), ("has skipped a tick", "have skipped ticks"))
     }

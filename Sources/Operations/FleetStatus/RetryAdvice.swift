@@ -45,9 +45,8 @@ package struct RetryAdvice: Sendable {
         }
         let way: String
         switch reason {
-        case "decided", "dropped", "may-have-run": way = "retry it by name"
-        case "compensated": way = "retry its run with \(option("job")), or retry it by name"
-        case "caught": way = "retry the caller with --repeat and the name of the step"
+        case "decided", "dropped", "may-have-run", "caught": way = "retry it by name"
+        case "compensated": way = "retry its run with \(option("job")), and also name the jobs that it has undone"
         case "undone": way = "retry it with \(option("wait")), and also name the steps that it has undone"
         case "handled": way = "retry it with \(option("step")), and also name the steps that it has undone"
         case "step-indeterminate": way = "retry it with \(option("step")), if that step had no effect"
@@ -110,7 +109,8 @@ package struct RetryAdvice: Sendable {
         let question = "Find out whether \(steps.first.map { "the step '\($0)'" } ?? it) took effect."
         guard namesCommands else { return question }
         let step = steps.first.map { " \(shell: "--step \($0)")" } ?? ""
-        let resolve = "\(question) If it did: \(shell: "gaia job resolve \(job)")\(step) --as succeeded"
+        let hint = steps.isEmpty ? "" : " If the handler uses its result, you need that for --output."
+        let resolve = "\(question)\(hint) If it did: \(shell: "gaia job resolve \(job)")\(step) --as succeeded"
         guard try await store.retryPlan(job, repeating: steps).runsJobs else { return resolve }
         let repeats = steps.map { " \(shell: "--repeat \($0)")" }.joined()
         let condition = steps.count > 1 ? "none of its \(steps.count) open steps did" : "it did not"

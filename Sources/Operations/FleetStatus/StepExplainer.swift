@@ -33,7 +33,8 @@ extension JobExplainer {
                 isFirst
                 ? "\(shell: "gaia job signal \(record.identity) \(name)")"
                 : "\(shell: "gaia job signal \(record.identity) \(name) --key wait-\(step.number)")"
-            return "It waits for the signal '\(name)'\(until)\(command("; send it with: \(send)", else: "."))"
+            let advice = "; add --payload if the handler reads one, and send it with: \(send)"
+            return "It waits for the signal '\(name)'\(until)\(command(advice, else: "."))"
         }
         guard let child = step.child else {
             return

@@ -59,7 +59,8 @@ struct BulkCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "add", abstract: "Count the jobs for a new action.",
             discussion:
-                "retry and drop take discarded jobs, and cancel takes unfinished ones. Other matches are left alone.")
+                "retry takes discarded jobs, and those that were cancelled only because of others. drop takes discarded jobs, "
+                + "and cancel takes unfinished ones. Other matches are left alone.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "retry, cancel or drop.")

@@ -41,7 +41,7 @@ struct CronCommand: AsyncParsableCommand {
         var zone = "UTC"
         @Option(name: .long, help: "What to do with ticks that were missed while no dispatcher ran: skip, last or all.")
         var catchUp = CronCatchUp.last.rawValue
-        @Option(name: .long, help: "What a tick does while an earlier job has not ended: allow, skip or wait.")
+        @Option(name: .long, help: "What a tick does while an earlier run has not ended: allow, skip or wait.")
         var overlap = CronOverlap.allow.rawValue
         @OptionGroup(title: "Options of each job") var options: JobOptions
 
@@ -165,7 +165,7 @@ struct CronCommand: AsyncParsableCommand {
             commandName: "run", abstract: "Create a job of a schedule now.",
             discussion: """
                 This also works for a paused schedule, and does not move its next tick. The job's key is cron/NAME/run-ID. \
-                Exit status 65 if the schedule allows no overlap and an earlier job has not ended.
+                Exit status 65 if the schedule allows no overlap and an earlier run has not ended.
                 """)
 
         @OptionGroup var settings: SettingsOptions

@@ -110,7 +110,8 @@ extension JobCommand {
                 First find out whether it took effect. Then choose:
                   --as succeeded   it did; --output sets its output
                   --as discarded   it did not; do not run the job again
-                To run it again, use 'gaia job retry'. With --step, the decision is about that step, and the job then goes on.
+                To run it again, use 'gaia job retry'. With --step, the decision is about that step, and the job then goes on. \
+                If the handler cannot decode the step's output, resolve the step again with a valid one.
                 Exit status 66 if no job has this key, 65 if the job or the step is not indeterminate.
                 """)
 

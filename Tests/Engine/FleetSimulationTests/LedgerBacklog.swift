@@ -51,7 +51,7 @@ extension LedgerModel {
 
     /// gaia.reserve_places
     mutating func reservePlace(_ key: Int) {
-        guard let job = jobs[key], job.group != nil, job.notBefore == now, !mutants.contains(.placeNotReserved)
+        guard let job = jobs[key], job.group != nil, !mutants.contains(.placeNotReserved)
         else { return }
         enter(key, job, as: .new)
     }
@@ -70,7 +70,7 @@ extension LedgerModel {
                 groups.append(group.name)
             }
             if job.state != .running { makeQueued(key) }
-            if isCancelled { _ = cancel(key) }
+            if isCancelled { _ = cancel(key, isDecision: false) }
         }
         advance(groups)
         return admitted
@@ -282,7 +282,7 @@ extension LedgerModel {
             if job.state.isFinal { job.token += 1 }
             jobs[key] = job
             if job.state.isFinal { publishNow(key) }
-            if cancellations.contains(key) { _ = cancel(key) }
+            if cancellations.contains(key) { _ = cancel(key, isDecision: false) }
         }
     }
 

@@ -55,8 +55,8 @@ extension LedgerModel {
         } else {
             row = JobRow(
                 content: question.content, state: isCancelled ? .cancelled : .running, attempt: isCancelled ? 0 : 1,
-                attemptsMax: question.attemptsMax, token: 1, owner: owner, replyTo: question.replyTo, createdAt: now,
-                isRepeatable: question.isRepeatable, isClaimed: true)
+                attemptsMax: question.attemptsMax, token: 1, owner: owner, replyTo: question.replyTo,
+                isRepeatable: question.isRepeatable, claimedAt: now, agedFrom: now)
             if isCancelled { row.noteError() }
         }
         if row.state.isFinal { row.endedAt = now }
@@ -64,7 +64,7 @@ extension LedgerModel {
         if row.state != .running { return .ended(row.state, attempt: row.attempt) }
         return .claimed(
             token: row.token, attempt: row.attempt, attemptsMax: row.attemptsMax, crashes: row.crashes,
-            age: now - (row.dueAt ?? row.createdAt))
+            age: now - (row.agedFrom ?? now))
     }
 
     private func isSame(_ row: JobRow, _ question: ClaimQuestion) -> Bool {
@@ -114,7 +114,8 @@ extension LedgerModel {
         row.token = nextToken(old)
         row.owner = owner
         if !old.isClaimed { row.dueAt = old.dueAt ?? old.notBefore }
-        row.isClaimed = true
+        row.claimedAt = now
+        row.agedFrom = old.agedFrom ?? now
         row.notBefore = nil
         row.isRepeatable = isRepeatable
         row.isAlone = false
@@ -181,7 +182,7 @@ extension LedgerModel {
             jobs[question.key]
             ?? JobRow(
                 content: question.content, state: .queued, attemptsMax: question.attemptsMax, replyTo: question.replyTo,
-                createdAt: now, isRepeatable: question.isRepeatable)
+                isRepeatable: question.isRepeatable)
         guard isSame(row, question), isTakeable(row) else { return classify(question, by: owner, isMe: isLive(owner)) }
         jobs[question.key] = row
         if question.replyTo != row.replyTo { wait(question) }
@@ -289,6 +290,7 @@ extension LedgerModel {
         for (key, token) in claims where jobs[key]?.state == .running && jobs[key]?.token == token {
             jobs[key]?.state = .queued
             jobs[key]?.attempt -= 1
+            jobs[key]?.giveBackAge()
             if scheduledJobs[key]?.reason == .recheck { scheduledJobs[key]?.dueAt = now }
         }
     }

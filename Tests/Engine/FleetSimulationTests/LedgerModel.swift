@@ -16,7 +16,9 @@ struct LedgerModel: Sendable {
     var scheduledJobs: [ScheduledJobRow?]
     /// By key, the reply queues of parked repeats.
     var waiters: [Set<Int>]
-    /// The keys of cancelled jobs.
+    /// The keys in `gaia.wake` whose jobs have got a waiter.
+    var wakes: Set<Int> = []
+    /// The keys in `gaia.cancellation`.
     var cancellations: Set<Int> = []
     var dependencies: [DependencyRow?]
     /// The mode of the subsystem.
@@ -70,7 +72,6 @@ struct JobRow: Sendable, Equatable {
     var token: Int64 = 0
     var owner: WorkerEpoch?
     var replyTo: Int?
-    var createdAt: Int64
     var notBefore: Int64?
     /// When a delayed job was due.
     var dueAt: Int64?
@@ -79,8 +80,10 @@ struct JobRow: Sendable, Equatable {
     /// The epochs that lost this job.
     var losses: [WorkerEpoch] = []
     var isAlone = false
-    /// Whether any worker has ever claimed it.
-    var isClaimed = false
+    /// The time of its last claim.
+    var claimedAt: Int64?
+    /// Its age counts from this claim.
+    var agedFrom: Int64?
     /// Whether its payload is normalised. A job from SQL is normalised when it is published.
     var isSealed = true
     var group: ModelGroup?
@@ -91,6 +94,10 @@ struct JobRow: Sendable, Equatable {
     static let errorsMax = 50
 
     var hasEnd: Bool { endedAt != nil }
+    var isClaimed: Bool { claimedAt != nil }
+
+    /// A first attempt that is given back does not start the age.
+    mutating func giveBackAge() { if agedFrom == claimedAt { agedFrom = nil } }
 
     mutating func noteError() { errors = min(errors + 1, Self.errorsMax) }
 }

@@ -60,6 +60,7 @@ extension LedgerModel {
         row.endedAt = row.state.isFinal ? now : nil
         row.notBefore = delay(settlement).map { now + $0 }
         if !spendsAttempt(settlement) { row.attempt -= 1 }
+        if row.state == .queued { row.giveBackAge() }
         switch settlement {
         case .retry, .discard, .cancel, .markIndeterminate: row.noteError()
         case .succeed, .snooze, .suspend, .handBack, .awaitLimit: break
@@ -118,10 +119,18 @@ extension LedgerModel {
         group: ModelGroup? = nil, after: DependencyRow? = nil
     ) -> ModelScheduling {
         if isFree(key) { forget(key) }
-        if let row = jobs[key] { return row.content == content ? .duplicate : .conflict }
+        if let row = jobs[key] {
+            guard row.content == content else { return .conflict }
+            if isBySQL, let replyTo, replyTo != row.replyTo || row.hasEnd {
+                // gaia.add_waiter
+                waiters[key].insert(replyTo)
+                wakes.insert(key)
+            }
+            return .duplicate
+        }
         if group != nil, !isFair { return .needsFairMode }
         jobs[key] = JobRow(
-            content: content, state: .scheduled, attemptsMax: attemptsMax, replyTo: replyTo, createdAt: now,
+            content: content, state: .scheduled, attemptsMax: attemptsMax, replyTo: replyTo,
             notBefore: now + delay, isSealed: !isBySQL, group: group)
         scheduledJobs[key] = ScheduledJobRow(dueAt: now + delay, reason: .scheduled)
         if let after { makeWait(key, after) }
@@ -198,6 +207,13 @@ extension LedgerModel {
 
     // MARK: Results that the leader publishes
 
+    /// gaia.follow_wakes, for the jobs that have got a waiter.
+    mutating func followWakes(term: Int64) {
+        guard leads(term) else { return }
+        for key in wakes where jobs[key]?.hasEnd == true && !waiters[key].isEmpty { publishNow(key) }
+        wakes = []
+    }
+
     /// `SQL.resultsDue`
     func dueResults(term: Int64) -> [ModelResult] {
         scheduledJobs.indices.compactMap { key in
@@ -218,16 +234,17 @@ extension LedgerModel {
                 continue
             }
             scheduledJobs[result.key] = nil
-            waiters[result.key] = []
+            // A waiter that was added after the results were read has no reply yet.
+            waiters[result.key].subtract(result.replies)
         }
     }
 
     // MARK: Cancelling
 
     /// gaia.cancel
-    mutating func cancel(_ key: Int) -> CancelAnswer {
+    mutating func cancel(_ key: Int, isDecision: Bool = true) -> CancelAnswer {
         if let row = jobs[key], row.state.isFinal { return .finished }
-        cancellations.insert(key)
+        if isDecision || jobs[key] == nil || jobs[key]?.state == .running { cancellations.insert(key) }
         guard let row = jobs[key] else { return .noted }
         if row.state == .running { return .requested }
         jobs[key]?.state = .cancelled

@@ -29,7 +29,7 @@ enum LedgerStep: Sendable {
     case staged(term: Int64)
     /// Moves those jobs of the last `due` step into the backlog that belong there, in the order of their keys.
     case stageInBacklog(term: Int64)
-    /// Reads the due results, and marks them as published.
+    /// Follows the wakes of new waiters, reads the due results, and marks them as published.
     case results(term: Int64)
     case cancel(Int)
     case cancelledJobs(WorkerEpoch)
@@ -190,6 +190,7 @@ extension LedgerModel {
         case .stageInBacklog(let term):
             return "\(stageInBacklog(due.filter(\.isForBacklog).sorted { $0.key < $1.key }, term: term))"
         case .results(let term):
+            followWakes(term: term)
             let results = dueResults(term: term)
             settleEnded(results, term: term)
             published(results, term: term)
@@ -243,7 +244,7 @@ extension LedgerModel {
                         + "\(row.attempt)/\(row.attemptsMax) token \(row.token) of \(owner(row.owner)) reply "
                         + "\(row.replyTo.map(String.init) ?? "-") due \(time(row.notBefore)) crashes \(row.crashes) "
                         + "alone \(row.isAlone) repeatable \(row.isRepeatable) errors \(row.errors) claimed "
-                        + "\(row.isClaimed) sealed \(row.isSealed) ended \(row.hasEnd)")
+                        + "\(row.isClaimed) sealed \(row.isSealed) ended \(row.hasEnd) aged \(time(row.agedFrom))")
             }
             if let row = scheduledJobs[key] {
                 rows.append("scheduled \(key) \(row.reason.rawValue) of \(owner(row.owner)) due \(time(row.dueAt))")
@@ -257,6 +258,7 @@ extension LedgerModel {
                 rows.append("dependency \(key) \(row.state.rawValue) \(row.progress.rawValue)")
             }
             for replyTo in waiters[key].sorted() { rows.append("waiter \(key) \(replyTo)") }
+            if wakes.contains(key) { rows.append("wake \(key)") }
             if cancellations.contains(key) { rows.append("cancellation \(key)") }
         }
         for (name, lock) in locks {

@@ -51,26 +51,35 @@ extension LedgerModel {
 
     private func isWaiting(_ key: Int) -> Bool { jobs[key]?.notBefore == Self.never }
 
-    private func isBlocked(_ key: Int) -> Bool { isWaiting(key) && dependencies[key]?.state == .blocked }
-
-    private func isInBlockedGroup(_ key: Int) -> Bool {
-        guard let group = jobs[key]?.group, backlog[key]?.state == .behind else { return false }
-        return backlog.indices.contains { first in
-            backlog[first]?.state == .blocked
-                && jobs[first].map { $0.group?.name == group.name && blocksGroup($0) } == true
+    /// gaia.group_head
+    private func head(of group: ModelGroup) -> Int? {
+        let rows = backlog.indices.compactMap { key in
+            jobs[key]?.group?.name == group.name ? backlog[key].map { (key: key, row: $0) } : nil
         }
+        let started = rows.first { $0.row.state != .new && $0.row.state != .behind }
+        return (started ?? rows.min { $0.row.position < $1.row.position })?.key
+    }
+
+    /// gaia.needs_operator
+    private func needsOperator(_ key: Int) -> Bool {
+        guard let job = jobs[key], !job.hasEnd, job.state != .running else { return jobs[key]?.state == .indeterminate }
+        if isWaiting(key) { return dependencies[key]?.state == .blocked }
+        guard let group = job.group, let first = head(of: group), first != key, let other = jobs[first] else {
+            return false
+        }
+        return other.hasEnd ? blocksGroup(other) : needsOperator(first)
     }
 
     /// gaia.progress_of
     private func progress(of key: Int, _ job: JobRow) -> DependencyRow.Progress {
-        guard job.hasEnd || (isWaiting(key) ? isBlocked(key) : isInBlockedGroup(key)) else { return .busy }
+        guard job.hasEnd || needsOperator(key) else { return .busy }
         let earlier = dependencies[key]?.progress ?? .done
         return earlier == .done && job.state != .succeeded ? .stopped : earlier
     }
 
     /// gaia.judge
     private func judge(_ key: Int, _ row: DependencyRow) -> ModelVerdict {
-        let canWait = isWaiting(key) || jobs[key].map { !$0.isClaimed && !$0.hasEnd && $0.group == nil } == true
+        let canWait = isWaiting(key) || jobs[key].map { !$0.isClaimed && !$0.hasEnd } == true
         let found: DependencyRow.Progress =
             if row.progress == .done, row.state == .met || row.state == .closed {
                 .done
@@ -86,20 +95,20 @@ extension LedgerModel {
             isWaiting(key) || row.always && canWait
             || dependencies.contains { $0?.upstream == key && $0?.progress != .done }
         let state: DependencyRow.State? =
-            row.state != .closed && row.always && canWait ? (isBusy ? .waiting : .met) : verdict(key, row, found)
+            row.state != .closed && row.always && canWait ? (isBusy ? .waiting : .met) : verdict(key, row)
         return ModelVerdict(
             key: key, state: state, progress: isBusy ? (isWanted ? .busy : .ignored) : found,
             hasIgnored: found == .ignored)
     }
 
-    private func verdict(_ key: Int, _ row: DependencyRow, _ progress: DependencyRow.Progress) -> DependencyRow.State? {
+    private func verdict(_ key: Int, _ row: DependencyRow) -> DependencyRow.State? {
         if row.state == .closed || row.state == .met { return row.state }
         guard isWaiting(key) else { return .closed }
         guard let upstream = jobs[row.upstream]?.state else { return .waiting }
         if upstream == .succeeded { return .met }
         if upstream == .cancelled { return nil }
         if upstream.isFinal { return mutants.contains(.failureReleases) ? .met : .blocked }
-        if progress == .stopped || isBlocked(row.upstream) { return .blocked }
+        if needsOperator(row.upstream) { return .blocked }
         return mutants.contains(.releasedTooEarly) ? .met : .waiting
     }
 
@@ -117,7 +126,7 @@ extension LedgerModel {
             guard let row = dependencies[key] else { continue }
             let verdict = judge(key, row)
             guard let state = verdict.state else {
-                _ = cancel(key)
+                _ = cancel(key, isDecision: false)
                 continue
             }
             if verdict.hasIgnored, verdict.progress == .busy { dependencies[row.upstream]?.progress = .busy }

@@ -5,8 +5,8 @@ import FleetStore
 enum OrderStep: Sendable {
     case setMode(isFair: Bool)
     case store(ClaimQuestion, WorkerEpoch)
-    /// Enqueues a new job that is due now.
-    case enqueue(Int, ModelGroup?, after: DependencyRow?, isBySQL: Bool)
+    /// Enqueues a new job.
+    case enqueue(Int, ModelGroup?, after: DependencyRow?, delay: Int64, isBySQL: Bool)
     case admit([Int])
     case pick(Int, WorkerEpoch, request: String, type: Int)
     case claimTaken(Int, attemptsMax: Int, isRepeatable: Bool)
@@ -35,8 +35,13 @@ extension LedgerStep {
             let new = random.pick(absent)
             let after =
                 new > 0 && draw(0..<4) == 0 ? DependencyRow(upstream: draw(0..<new), always: draw(0..<3) == 0) : nil
-            let group = after == nil ? ModelGroup(name: draw(0..<5) / 4, skips: draw(0..<2) == 0) : nil
-            return .order(.enqueue(new, group, after: after, isBySQL: draw(0..<4) == 0))
+            // The model has no gaia.break_group_cycles. So a job of a group waits only for an earlier job that waits for none.
+            let hasGroup =
+                after.map { !$0.always && ledger.jobs[$0.upstream] != nil && ledger.dependencies[$0.upstream] == nil }
+                ?? true
+            let group = hasGroup ? ModelGroup(name: draw(0..<5) / 4, skips: draw(0..<2) == 0) : nil
+            let delay: Int64 = draw(0..<8) == 0 ? 50_000 : 0
+            return .order(.enqueue(new, group, after: after, delay: delay, isBySQL: draw(0..<4) == 0))
         }
         switch draw(0..<25) {
         case 0: return .order(.setMode(isFair: draw(0..<2) == 0))
@@ -75,9 +80,10 @@ extension LedgerModel {
         switch step {
         case .setMode(let isFair): self.isFair = isFair
         case .store(let question, let owner): return store(question, by: owner).words
-        case .enqueue(let key, let group, let after, let isBySQL):
-            return
-                "\(schedule(key, JobContent(), replyTo: nil, delay: 0, isBySQL: isBySQL, group: group, after: after))"
+        case .enqueue(let key, let group, let after, let delay, let isBySQL):
+            let answer = schedule(
+                key, JobContent(), replyTo: nil, delay: delay, isBySQL: isBySQL, group: group, after: after)
+            return "\(answer)"
         case .admit(let keys): return "\(admit(keys).count)"
         case .pick(let wanted, let owner, let request, let type):
             pick(wanted, by: owner, request: request, type: type)

@@ -134,6 +134,9 @@ struct RealLedger: Sendable {
             let jobs = due.filter(\.isForBacklog).sorted { Self.number($0.job.key) ?? 0 < Self.number($1.job.key) ?? 0 }
             return "\(try await store.stageInBacklog(jobs, term: term))"
         case .results(let term):
+            // The model leaves dependencies to the review.
+            try await pool.script("delete from gaia.wake where upstream_key is not null")
+            _ = try await store.followWakes(atMost: 100, term: term)
             let results = try await store.dueResults(atMost: 100, term: term)
             try await store.settleEnded(results.filter(\.isInBacklog).map(\.identity), term: term)
             try await store.published(results.map { ($0, nil) }, term: term)
@@ -160,8 +163,8 @@ struct RealLedger: Sendable {
         case .setMode(let isFair): try await store.setMode(isFair ? .fair : .fifo, of: Self.subsystem)
         case .store(let question, let owner):
             return try await store.store([Self.request(question)], by: owner).map(\.words).joined()
-        case .enqueue(let key, let group, let after, let isBySQL):
-            return try await enqueue(key, group, after: after, isBySQL: isBySQL)
+        case .enqueue(let key, let group, let after, let delay, let isBySQL):
+            return try await enqueue(key, group, after: after, delay: delay, isBySQL: isBySQL)
         case .admit(let numbers): return try await value("cardinality(gaia.admit(\(subsystem), \(keys(numbers))))")
         case .pick(let wanted, let owner, let request, let type):
             let types = [try Self.job(0, JobContent(type: type), nil).0.type.name]
@@ -188,18 +191,20 @@ struct RealLedger: Sendable {
         return try await pool.execute(statement).single().get(0)
     }
 
-    private func enqueue(_ key: Int, _ group: ModelGroup?, after: DependencyRow?, isBySQL: Bool) async throws -> String
+    private func enqueue(_ key: Int, _ group: ModelGroup?, after: DependencyRow?, delay: Int64, isBySQL: Bool)
+        async throws -> String
     {
         var (job, payload) = try Self.job(key, JobContent(), nil)
         job.group = group.map { JobGroup("g\($0.name)", onFailure: $0.skips ? .skip : .block) }
         let upstream = after.map { [Upstream(Self.identity($0.upstream), always: $0.always)] } ?? []
         guard isBySQL else {
-            let request = ScheduleRequest(job: job, payload: payload, delay: .zero, after: upstream)
+            let request = ScheduleRequest(job: job, payload: payload, delay: .milliseconds(delay), after: upstream)
             return try await store.schedule([request]).map(\.word).joined()
         }
         let options = job.group.map { ", group_name => '\($0.name)', group_failure => '\($0.onFailure.rawValue)'" }
         return try await value(
-            "gaia.enqueue_after('\(upstream.document)', '\(job.type.name)', '\(payload)', '\(job.key)'\(options ?? ""))"
+            "gaia.enqueue_after('\(upstream.document)', '\(job.type.name)', '\(payload)', '\(job.key)', "
+                + "'\(delay) milliseconds'\(options ?? ""))"
         )
     }
 
@@ -287,7 +292,8 @@ struct RealLedger: Sendable {
             """
             update gaia.worker set lease_until = lease_until \(by), gone_at = gone_at \(by);
             update gaia.job set not_before = case not_before when gaia.never() then not_before else not_before \(by) end,
-                created_at = created_at \(by), due_at = due_at \(by), finished_at = finished_at \(by);
+                created_at = created_at \(by), due_at = due_at \(by), finished_at = finished_at \(by),
+                claimed_at = claimed_at \(by), aged_from = aged_from \(by);
             update gaia.backlog set not_before = not_before \(by), taken_at = taken_at \(by);
             update gaia.scheduled_job set due_at = due_at \(by);
             update gaia.lock_waiter set until = until \(by);
@@ -314,11 +320,11 @@ struct RealLedger: Sendable {
                     \(time("lease_until"))) from gaia.worker
                 union all
                 select format('job %s %s type %s payload %s attempt %s/%s token %s of %s reply %s due %s crashes %s alone '
-                    || '%s repeatable %s errors %s claimed %s sealed %s ended %s', \(key), state, case when type like '%other%' then 1 else 0 end,
+                    || '%s repeatable %s errors %s claimed %s sealed %s ended %s aged %s', \(key), state, case when type like '%other%' then 1 else 0 end,
                     (payload::jsonb ->> 'n')::numeric::int, attempt, attempts_max, token, \(owner), coalesce(reply_to, '-'),
                     \(time("not_before")), crashes, \(words("alone")), \(words("repeatable")), jsonb_array_length(errors),
                     \(words("claimed_at is not null")), \(words("payload_hash is not null")),
-                    \(words("finished_at is not null")))
+                    \(words("finished_at is not null")), \(time("aged_from")))
                 from gaia.job
                 union all
                 select format('scheduled %s %s of %s due %s', \(key), reason, \(owner), \(time("due_at"))) from gaia.scheduled_job
@@ -329,6 +335,8 @@ struct RealLedger: Sendable {
                 select format('dependency %s %s %s', \(key), state, progress) from gaia.dependency
                 union all
                 select format('waiter %s %s', \(key), reply_to) from gaia.waiter
+                union all
+                select distinct format('wake %s', \(key)) from gaia.wake where upstream_key is null
                 union all
                 select format('cancellation %s', \(key)) from gaia.cancellation
                 union all

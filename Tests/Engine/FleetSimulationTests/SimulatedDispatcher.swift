@@ -215,7 +215,11 @@ final class SimulatedDispatcher: Process {
 
     private func results(_ term: Int64) {
         world.database.ask(
-            self, .other, { $0.dueResults(term: term) },
+            self, .other,
+            { ledger -> [ModelResult] in
+                ledger.followWakes(term: term)
+                return ledger.dueResults(term: term)
+            },
             then: ifStillCurrent { [self] due in
                 guard let due, !due.isEmpty else { return again(after: 1_000, results) }
                 guard due.contains(where: \.isInBacklog) else { return publishResults(due, term) }

@@ -34,8 +34,9 @@ final class SimulatedProducer: Process {
                     after: job.after)
             } then: { [self] answer in
                 guard let answer, answer != .needsFairMode else { return again() }
-                // A delayed repeat gets the answer 'duplicate' and no reply later.
-                acknowledged(key, content, replyTo: answer == .scheduled ? replyTo : nil, origin, answer != .conflict)
+                // A delayed repeat gets the answer 'duplicate'. Only gaia.enqueue has a reply sent later.
+                let getsReply = answer == .scheduled || publish.isBySQL
+                acknowledged(key, content, replyTo: getsReply ? replyTo : nil, origin, answer != .conflict)
             }
         }
         if job.group != nil || job.after != nil, world.database.ledger.jobs[key] == nil { return again() }

@@ -132,6 +132,7 @@ final class World {
     private var isQuiet: Bool {
         now > plan.calmAt + Timing.settling && openChecks == 0 && producer.open == 0 && broker.isEmpty
             && checker.unfinished(database.ledger).isEmpty && checker.leftInBacklog(database.ledger).isEmpty
+            && database.ledger.wakes.isEmpty
             && database.ledger.scheduledJobs.allSatisfy { $0?.dueAt ?? LedgerModel.never >= LedgerModel.never }
     }
 

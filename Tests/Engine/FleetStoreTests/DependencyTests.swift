@@ -106,6 +106,21 @@ struct DependencyTests {
         }
     }
 
+    @Test("A retry also reaches a job that the leader cancels at the same time", arguments: [false, true])
+    func retryDuringCancellation(isRetryFirst: Bool) async throws {
+        try await Ledger.with { ledger in
+            try await ledger.add("a", after: [])
+            try await ledger.add("b", after: ["test/a"])
+            _ = try await ledger.store.cancel(Ledger.identity("a"), reason: "a mistake")
+            let retry = "select gaia.retry('test', 'a')"
+            let cancel = "select gaia.settle_dependencies('test', 'b', '{test}', '{a}', 10)"
+            try await ledger.pool.overlap(isRetryFirst ? retry : cancel) {
+                try await ledger.pool.script(isRetryFirst ? cancel : retry)
+            }
+            #expect(try await ledger.reviewed("b") == "waiting")
+        }
+    }
+
     @Test("An upstream job that is cancelled, dropped or absent for a week cancels a chain; 'always' accepts any end")
     func cancelled() async throws {
         try await Ledger.with { ledger in

@@ -75,6 +75,19 @@ struct OrderOptionTests {
         }
     }
 
+    @Test("A repeat that arrives while the leader publishes the result keeps its right to a reply")
+    func repeatDuringResult() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let term = try await ledger.store.beginTerm(name: "d")
+            let send = { (queue: String) in "select gaia.enqueue('test.do.v1', '{}', 'k', reply_to => '\(queue)');" }
+            try await ledger.pool.script(send("a") + send("b") + "select gaia.cancel('test', 'k')")
+            let due = try await ledger.store.dueResults(atMost: 1, term: term)
+            try await ledger.pool.script(send("late"))
+            #expect(try await ledger.store.published(due.map { ($0, nil) }, term: term) == 1)
+            #expect(try await Self.texts("select reply_to from gaia.waiter", ledger) == ["late"])
+        }
+    }
+
     @Test("Jobs with a priority are due in the order of their request")
     func priorities() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

@@ -214,6 +214,20 @@ struct StepLedgerTests {
         }
     }
 
+    @Test("A call does not get the cancellation that the leader is just passing on from another caller")
+    func sharedChild() async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.playAttempt("k", ["a": .child("child")], then: .suspend)
+            _ = try await ledger.store.cancel(Ledger.identity("k"), reason: "never mind")
+            let other = try await Attempt("other", in: ledger)
+            let answer = try await ledger.pool.overlap("select gaia.wake_job('test', 'k')") {
+                try await other.write("a", .child("child"))
+            }
+            #expect("\(answer)".hasPrefix("waiting"), "\(answer)")
+            #expect(try await ledger.record("child").state != "cancelled")
+        }
+    }
+
     @Test("A job cannot call itself or its caller")
     func cycles() async throws {
         try await Ledger.with { ledger in

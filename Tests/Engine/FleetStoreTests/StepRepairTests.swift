@@ -46,6 +46,23 @@ struct StepRepairTests {
         }
     }
 
+    @Test("A step that was resolved with an output that its handler cannot decode is resolved again, and does not run")
+    func undecodable() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            try await store.playAttempt("k", ["a": .start()], then: .unsure)
+            #expect(try await store.resolve(job, as: .succeeded(output: nil), reason: "", step: "a") == nil)
+            let failure = JobFailure(.permanent, code: "step.undecodable", message: "")
+            try await store.playAttempt("k", ["a": .start()], then: .discard(failure))
+            await expectRefusal(saying: "no indeterminate step 'b'") {
+                _ = try await store.resolve(job, as: .succeeded(output: "7"), reason: "", step: "b")
+            }
+            #expect(try await store.resolve(job, as: .succeeded(output: "7"), reason: "", step: "a") == nil)
+            let answers = try await store.playAttempt("k", ["a": .start()], then: .succeed(output: "9"))
+            #expect(answers == [.succeeded(output: "7")])
+        }
+    }
+
     @Test("An earlier request to cancel a job still holds after its step is resolved")
     func cancelled() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

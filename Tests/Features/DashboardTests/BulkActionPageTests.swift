@@ -32,7 +32,7 @@ struct BulkActionPageTests {
             try await schedule("later", 3, for: "acme", store)
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/jobs?subject=acme", showing: "later-1")
-                try await visitor.click("Retry discarded")
+                try await visitor.click("Retry…")
                 try await visitor.sees("Retry 42 jobs?", in: ".prompt")
                 try await visitor.sees("Left alone: 3 scheduled", in: ".prompt")
                 try await visitor.act("Yes, ", asks: false, "Started to retry 42 jobs")

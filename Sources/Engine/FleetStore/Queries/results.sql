@@ -123,10 +123,11 @@ cross join lateral (
 order by a.due_at;
 
 -- name: resultsPublished
--- Ends a round of `SQL.resultsDue`. A result that the broker has confirmed has no pause: its scheduled row and its waiters are
--- deleted. The others are due again after their pause. A row with a new time stays as it is, because the job was retried.
+-- Ends a round of `SQL.resultsDue`. A result that the broker has confirmed has no pause: its scheduled row and the waiters that got it
+-- are deleted. The others are due again after their pause. A row with a new time stays as it is, because the job was retried.
 -- This statement waits for no lock, so it needs no order.
 -- $1 term; $2 subsystems, $3 keys, $4 due times, $5 pauses in ms
+-- One element for each reply: $6 subsystems, $7 keys, $8 reply-to, $9 correlation ids
 with unchanged as materialized (
     select p.*, exists (
         select from gaia.job j where j.subsystem = p.subsystem and j.key = p.key and j.finished_at is null offset 0) as is_open
@@ -151,8 +152,12 @@ with unchanged as materialized (
 ), waiters as (
     delete from gaia.waiter
     where ctid = any (array(
-        select w.ctid from done d
-        cross join lateral (select ctid from gaia.waiter where subsystem = d.subsystem and key = d.key for update skip locked) w))
+        select w.ctid from unnest($6::text[], $7::text[], $8::text[], $9::text[]) as a (subsystem, key, reply_to, correlation_id)
+        cross join lateral (
+            select ctid from gaia.waiter
+            where subsystem = a.subsystem and key = a.key and reply_to = a.reply_to and correlation_id = a.correlation_id
+              and (a.subsystem, a.key) in (select * from done)
+            for update skip locked) w))
 )
 select count(*) as done from done;
 

@@ -29,14 +29,15 @@ language sql stable as $$
 $$;
 
 -- Why an action leaves a job alone: 'clean-up', 'dropped', 'unpatchable', the job's state, or a reason of gaia.retry_objection. Null if none.
-create or replace function gaia.bulk_objection(a gaia.bulk_action, j gaia.job) returns text
+-- `compensated` comes from gaia.compensated, which reads a workflow once for a whole batch.
+create or replace function gaia.bulk_objection(a gaia.bulk_action, j gaia.job, compensated text[]) returns text
 language sql stable as $$
     select case
         when a.verb = 'cancel' then
             case when j.finished_at is not null then j.state when j.is_cleanup and not a.includes_cleanup then 'clean-up' end
         when a.verb = 'drop' then case when j.state <> 'discarded' then j.state when gaia.is_given_up(j) then 'dropped' end
         else coalesce(
-            (gaia.retry_objection(j, false)).reason,
+            (gaia.retry_objection(j, false, compensated)).reason,
             case when a.patch is not null and gaia.patched(j.payload, a.patch) is null then 'unpatchable' end)
     end
 $$;
@@ -81,15 +82,18 @@ declare
     jobs_max constant integer := 1000000;
     followed_max constant integer := 10000;
     a gaia.bulk_action;
+    compensated text[];
 begin
     select * into a from gaia.bulk_action where id = the_id and state = 'counting' and search_cursor = the_cursor for update;
     if not found then
         return;
     end if;
+    compensated := array(select job from gaia.compensated(
+        array(select s || '/' || k from unnest(subsystems, keys) n (s, k) where a.verb = 'retry'), '{}'));
     with matched as materialized (
         select j.* from unnest(subsystems, keys) n (subsystem, key), lateral (
             select subsystem, key, type, state, subject, coalesce(retried_at, created_at) as since,
-                gaia.bulk_objection(a, j) as objection, gaia.bulk_place(a.verb, j) as place
+                gaia.bulk_objection(a, j, compensated) as objection, gaia.bulk_place(a.verb, j) as place
             from gaia.job j where subsystem = n.subsystem and key = n.key offset 0) j
     ), taken as materialized (
         select * from matched where objection is null limit jobs_max - a.jobs
@@ -145,10 +149,11 @@ language sql stable as $$
         else 'busy' end
 $$;
 
--- Acts on the next jobs of a running action: a wave of a retry when the last one has ended, and otherwise a batch. It waits for no
--- job's row. Returns whether it has got further.
+-- Acts on the next jobs of a running action: a wave of a retry when the last one has ended, and otherwise a batch. It skips
+-- locked jobs. A retry also needs the jobs that were cancelled because of them, and leaves its wave to a later round if one stays locked.
+-- Returns whether it has got further.
 create or replace function gaia.bulk_advance(the_id text, the_term bigint) returns boolean
-language plpgsql as $$
+language plpgsql set lock_timeout = '200ms' as $$
 declare
     batch_max constant integer := 625;
     a gaia.bulk_action;
@@ -157,6 +162,7 @@ declare
     j gaia.job;
     room integer;
     failed text[];
+    compensated text[];
     rows_done tid[] := '{}';
     subsystems text[] := '{}';
     keys text[] := '{}';
@@ -197,6 +203,9 @@ begin
         -- Waves of 1, 5, 25 … jobs.
         room := least(batch_max, a.jobs - a.changed - a.skipped,
             case when a.verb = 'retry' then 1 + 4 * case when a.continues then a.changed else a.passed end end);
+        compensated := array(select job from gaia.compensated(array(
+            select subsystem || '/' || key from gaia.bulk_job where action = a.id and a.verb = 'retry'
+            order by place, subsystem, key limit 4 * batch_max), '{}'));
         for one in select ctid, * from gaia.bulk_job where action = a.id order by place, subsystem, key limit 4 * batch_max loop
             exit when cardinality(keys) = room or a.changed + a.skipped = a.jobs;
             select * into j from gaia.job where subsystem = one.subsystem and key = one.key for no key update skip locked;
@@ -208,7 +217,7 @@ begin
                 end if;
             end if;
             continue when j.subsystem || '/' || j.group_name = any (held);
-            if coalesce(j.retried_at, j.created_at) is distinct from one.since or gaia.bulk_objection(a, j) is not null then
+            if coalesce(j.retried_at, j.created_at) is distinct from one.since or gaia.bulk_objection(a, j, compensated) is not null then
                 a.skipped := a.skipped + 1;
             else
                 if a.verb = 'cancel' and not gaia.cancel_at_once(j.subsystem, j.key, a.reason, is_decision => true) then
@@ -244,6 +253,8 @@ begin
         = (a.state, a.changed, a.skipped, a.passed, a.failures, a.failed_job, a.waves, a.wave), changed_at = now()
     where id = a.id;
     return rows_done <> '{}';
+exception when lock_not_available then
+    return false;
 end $$;
 
 -- Ends actions that nobody has started or continued, and deletes some rows that ended actions no longer need. Returns whether more are left.

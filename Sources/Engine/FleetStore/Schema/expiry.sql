@@ -202,8 +202,7 @@ begin
     )
     select places || array(select ctid from marked) into places;
     kept_runs := array(
-        select run from (select distinct run from gaia.job where ctid = any (places) and outlived) r
-        where exists (select from gaia.job j where j.run = r.run and not j.outlived offset 0));
+        select run from (select distinct run from gaia.job where ctid = any (places) and outlived offset 0) r where gaia.is_run_kept(run));
 
     select array_agg(place) filter (where verdict = 'early') as early, array_agg(place) filter (where verdict = 'needed') as needed,
         array_agg(place) filter (where verdict = 'key') as keys, array_agg(place) filter (where verdict = 'details') as details

@@ -260,7 +260,7 @@ end $$;
 
 -- Resolves an indeterminate job: its worker died, and the job must not be repeated blindly. The operator decides that it
 -- succeeded (with this output) or that it failed. With `step`, the decision is about that step, and the job goes on when no other step is
--- indeterminate. To run the job or the step again, use gaia.retry.
+-- indeterminate. To run the job or the step again, use gaia.retry. If the handler then cannot decode the step's output, resolve it again.
 --   select gaia.resolve('shop', 'order-17', 'succeeded', '{"payment": 4711}', step => 'charge');
 -- Returns 'resolved', the job's state, or 'unknown'. A decision that does not fit the steps is an error: invalid_parameter_value (22023).
 create or replace function gaia.resolve(
@@ -281,7 +281,17 @@ begin
     -- Fails if it is not JSON, because it becomes part of the job's result.
     perform the_output::json;
     select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
-    if j.state is distinct from 'indeterminate' then
+    if j.state = 'discarded' and j.errors -> -1 ->> 'code' = 'step.undecodable' and step is not null and the_output is not null then
+        -- The step is in doubt once more, only to get its output.
+        update gaia.step s set state = 'started', output = null, finished_at = null
+        where key = the_key and subsystem = the_subsystem and name = step and kind = 'step' and state = 'succeeded';
+        perform gaia.resolve_step(j, step, decision, the_output);
+        if gaia.retry(the_subsystem, the_key) <> 'retried' then
+            raise exception '%/% cannot run again; see: %', the_subsystem, the_key,
+                gaia.shell_command('gaia job explain %s', the_subsystem || '/' || the_key) using errcode = 'invalid_parameter_value';
+        end if;
+        return 'resolved';
+    elsif j.state is distinct from 'indeterminate' then
         return coalesce(j.state, 'unknown');
     end if;
     perform gaia.resolve_step(j, step, decision, the_output);
@@ -386,7 +396,7 @@ begin
         perform gaia.wake_job(the_subsystem, the_key);
     else
         raise exception '%/% cannot run now: its step ''%'' waits for %', the_subsystem, the_key, awaited.name, case awaited.kind
-            when 'signal' then 'a signal; send it with: '
+            when 'signal' then 'a signal; add --payload if the handler reads one, and send it with: '
                 || gaia.shell_command('gaia job signal %s %s', the_subsystem || '/' || the_key, awaited.signal)
             else 'another job; see: ' || gaia.shell_command('gaia job explain %s', awaited.child_subsystem || '/' || awaited.child_key) end
             using errcode = 'invalid_parameter_value';

@@ -324,6 +324,11 @@ begin
         order by e.verdict not in ('cancelled', 'dropped', 'absent'), e.verdict <> 'not-needed', e.subsystem, e.key
     loop
         if edge.verdict in ('cancelled', 'not-needed', 'dropped', 'absent') then
+            -- A retry of the upstream job locks it too. So the retry either prevents this cancellation or sees it.
+            perform from gaia.job where subsystem = edge.subsystem and key = edge.key and finished_at is not null for share skip locked;
+            if not found and exists (select from gaia.job where subsystem = edge.subsystem and key = edge.key) then
+                return has_changed;
+            end if;
             return gaia.cancel_at_once(the_subsystem, the_key, format('it waited for %s, which %s', edge.upstream, case edge.verdict
                 when 'cancelled' then 'was cancelled' when 'not-needed' then 'was not needed' when 'dropped' then 'failed and was dropped'
                 else 'did not arrive within a week' end), case edge.verdict when 'not-needed' then edge.verdict else 'cancelled' end);
@@ -469,7 +474,8 @@ begin
         set state = 'discarded', token = token + 1, not_before = null, finished_at = now(), errors = gaia.with_error(
             errors, gaia.error_of(subsystem, key, 'discarded', attempt, null) || jsonb_build_object('code', 'cycle', 'message', format(
                 'it waits for %s, which cannot start before it has ended; a retry puts it at the end of its group', behind)))
-        where ctid = (select ctid from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled' for no key update skip locked);
+        where ctid = (
+            select ctid from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled' for no key update skip locked);
         perform gaia.publish_now(the_subsystem, head) where found;
     end loop;
     update gaia.backlog_clock set checked_group = coalesce(the_group, ''), check_at = began + (clock_timestamp() - began) * 50

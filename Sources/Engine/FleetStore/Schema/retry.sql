@@ -80,7 +80,7 @@ begin
         when j.finished_at is null or j.state = 'succeeded' then j.state
         when j.erased and (j.payload = '{}' or j.errors -> -1 ->> 'code' = 'erased') then 'erased'
         when j.details_removed then 'details-removed'
-        when j.outlived and not exists (select from gaia.job where run = j.run and not outlived) then 'outlived'
+        when j.outlived and not gaia.is_run_kept(j.run) then 'outlived'
         when j.run is distinct from lifted_run and not goes_on_undoing and gaia.run_cancel_reason(j.run, j.is_cleanup) is not null
             then 'run-cancelled'
         when is_named then null
@@ -169,7 +169,7 @@ end $$;
 -- steps of a named job, or else jobs. The other arguments are those of gaia.own_objection.
 create or replace function gaia.judge_retry(subsystems text[], keys text[], is_named boolean, repeat text[], lifted_run text)
 returns table (subsystem text, key text, reason text, other text)
-language plpgsql stable set enable_seqscan = off set jit = off as $$
+language plpgsql stable set enable_seqscan = off set enable_hashjoin = on set jit = off as $$
 #variable_conflict use_column
 begin
     return query
@@ -206,15 +206,19 @@ begin
     from judged n left join (select job, min(upstream) as upstream from stuck group by job) s using (job);
 end $$;
 
--- What gaia.judge_retry says about this job alone. The reason is null if the job would run again.
-create or replace function gaia.retry_objection(j gaia.job, is_named boolean, out reason text, out other text)
+-- What gaia.judge_retry says about this job alone. The reason is null if the job would run again. A caller with many jobs passes what
+-- gaia.compensated says about them.
+create or replace function gaia.retry_objection(
+    j gaia.job, is_named boolean, compensated text[] default null, out reason text, out other text)
 language plpgsql stable as $$
 begin
     select * into reason, other from gaia.first_objection(j, is_named, '{}', null);
     if reason is null then
         select 'upstream', min(upstream) into reason, other from gaia.lost_upstreams(j.subsystem, j.key) upstream having count(*) > 0;
     end if;
-    if reason is null and not is_named then
+    if reason is null and j.subsystem || '/' || j.key = any (compensated) then
+        reason := 'compensated';
+    elsif reason is null and not is_named and compensated is null then
         select 'compensated', c.other into reason, other from gaia.compensated(array[j.subsystem || '/' || j.key], '{}') c
         where c.job = j.subsystem || '/' || j.key;
     end if;
@@ -263,18 +267,23 @@ create or replace function gaia.run_again(
 language plpgsql as $$
 declare
     repeated_jobs constant text[] := case when is_named then '{}' else repeat end;
+    -- For each of the given jobs, as SUBSYSTEM/KEY, its index in the arrays.
+    numbers constant jsonb := (select jsonb_object_agg(s || '/' || k, number) from unnest(subsystems, keys) with ordinality n (s, k, number));
     chosen record;
+    late record;
     one gaia.job;
 begin
     select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(payload) as payloads into chosen
     from (
-        select j.subsystem, j.key, case when not gaia.is_same_json(v.payload, j.payload) then v.payload end as payload
+        select j.subsystem, j.key, case when not gaia.is_same_json(payloads[v.number], j.payload) then payloads[v.number] end as payload
         from (
-            select v.subsystem, v.key, n.payload, n.number from gaia.judge_retry(subsystems, keys, is_named, repeat, null) v
-            left join unnest(subsystems, keys, payloads) with ordinality n (subsystem, key, payload, number) using (subsystem, key)
-            where v.reason is null order by v.subsystem, v.key offset 0
+            select subsystem, key, (numbers ->> (subsystem || '/' || key))::integer as number
+            from gaia.judge_retry(subsystems, keys, is_named, repeat, null) where reason is null order by subsystem, key offset 0
         ) v, lateral (
-            select * from gaia.job where subsystem = v.subsystem and key = v.key and (state = 'cancelled' or v.number is not null)
+            -- Another transaction can have retried a job that was not locked yet.
+            select * from gaia.job where subsystem = v.subsystem and key = v.key and (state = 'cancelled' or v.number is not null and (
+                state = 'discarded' or state = 'indeterminate' and is_named
+                or state = 'succeeded' and subsystem || '/' || key = any (repeated_jobs)))
             for no key update) j
         order by v.number, j.created_at, j.subsystem, j.key
     ) ordered;
@@ -335,7 +344,16 @@ begin
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
 
     perform gaia.wait_again(chosen.subsystems, chosen.keys), gaia.rejoin_groups(chosen.subsystems, chosen.keys);
-    return cardinality(chosen.keys);
+
+    -- A cancellation may still have been spreading from these jobs when they were judged.
+    select array_agg(subsystem) as subsystems, array_agg(key) as keys into late
+    from (
+        select distinct d.* from unnest(chosen.subsystems, chosen.keys) n (subsystem, key), lateral (
+            select subsystem, key from gaia.dependency d
+            where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key and not is_call and not always
+              and (select state = 'cancelled' from gaia.job j where j.subsystem = d.subsystem and j.key = d.key)
+            offset 0) d) followers;
+    return cardinality(chosen.keys) + case when late.keys is null then 0 else gaia.run_again(late.subsystems, late.keys, false, '{}', note) end;
 end $$;
 
 -- Lets locked jobs wait again for the upstream jobs that they have not seen end, or that may run again. A job that runs only on failure is

@@ -34,6 +34,14 @@ language sql stable as $$
         else j.state end
 $$;
 
+-- Whether retention must still keep a job of this run. That is most likely the newest one.
+create or replace function gaia.is_run_kept(the_run text) returns boolean
+language plpgsql stable as $$
+begin
+    perform from gaia.job where run = the_run and not outlived order by created_at desc limit 1;
+    return found;
+end $$;
+
 -- Cancels a locked job if its run is cancelled, and returns whether it has done so.
 create or replace function gaia.cancel_with_run(j gaia.job) returns boolean
 language plpgsql as $$

@@ -147,43 +147,56 @@ language sql stable as $$
         (select reason from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key), 'cancelled') end
 $$;
 
+-- Whether a called child has not ended, although no job waits for it any more.
+create or replace function gaia.is_abandoned(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return exists (select from gaia.job where subsystem = the_subsystem and key = the_key and is_child and finished_at is null)
+        and not exists (
+            select from gaia.step
+            where child_key = the_key and child_subsystem = the_subsystem and state || '' in ('waiting', 'again')
+              and gaia.is_unfinished(subsystem, key))
+        and not exists (
+            select from gaia.open_dependency
+            where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || the_key and not always and plan_token is null);
+end $$;
+
 -- Passes the cancellation or the deadline of a locked job on to its children, except those that another job needs too. Returns whether
 -- the job must still wait for one of them to stop.
 create or replace function gaia.stop_children(j gaia.job) returns boolean
 language plpgsql as $$
 declare
+    -- The others follow in later rounds, so that they do not hold up the leader.
+    room integer := 50;
     one record;
     must_wait boolean := false;
 begin
     for one in
-        select s.name, c.* from gaia.step s
-        left join lateral (
-            select subsystem, key from gaia.job c
-            where subsystem = s.child_subsystem and key = s.child_key and is_child and finished_at is null
-              and not exists (
-                  select from gaia.step o
-                  where o.child_key = c.key and o.child_subsystem = c.subsystem and o.state || '' in ('waiting', 'again')
-                    and gaia.is_unfinished(o.subsystem, o.key) offset 0)
-              and not exists (
-                  select from gaia.open_dependency
-                  where upstream_subsystem || '/' || upstream_key = c.subsystem || '/' || c.key and not always and plan_token is null offset 0)
-            offset 0) c on true
-        where s.key = j.key and s.subsystem = j.subsystem and s.is_stopping
+        select name, child_subsystem as subsystem, child_key as key, exists (
+            select from gaia.cancellation c where c.subsystem = s.child_subsystem and c.key = s.child_key
+              and (select state = 'running' or is_undoing from gaia.job where subsystem = c.subsystem and key = c.key) offset 0) as is_asked
+        from gaia.step s where s.key = j.key and s.subsystem = j.subsystem and is_stopping
     loop
-        if one.key is not null then
-            perform from gaia.job where subsystem = one.subsystem and key = one.key for no key update skip locked;
-            if not found or not gaia.cancel_at_once(one.subsystem, one.key, format('its caller %s/%s %s', j.subsystem, j.key,
-                case j.state when 'discarded' then 'has passed its deadline' else 'was cancelled' end)) then
+        continue when one.is_asked and must_wait;
+        if not one.is_asked and gaia.is_abandoned(one.subsystem, one.key) then
+            perform from gaia.job where subsystem = one.subsystem and key = one.key and room > 0 for no key update skip locked;
+            room := room - found::integer;
+            -- Another job can have called it just before the lock.
+            if not found or not gaia.is_abandoned(one.subsystem, one.key) or not gaia.cancel_at_once(
+                one.subsystem, one.key, format('its caller %s/%s %s', j.subsystem, j.key,
+                    case j.state when 'discarded' then 'has passed its deadline' else 'was cancelled' end)) then
                 perform gaia.wake_later(j.subsystem, j.key);
                 must_wait := true;
-                continue;
-            elsif j.finished_at is null and gaia.is_unfinished(one.subsystem, one.key) then
-                -- Its end wakes this job again.
-                must_wait := true;
+                exit when room = 0;
                 continue;
             end if;
         end if;
-        update gaia.step set is_stopping = false where key = j.key and subsystem = j.subsystem and name = one.name;
+        if j.finished_at is null and gaia.is_abandoned(one.subsystem, one.key) then
+            -- Its end wakes this job again.
+            must_wait := true;
+        else
+            update gaia.step set is_stopping = false where key = j.key and subsystem = j.subsystem and name = one.name;
+        end if;
     end loop;
     return must_wait;
 end $$;
@@ -374,7 +387,8 @@ begin
     child_key := 'call/' || j.subsystem || '/' || j.key || '/' || the_name || gaia.revision_suffix(j.revisions, the_name);
     child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
         else 'call/' || left(the_name, 30) || '~' || encode(sha256(convert_to(child_key, 'UTF8')), 'hex') end);
-    select * into existing from gaia.job where subsystem = child_subsystem and key = child_key;
+    -- The lock waits for the leader, if that is just cancelling the child with another caller.
+    select * into existing from gaia.job where subsystem = child_subsystem and key = child_key for no key update;
     -- A job that exists keeps its own group.
     child_group := case when not found then child ->> 'group'
                         when existing.state <> 'succeeded' then existing.group_name end;
@@ -406,7 +420,6 @@ begin
         return;
     end if;
     if is_again and existing.key is not null or gaia.is_orphan(child_subsystem, child_key) then
-        select * into existing from gaia.job where subsystem = child_subsystem and key = child_key for no key update;
         if (gaia.own_objection(existing, false, '{}', null)).reason is null then
             perform gaia.run_again(
                 array[child_subsystem], array[child_key], true, '{}', format('run again with its caller %s/%s', j.subsystem, j.key),

@@ -24,10 +24,10 @@ extension DashboardPages {
     /// The buttons that can apply to the matches of a search.
     func bulkButtons(_ filter: JobFilter) -> HTML {
         let state = JobState(rawValue: filter.state)
-        let canRetry = filter.state.isEmpty || state == .discarded
+        let canRetry = filter.state.isEmpty || state == .discarded || state == .cancelled
         let canCancel = filter.cause.isEmpty && state?.isFinal != true && state != .indeterminate
         return """
-            \(if: canRetry, bulkButton("Retry discarded…", .retry, filter.fields))\
+            \(if: canRetry, bulkButton("Retry…", .retry, filter.fields))\
             \(if: canCancel, bulkButton("Cancel unfinished…", .cancel, filter.fields))
             """
     }

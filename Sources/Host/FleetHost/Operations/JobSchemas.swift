@@ -79,7 +79,7 @@ extension APISchema {
                 default: "last"),
             "overlap": .choice(
                 ["allow", "skip", "wait"],
-                "What a tick does while an earlier job of the schedule has not ended: create its job anyway, be skipped, or wait.",
+                "What a tick does while an earlier run of the schedule has not ended: create its job anyway, be skipped, or wait.",
                 default: "allow"),
         ]
     ).closed.named("Cron")

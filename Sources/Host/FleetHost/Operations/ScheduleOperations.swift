@@ -245,12 +245,12 @@ package struct RunSchedule: ChangingOperation, NamesSchedule {
             "name": .scheduleName,
             "id": .string("Names the run. The default is random.", pattern: "^[A-Za-z0-9_.-]{1,64}$"),
             "force":
-                "Whether to create the job even if the schedule allows no overlap and an earlier job has not ended.",
+                "Whether to create the job even if the schedule allows no overlap and an earlier run has not ended.",
         ], returns: .enqueueResult, answerHeaders: ["Location": .location],
         statuses: [
             202: "The job is in the ledger.",
             409:
-                "`overlap`: an earlier job has not ended, and the schedule allows no overlap. `key_conflict`: the `id` is in use.",
+                "`overlap`: an earlier run has not ended, and the schedule allows no overlap. `key_conflict`: the `id` is in use.",
         ], errors: [404])
     let name: String
     let id: String?

@@ -584,4 +584,5 @@ def _result(name: str, step: dict[str, Any], kind: Any) -> Any:
     try:
         return values.decode(kind, step.get("output"), "result")
     except ValueError as error:
-        raise StepError("step.undecodable", f"the step '{name}' has a result of another type: {error}") from error
+        advice = "deploy a handler that accepts it, resolve the step with a valid output, or repeat it if that does no harm"
+        raise StepError("step.undecodable", f"the step '{name}' has a result of another type: {error}; {advice}") from error
