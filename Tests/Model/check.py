@@ -75,6 +75,7 @@ def describe(error: Exception, trial: Trial) -> str:
 
 def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
     has_failed = False
+    last: list[Action] = []
     peers = range(number % len(KINDS), options.lanes, len(KINDS))
     for name, example in list(EXAMPLES.items())[peers.index(number) :: len(peers)]:
         trial = Trial(lane)
@@ -96,8 +97,11 @@ def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
     )
     @given(histories())
     def agrees(history: list[Action]) -> None:
-        nonlocal has_failed
+        nonlocal has_failed, last
         assume(any(action.verb in ("send", "tick") for action in history))
+        # Hypothesis likes to vary its last history a little. A new one finds more in the same time.
+        assume(has_failed or sum(one == other for one, other in zip(history, last, strict=False)) < len(history) / 3)
+        last = history
         # One lane shrinks its failure, and the others stop.
         if tally.failures and not has_failed and not options.keep_going:
             return
@@ -147,7 +151,7 @@ def main() -> int:
             while running := wait(running, timeout=60).not_done:
                 print(f"{tally.histories} of {options.histories} histories, {len(tally.failures)} failures", flush=True)
         for log in sorted(folder.rglob("*.log")) if tally.failures else []:
-            errors = [line for line in log.read_text().splitlines() if re.search(r"\b(error|critical)\b", line[:50])]
+            errors = [line for line in log.read_text().splitlines() if re.match(r"\d.{,40}\b(error|critical)\b", line)]
             print(*(f"{log.relative_to(folder)}: {line}\n" for line in errors[:5]), sep="", end="")
 
     if tally.failures and not options.keep_going:

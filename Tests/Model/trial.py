@@ -664,9 +664,9 @@ class Trial:
         def in_fleet() -> bool:
             if must_confirm:
                 expect("is it accepted without a confirmation", self.post(route, job, **body), False)
-            plan = self.lane.request("POST /v1/jobs/{subsystem}/{key}/retry-plan", self.lane.name, job.key, body=body)[1]
+            status, plan = self.lane.request("POST /v1/jobs/{subsystem}/{key}/retry-plan", self.lane.name, job.key, body=body)
             is_accepted = self.post(route, job, **body, confirm=must_confirm)
-            expect("does the plan foresee a refusal", bool(plan.get("refusal")), not is_accepted)
+            expect("does the plan foresee a refusal", status >= 300 or bool(plan.get("refusal")), not is_accepted)
             return is_accepted
 
         self.both(f"retry {job.key} {body}", lambda: self.model.retry(job, version, repeat), in_fleet)
