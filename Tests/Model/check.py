@@ -15,12 +15,13 @@ from pathlib import Path
 from typing import Any
 
 from hypothesis import HealthCheck, Phase, Verbosity, assume, given, seed, settings
+from hypothesis.internal.conjecture.engine import ConjectureRunner
 from rig import private_servers
 
 from examples import EXAMPLES
 from histories import Action, histories
 from lane import KINDS, Lane
-from trial import Trial
+from trial import PATIENCE, Trial
 
 NOT_MODELLED = {
     "/v1/workers/{worker}/lock /v1/workers/{worker}/unlock": "a lock belongs to an attempt, and the simulation checks it",
@@ -36,6 +37,12 @@ NOT_MODELLED = {
 """What the histories leave out: the starts of paths, and the members of requests."""
 OTHER_FEATURES = {"live", "registry", "gateway", "memories"}
 USED_BY_PUPPET = ["", "/claim", "/complete", "/fail", "/snooze", "/suspend", "/release", "/step", "/enqueue", "/renew", "/leave"]
+
+FAULT_IN_SQL = re.compile(r"PostgreSQL: .*\[(21|22|23|42|P0)\w{3}\]")
+"""The classes of SQLSTATE that mean a fault in our SQL. The fleet logs it and tries again, so a history may not notice it."""
+
+# Hypothesis follows each history with some that differ only a little. A new one finds more in the same time.
+ConjectureRunner.generate_mutations_from = lambda *_: None  # type: ignore[method-assign]
 
 
 def missing(lane: Lane) -> Iterator[str]:
@@ -75,7 +82,7 @@ def describe(error: Exception, trial: Trial) -> str:
 
 def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
     has_failed = False
-    last: list[Action] = []
+    patience = PATIENCE
     peers = range(number % len(KINDS), options.lanes, len(KINDS))
     for name, example in list(EXAMPLES.items())[peers.index(number) :: len(peers)]:
         trial = Trial(lane)
@@ -97,21 +104,21 @@ def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
     )
     @given(histories())
     def agrees(history: list[Action]) -> None:
-        nonlocal has_failed, last
+        nonlocal has_failed, patience
         assume(any(action.verb in ("send", "tick") for action in history))
-        # Hypothesis likes to vary its last history a little. A new one finds more in the same time.
-        assume(has_failed or sum(one == other for one, other in zip(history, last, strict=False)) < len(history) / 3)
-        last = history
         # One lane shrinks its failure, and the others stop.
         if tally.failures and not has_failed and not options.keep_going:
             return
-        trial = Trial(lane)
+        trial = Trial(lane, patience)
         try:
             trial.run(history)
         except Exception as error:
             report = describe(error, trial)
             if not has_failed:
                 print(report, flush=True)
+            if not has_failed and not options.keep_going:
+                # Most failures show only when the patience ends. Shrinking needs many of them.
+                patience = min(patience, 3 + 2 * trial.longest_wait)
             has_failed = not options.keep_going
             tally.failures.append(report)
             if has_failed:
@@ -150,12 +157,16 @@ def main() -> int:
             running = {pool.submit(explore, lane, number, options, tally) for number, lane in enumerate(lanes)}
             while running := wait(running, timeout=60).not_done:
                 print(f"{tally.histories} of {options.histories} histories, {len(tally.failures)} failures", flush=True)
-        for log in sorted(folder.rglob("*.log")) if tally.failures else []:
-            errors = [line for line in log.read_text().splitlines() if re.match(r"\d.{,40}\b(error|critical)\b", line)]
-            print(*(f"{log.relative_to(folder)}: {line}\n" for line in errors[:5]), sep="", end="")
+        shortest = min(tally.failures, key=lambda report: report.count("\n"), default=None)
+        for log in sorted(folder.rglob("*.log")):
+            lines = log.read_text().splitlines()
+            faults = list(filter(FAULT_IN_SQL.search, lines))
+            errors = [line for line in lines if re.match(r"\d.{,40}\b(error|critical)\b", line)] if shortest else []
+            print(*(f"{log.relative_to(folder)}: {line}\n" for line in (faults + errors)[:5]), sep="", end="")
+            tally.failures += faults[:1]
 
-    if tally.failures and not options.keep_going:
-        print("The shortest history that fails:", min(tally.failures, key=lambda report: report.count("\n")), sep="\n")
+    if shortest and not options.keep_going:
+        print("The shortest history that fails:", shortest, sep="\n")
     seconds = time.monotonic() - began
     counts = f"{tally.histories} histories with {tally.actions} actions in {seconds:.0f} s"
     print(f"{counts}, {len(tally.failures)} failures, seed {options.seed}")

@@ -64,6 +64,7 @@ EXAMPLES = {
     "a long group keeps its order": [send(), Action("burst")],
     "a group waits for a handler that blocks": [send(group="a"), send(group="a"), work("block"), Action("cancel")],
     "a cycle of groups is reported": [send(call(group="b"), group="a"), send(call(group="a"), group="b"), work(), work()],
+    "a cycle through a job from SQL is reported": [send(call(group="a")), send(way=1, group="a", after="success"), work()],
     "a replaced job outlives its successor": [*[send(group="a", debounce=70)] * 2, Action("cancel", pick=1)],
     "a failure does not interrupt an at-most-once step": [send(Instruction("beside")), work()],
     "a bulk cancel reaches the broker": [PAUSE, *[send(subject="x", way=2)] * 2, send(way=2), Action("bulk", number=6), RESUME],

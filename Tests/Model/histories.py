@@ -1,7 +1,9 @@
 """Random histories, as plain data. An action names its job by a number, so a history still works when it is shrunk."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
-from typing import Any
+from functools import cache
+from typing import Any, TypeVar
 
 from hypothesis import strategies as st
 
@@ -69,12 +71,23 @@ class Action:
     fates: tuple[str, ...] = ()
 
 
+T = TypeVar("T")
 NUMBERS = st.sampled_from(range(24))
 COIN = st.booleans()
 
 
+@cache
+def below(count: int) -> st.SearchStrategy[int]:
+    """Unlike `st.integers`, it prefers no number. To make a strategy takes longer than to draw from it."""
+    return st.sampled_from(range(count))
+
+
+def one_of(draw: st.DrawFn, items: Sequence[T]) -> T:
+    return items[draw(below(len(items)))]
+
+
 def chance(draw: st.DrawFn, one_in: int) -> bool:
-    return draw(st.sampled_from(range(one_in))) == one_in - 1
+    return draw(below(one_in)) == one_in - 1
 
 
 @dataclass
@@ -91,26 +104,26 @@ class Generator:
 
     def sketch(self, depth: int) -> Sketch:
         draw = self.draw
-        chosen = {name: draw(st.sampled_from(OPTIONS[name])) for name in self.options if not chance(draw, self.one_without_in)}
+        chosen = {name: one_of(draw, OPTIONS[name]) for name in self.options if not chance(draw, self.one_without_in)}
         if "after" in chosen:
-            kinds = [chosen["after"]] + [draw(st.sampled_from(OPTIONS["after"]))] * chance(draw, 3)
+            kinds = [chosen["after"]] + [one_of(draw, OPTIONS["after"])] * chance(draw, 3)
             chosen["after"] = tuple((str(draw(NUMBERS)), kind) for kind in kinds)
-        type = draw(st.sampled_from(self.types))
-        length = draw(st.sampled_from([0, 1, 2, 2, 3][: 5 - depth])) if self.instructions else 0
+        type = one_of(draw, self.types)
+        length = one_of(draw, [0, 1, 2, 2, 3][: 5 - depth]) if self.instructions else 0
         script = tuple(self.instruction(depth) for _ in range(length))
-        undo = draw(st.sampled_from([None, "step", "return", "call"])) if script else None
+        undo = one_of(draw, [None, "step", "return", "call"]) if script else None
         return Sketch(type, replace(Options(), **chosen), script, undo)
 
     def instruction(self, depth: int) -> Instruction:
-        verb = self.draw(st.sampled_from(self.instructions))
+        verb = one_of(self.draw, self.instructions)
         if depth == 2 and verb in ("call", "enqueue"):
             verb = "step"
         child = self.sketch(depth + 1) if verb in ("call", "enqueue") else None
-        return Instruction(verb, child, self.draw(st.sampled_from(["raise", "raise", "go-on", "undo"])), self.draw(NUMBERS))
+        return Instruction(verb, child, one_of(self.draw, ["raise", "raise", "go-on", "undo"]), self.draw(NUMBERS))
 
     def action(self, verb: str) -> Action:
         sketch = self.sketch(0) if verb in ("send", "tick") else Sketch()
-        fates = tuple(self.draw(st.sampled_from(self.fates)) for _ in range(3)) if verb == "work" else ()
+        fates = tuple(one_of(self.draw, self.fates) for _ in range(3)) if verb == "work" else ()
         return Action(verb, self.draw(NUMBERS), self.draw(NUMBERS), sketch, fates)
 
 
@@ -142,7 +155,7 @@ def histories(draw: st.DrawFn) -> list[Action]:
     # A `once` job must not be repeated. A `brief` one has a short retention.
     types = ["work"] * 4 + ["once"] * draw(COIN) + ["brief"] * 3 * chance(draw, 12)
     if draw(COIN):
-        theme = draw(st.sampled_from(THEMES))
+        theme = one_of(draw, THEMES)
         generator = Generator(draw, theme.options, theme.instructions, types, theme.fates, one_without_in=6)
         verbs = ["send"] * 2 + ["work"] * 7 + theme.actions * 2
         # A burst takes as long as ten histories.
@@ -153,8 +166,8 @@ def histories(draw: st.DrawFn) -> list[Action]:
         rarities = {"send": 1, "work": 1, "crash": 6, "mode": 6, "burst": 200}
         verbs = [verb for verb, weight in ACTIONS.items() for verb in [verb] * weight * chance(draw, rarities.get(verb, 2))]
     # A history shrinks towards `nothing`. It begins with jobs, and later has more of the other actions.
-    first, later = st.sampled_from(["nothing", "send", "send", "send", "work"]), st.sampled_from(["nothing", *verbs])
-    chosen = [draw(first if number < 3 else later) for number in range(draw(st.sampled_from(LENGTHS)))]
+    first, later = ["nothing", "send", "send", "send", "work"], ["nothing", *verbs]
+    chosen = [one_of(draw, first if number < 3 else later) for number in range(one_of(draw, LENGTHS))]
     # The second `pause` resumes.
     parts = {"nothing": [], "long-pause": ["pause", "send", "pass-time", "pause"]}
     return [generator.action(part) for verb in chosen for part in parts.get(verb, [verb])]

@@ -13,7 +13,7 @@ from rig import until
 
 from histories import JUMPS, Action, Instruction, Sketch
 from lane import Connection, Document, Lane
-from model import HOUR, STOPPED, WEEK, Job, Model, Options, Refused
+from model import HOUR, STOPPED, WEEK, Job, Model, Options, Refused, reach
 
 T = TypeVar("T")
 
@@ -21,7 +21,7 @@ PATIENCE = float(os.environ.get("GAIA_TEST_MODEL_PATIENCE", "90"))
 """For how many seconds the fleet can differ from the model."""
 MINUTE_MS = 60_000
 JOBS_MAX = 9
-READING_COMMANDS = ["job explain", "job show", "job steps", "job tree", "job list", "dead list", "backlog list"]
+READING_VERBS = {"explain", "show", "steps", "tree", "list"}
 
 Handler = Generator[None, None, T]
 """It yields where the handler hangs."""
@@ -44,8 +44,9 @@ class Attempt:
 
 
 class Trial:
-    def __init__(self, lane: Lane) -> None:
+    def __init__(self, lane: Lane, patience: float = PATIENCE) -> None:
         lane.histories += 1
+        self.patience, self.longest_wait = patience, 0.0
         self.lane, self.prefix = lane, f"{lane.name}h{lane.histories}-"
         self.model = Model(is_fair=lane.kind != "swift-fifo")
         self.log: list[str] = []
@@ -135,11 +136,12 @@ class Trial:
         self.settle()
         while True:
             self.meet_attempts(pause)
-            is_late = time.monotonic() - began > PATIENCE
+            is_late = time.monotonic() - began > self.patience
             # An attempt announces itself, which costs less than a question.
             if pause > 0.5 or all(job in self.attempts for job in self.model.jobs.values() if job.state == "running"):
                 difference = next(self.differences(), None)
                 if not difference:
+                    self.longest_wait = max(self.longest_wait, time.monotonic() - began)
                     return
                 if is_late:
                     raise Mismatch(difference)
@@ -445,7 +447,7 @@ class Trial:
                     return end("cancelled", "snooze", ms=HOUR * MINUTE_MS)
                 if job.must_stop:
                     return end("ok", "return")
-                attempt.is_stubborn = False
+            attempt.is_stubborn = False
             if not instruction:
                 break
             result = yield from self.perform(job, connection, name, instruction)
@@ -550,12 +552,20 @@ class Trial:
         sketch = self.complete(key, replace(sketch, options=replace(sketch.options, delay=None)), siblings, job)
         # A job that waits for this one can be made to wait for the child too.
         waiting = [
-            one for one in self.model.jobs.values() if (job.key, "success") in one.options.after and one.state == "waiting"
+            one
+            for one in self.model.jobs.values()
+            if (job.key, "success") in one.options.after and one.state == "waiting" and not self.may_be_cancelled(one)
         ]
         before = waiting[0] if waiting and is_new and instruction.number % 2 and not job.revisions.get("") else None
         self.log[-1] += f" ({describe(sketch)})" * is_new + (f" before {before.key}" if before else "")
         answer = connection.ask("enqueue", job=self.document(key, sketch, job.version), before=before and self.id(before))
         return answer, self.model.enqueue(job, key, sketch.type, sketch.options, before)
+
+    def may_be_cancelled(self, job: Job) -> bool:
+        """The model draws consequences after a handler's turn, and the fleet during it."""
+        jobs = self.model.jobs
+        upstream = reach([job], lambda one: [jobs[need.key] for need in one.needs if need.is_strict and need.key in jobs])
+        return any(one.state == "cancelled" or one.is_dropped or one.run in self.model.cancelled_runs for one in upstream)
 
     def crash(self, _: Action) -> None:
         """Only once, because after two crashes a job runs alone."""
@@ -800,7 +810,7 @@ class Trial:
         else:
             texts = [self.explain(job)["sentence"]]
         commands = [command for text in texts for command in re.findall(r"(?:^|: |see )gaia ([^;]+)", text)]
-        changes = [command for command in commands if not command.startswith(tuple(READING_COMMANDS))]
+        changes = [command for command in commands if READING_VERBS.isdisjoint(command.split()[:2])]
         if not (command := choose(changes or commands, action.number // 3)):
             return
         self.note(f"follow the advice on {job.key}: gaia {command}")

@@ -209,6 +209,7 @@ with requests as materialized (
     select subsystem, key, reason
     from gaia.cancellation
     where requested_at > now() - interval '10 minutes' and not ended_job
+      and subsystem = any ((select subsystems from gaia.worker where id = $1)::text[])
 )
 select j.subsystem, j.key, c.reason
 from requests c

@@ -490,8 +490,6 @@ begin
     with expired as (
         update gaia.job j
         set state = 'discarded', token = token + 1, not_before = null, expires_at = null, finished_at = now(),
-            -- The payload of a job from SQL is normalised only when the job is due.
-            payload_hash = coalesce(payload_hash, sha256(convert_to(payload, 'UTF8'))),
             errors = gaia.with_error(
                 errors, gaia.error_of(subsystem, key, case when claimed_at is null then 'expired' else 'deadline' end, attempt, null))
         -- A worker ends the job that it runs.

@@ -200,8 +200,8 @@ create table gaia.job (
         when 'queued' then payload_hash is not null
         when 'retrying' then num_nulls(not_before, payload_hash) = 0
         when 'scheduled' then not_before is not null
-        -- Finished. A job that was cancelled before its payload was normalised has no hash.
-        else finished_at is not null and (payload_hash is not null or state = 'cancelled') end
+        -- Finished. A job from SQL can end before its payload is normalised, and then has no hash.
+        else finished_at is not null end
         and (not details_removed or state in ('succeeded', 'cancelled'))),
     -- These are sent as AMQP short strings.
     constraint job_texts check (
