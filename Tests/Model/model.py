@@ -111,6 +111,8 @@ class Job:
     is_undoing: bool = False
     stopping: set[str] = field(default_factory=set)
     """The children that its cancellation or its deadline must reach."""
+    reached: set[str] = field(default_factory=set)
+    """Those that it has reached. It waits for their end, also if another job begins to need them."""
     is_given_up: bool = False
     """A person has cancelled it."""
     is_dropped: bool = False
@@ -567,6 +569,7 @@ class Model:
             job.is_undoing &= job.state != "cancelled" and not is_repeated
             job.is_given_up &= job.is_undoing
             job.must_stop, job.can_be_replaced, job.expires_at, job.stopping = False, False, None, set()
+            job.reached = set()
             self._restart(job)
         runs = {job.run for job in chosen if job.key in repeat}
         for job in self.jobs.values():
@@ -763,7 +766,8 @@ class Model:
             is_needed = any(not caller.has_ended for caller, _ in self._calls_of(child, "waiting", "again")) or any(
                 (need.key, need.kind) == (child.key, "success") for one in self.jobs.values() for need in self._open_needs(one)
             )
-            must_stop = child.is_child and not child.has_ended and not is_needed
+            must_stop = child.is_child and not child.has_ended and (child.key in job.reached or not is_needed)
+            job.reached = job.reached | {child.key} if must_stop and not job.has_ended else job.reached - {child.key}
             if must_stop and not (child.must_stop or child.is_undoing):
                 self.cancel(child.key, is_decision=False)
             elif not must_stop or job.has_ended:

@@ -815,7 +815,7 @@ class Trial:
             return
         self.note(f"follow the advice on {job.key}: gaia {command}")
         done = self.lane.command(shlex.split(command))
-        expect("the error of the command", done.returncode and done.stderr, 0)
+        expect("the error of the command", done.returncode and f"status {done.returncode}: {done.stderr}", 0)
         if changes:
             self.follow(shlex.split(command))
 

@@ -89,9 +89,9 @@ package enum Format {
         return rest > 0 ? "\(shown) and \(rest) more" : shown
     }
 
-    /// A sparkline of the last `width` points, scaled to the highest.
+    /// A sparkline of the last `width` points, scaled to the highest. A negative point counts as 0.
     package static func curve(_ points: [Double], width: Int) -> String {
-        let shown = points.suffix(max(0, width))
+        let shown = points.suffix(max(0, width)).map { max(0, $0) }
         let highest = shown.max() ?? 0
         let steps = Array("▁▂▃▄▅▆▇█")
         return String(

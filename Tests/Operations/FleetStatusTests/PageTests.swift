@@ -161,5 +161,6 @@ struct PageTests {
         #expect([nil, 0, 9.96, 99.96, 12_345].map(Format.rate) == ["–", "0.0", "10.0", "100", "12,345"])
         #expect(Format.capped(9_999) == "9,999" && Format.capped(10_000) == "10,000+")
         #expect(Format.curve([0, 5, 10], width: 2) == "▅█" && Format.curve([0, 0], width: 9) == "▁▁")
+        #expect(Format.curve([-3, 1], width: 2) == "▁█")
     }
 }
