@@ -56,6 +56,10 @@ EXAMPLES = {
     "each step has all attempts": [send(STEP, STEP, STEP, attempts=2), work("transient"), *[work("ok", "transient")] * 2],
     "a child ends with the deadline of its tick": [TICK, work(), work(), TICK, TEN_HOURS, TICK],
     "a cancelled job undoes its steps": [send(STEP, SIGNAL, undo="step"), work(), Action("cancel")],
+    "a job undoes its steps after a second cancellation": [
+        *[send(SIGNAL, run="r", undo="call"), work(), Action("cancel-run"), work(), work("permanent"), work()],
+        *[Action("retry-run", number=13), work(), work(), Action("cancel"), work()],
+    ],
     "retention keeps a run whole": [
         *[send(SIGNAL, run="r"), send(type="brief", run="r", after="success"), work()],
         *[Action("cancel-run"), TEN_HOURS, RETRY_RUN],

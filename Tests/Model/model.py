@@ -365,8 +365,8 @@ class Model:
 
     def _end(self, job: Job, state: State, code: str | None = None) -> None:
         job.state, job.code, job.awaited = state, code, None
-        if code == "deadline":
-            job.stopping = {step.child for step in job.steps.values() if step.child and step.state in ("waiting", "again")}
+        if code == "deadline" or state == "cancelled":
+            job.stopping |= {step.child for step in job.steps.values() if step.child and step.state in ("waiting", "again")}
 
     # Operators
 
@@ -415,7 +415,7 @@ class Model:
 
     def run_now(self, job: Job) -> None:
         if job.awaited and job.awaited.kind == "sleep":
-            job.awaited.until = self.now
+            job.awaited.state = "succeeded"
         job.not_before = min(job.not_before, self.now)
 
     def resolve(self, job: Job, has_succeeded: bool, step: str | None) -> None:

@@ -126,11 +126,12 @@ begin
     if j.erased or not exists (select from gaia.step where key = j.key and subsystem = j.subsystem and awaited_by = j.token and not is_told) then
         return false;
     end if;
-    -- Also a wait that is over, if the handler has not seen that yet. Otherwise the job would go on with its work.
+    -- Also a wait that is over, if the handler has not seen that yet. Otherwise the job would go on with its work. A call that a retry
+    -- has reopened, and that the handler has not made again, stays open: it can be the call that undoes the steps.
     with cancelled as (
         update gaia.step
         set state = 'cancelled', output = to_json(the_reason)::text, finished_at = now(), steps_before = j.steps, is_stopping = kind = 'call'
-        where key = j.key and subsystem = j.subsystem and (awaited_by = j.token and not is_told or state in ('waiting', 'again'))
+        where key = j.key and subsystem = j.subsystem and (awaited_by = j.token and not is_told or state = 'waiting')
         returning name
     )
     update gaia.signal set read_by = null where key = j.key and subsystem = j.subsystem and read_by = any (array(select name from cancelled));
