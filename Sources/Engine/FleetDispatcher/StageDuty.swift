@@ -35,7 +35,7 @@ struct StageDuty {
         }
         try await store.discardUnreadable(unreadable, term: term)
         if found.isEmpty {
-            return unreadable.isEmpty ? try await untilNext(isBacklogOnly, ignoringLocked: true) : .zero
+            return unreadable.isEmpty ? try await untilNext(isBacklogOnly, afterSkipping: true) : .zero
         }
         // Publish exactly the payload with which the ledger will compare the claim.
         let normalised = try await normalise(found, term: term)
@@ -127,8 +127,8 @@ struct StageDuty {
     }
 
     /// The time until the next row is due, but at most the poll interval, because other processes can add rows.
-    private func untilNext(_ isBacklogOnly: Bool, ignoringLocked: Bool = false) async throws -> Duration {
-        let pause = min(try await store.nextDue(ignoringLocked: ignoringLocked || isBacklogOnly) ?? poll, poll)
+    private func untilNext(_ isBacklogOnly: Bool, afterSkipping: Bool = false) async throws -> Duration {
+        let pause = min(try await store.nextDue(afterSkipping: afterSkipping || isBacklogOnly) ?? poll, poll)
         // Jobs that were left out stay due, and nothing tells this duty when the broker is back.
         return isBacklogOnly ? min(max(pause, Self.idlePause), .milliseconds(200)) : pause
     }

@@ -201,9 +201,9 @@ extension FleetStore {
 
     /// The time until the next scheduled job is due. Nil if there is none.
     ///
-    /// - Parameter ignoringLocked: the last read found no job. So those that were due then are locked, and do not count.
-    package func nextDue(ignoringLocked: Bool = false) async throws -> Duration? {
-        try await pool.execute(SQL.nextDue, [.bool(ignoringLocked)]).only().get(0, as: Int64?.self).map {
+    /// - Parameter afterSkipping: the last read found no job. So those that are due are locked, and can wait a moment.
+    package func nextDue(afterSkipping: Bool = false) async throws -> Duration? {
+        try await pool.execute(SQL.nextDue, [.bool(afterSkipping)]).only().get(0, as: Int64?.self).map {
             .milliseconds(max($0, 0))
         }
     }

@@ -40,6 +40,19 @@ struct ScheduledJobTests {
         }
     }
 
+    @Test("A due job that was locked is looked for again, the sooner the less it is overdue")
+    func nextDueOfLockedJobs() async throws {
+        try await Ledger.with { ledger in
+            _ = try await ledger.store.schedule([later("old"), later("recent"), later("future", .seconds(90_000))])
+            for (key, seconds) in [("old", 50_000), ("recent", 1_000)] {
+                try await ledger.store.pool.script(
+                    "update gaia.scheduled_job set due_at = now() - interval '\(seconds) s' where key = '\(key)'")
+                let pause = try #require(try await ledger.store.nextDue(afterSkipping: true))
+                #expect((Duration.seconds(seconds) ... .seconds(seconds + 900)).contains(pause))
+            }
+        }
+    }
+
     @Test("A job whose key is taken is a duplicate or a conflict")
     func taken() async throws {
         try await Ledger.with { ledger in

@@ -175,11 +175,14 @@ left join lateral (
 order by a.due_at;
 
 -- name: nextDue
--- How long until the next scheduled job is due; null if there is none.
--- $1 whether to ignore jobs that have been due for a while
-select (extract(epoch from min(due_at) - now()) * 1000)::int8 as wait_ms
-from gaia.scheduled_job
-where reason <> 'answer' and due_at > case when $1 then now() - interval '50 milliseconds' else '-infinity' end;
+-- How long until the leader should look for due jobs again; null if no job is scheduled. A due job that it has skipped is locked,
+-- and nothing announces the end of a lock. So it waits for as long as that job has been due, which doubles the pause each time.
+-- $1 whether the leader has just skipped the jobs that are due
+select (extract(epoch from least(
+    (select min(due_at) - now() from gaia.scheduled_job where reason <> 'answer' and due_at > now()),
+    (select case when $1 then now() - max(due_at) when max(due_at) is not null then interval '0' end
+     from gaia.scheduled_job where reason <> 'answer' and due_at <= now())
+)) * 1000)::int8 as wait_ms;
 
 -- name: staged
 -- The broker has confirmed these messages. Deletes their scheduled rows, except rows that have a new time by now. It waits for no
