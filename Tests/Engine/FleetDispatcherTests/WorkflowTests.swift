@@ -256,7 +256,7 @@ struct WorkflowTests {
             ("insert on gaia.scheduled_job initially deferred for each row when (new.key like '%next')", "succeed"),
             ("delete on gaia.scheduled_job for each row when (old.key like '%next')", "succeed"),
             ("insert on gaia.outbox for each row", "fail"), ("delete on gaia.outbox for each row", "fail"),
-            ("insert on gaia.cancellation for each row when (new.key like '%next')", "cancel"),
+            ("update on gaia.job for each row when (new.state = 'cancelled' and new.key like '%next')", "cancel"),
         ]
         let recorder = Recorder()
         let deciding = Work.definition(recorder) { work, context in

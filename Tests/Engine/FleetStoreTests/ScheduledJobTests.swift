@@ -43,7 +43,7 @@ struct ScheduledJobTests {
     @Test("A due job that was locked is looked for again, the sooner the less it is overdue")
     func nextDueOfLockedJobs() async throws {
         try await Ledger.with { ledger in
-            _ = try await ledger.store.schedule([later("old"), later("recent"), later("future", .seconds(90_000))])
+            _ = try await ledger.store.schedule(["old", "recent", "future"].map { later($0, .seconds(90_000)) })
             for (key, seconds) in [("old", 50_000), ("recent", 1_000)] {
                 try await ledger.store.pool.script(
                     "update gaia.scheduled_job set due_at = now() - interval '\(seconds) s' where key = '\(key)'")
