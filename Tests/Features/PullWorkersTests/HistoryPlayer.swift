@@ -174,7 +174,7 @@ struct HistoryPlayer {
         var random = SystemRandomNumberGenerator()
         let settlement = Settlement(
             outcome.after(interruption, timeout: .zero, suspension: nil, unfinished: unfinished, undoReason: nil),
-            attempt: owned.attempt, attemptsMax: owned.attemptsMax,
+            attempt: Int(try await pull.record(key).attempt), attemptsMax: owned.attemptsMax,
             policy: RetryPolicy(), using: &random)
         _ = try await pull.ledger.complete(key, owned, settlement)
         try await acknowledge()

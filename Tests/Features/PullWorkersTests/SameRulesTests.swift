@@ -62,6 +62,8 @@ struct JobHistory: Sendable {
     private(set) var errors: [String] = []
     private var attempt = 0
     private var crashes = 0
+    /// Whether its last attempt has ended to wait.
+    private var isSuspended = false
     /// The number of each attempt that has started.
     private var runs: [Int] = []
 
@@ -115,7 +117,8 @@ struct JobHistory: Sendable {
         case .claim: state == .queued
         case .snooze, .fail, .die, .restart: state == .running
         // Also after the end, because the ledger may not know yet that the job has ended.
-        case .cancel: !events.contains(.cancel)
+        // A suspended job would run once more to undo its steps. The histories in Tests/Model check that.
+        case .cancel: !events.contains(.cancel) && !isSuspended
         case .deadline: !runs.isEmpty && !events.contains(.deadline)
         case .pause: true
         case .record, .start: state == .running && !events.contains(event)
@@ -136,16 +139,18 @@ struct JobHistory: Sendable {
 
     private mutating func apply(_ event: Event) {
         switch event {
-        case .claim where isPaused, .cancel, .deadline, .pause, .record, .start: break
+        case .claim where isPaused, .cancel, .deadline, .pause, .start: break
         case .signal: if state == .scheduled { state = .queued }
-        case .wait where events.contains(.signal): break
+        // Attempts count from the last step that has ended.
+        case .record: attempt = 1
+        case .wait where events.contains(.signal): attempt = 1
         case .snooze where hasStarted, .fail where hasStarted, .wait where hasStarted:
             end(.indeterminate, "step.indeterminate")
         case .wait where events.contains(.cancel): end(.cancelled, "cancelled")
-        case .wait: (state, attempt, crashes) = (.scheduled, attempt - 1, 0)
+        case .wait: (state, attempt, crashes, isSuspended) = (.scheduled, 0, 0, true)
         case .claim where events.contains(.deadline): end(.discarded, "deadline")
         case .claim:
-            (state, attempt) = (.running, attempt + 1)
+            (state, attempt, isSuspended) = (.running, attempt + 1, false)
             runs.append(attempt)
         case .snooze where events.contains(.cancel), .fail where events.contains(.cancel): end(.cancelled, "cancelled")
         case .snooze: (state, attempt) = (.queued, attempt - 1)

@@ -12,8 +12,8 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses", .long,
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 20), (["workers", "handlers"], 20), (["control"], 17),
-            (["runs"], 4), (["bulk"], 6), (["memories"], 8),
+            (["jobs", "schedules", "registry", "service"], 21), (["workers", "handlers"], 20), (["control"], 17),
+            (["runs"], 5), (["bulk"], 6), (["memories"], 8),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
         try await Schemathesis.check(tags: tags, operations: operations)

@@ -67,6 +67,7 @@ def filter_failure(context, failure, case, response):
         return False
     # Priorities and groups need the mode fair, names count bytes, and some options depend on each other.
     order_rules = "needs the mode fair", "the name of a group must be", "at least its quiet time"
+    order_rules += "cannot have a debounce", "a debounced job cannot", "cannot have a group"
     if response.status_code == 422 and any(map(response.text.count, order_rules)):
         return False
     # A job has one expiry, which must be after its delay.
