@@ -15,18 +15,18 @@ let fastLinker: [LinkerSetting] = [.unsafeFlags(["-use-ld=lld"])]
 
 /// The targets of one folder.
 ///
-/// Tests can import a target marked `isTestable` with `@testable`, also in a release build. The text files named in `texts`, such as SQL,
-/// become string constants of the target: `EmbeddedText`, and `SQL` for the statements in `Queries`.
+/// Tests can import a target marked `isTestable` with `@testable`, also in a release build. With `hasTexts`, its text files, such as SQL,
+/// become string constants of the target: `EmbeddedText`, and `SQL` for named statements.
 struct Group {
     let name: String
 
     func library(
-        _ name: String, _ dependencies: [Target.Dependency] = [], texts: [String] = [], isTestable: Bool = false
+        _ name: String, _ dependencies: [Target.Dependency] = [], hasTexts: Bool = false, isTestable: Bool = false
     ) -> Target {
         .target(
-            name: name, dependencies: dependencies, path: "Sources/\(self.name)/\(folder(of: name))", exclude: texts,
+            name: name, dependencies: dependencies, path: "Sources/\(self.name)/\(folder(of: name))",
             swiftSettings: strict + (isTestable ? [.unsafeFlags(["-enable-testing"])] : []),
-            plugins: texts.isEmpty ? [] : ["EmbedText"])
+            plugins: hasTexts ? ["EmbedText"] : [])
     }
 
     /// The target `MemoryFeature` is in `Features/Memory`.
@@ -138,16 +138,16 @@ let featureTargets: [Target] = [
         feature + webSockets + [
             "FleetBrokerHealth", deque, .product(name: "HummingbirdCore", package: "hummingbird"),
             .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
-        ], texts: ["gaia-live.js"]),
+        ], hasTexts: true),
     features.tests("LiveTests", ["FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("PullWorkersFeature", feature + ["CurlClient"], texts: ["Queries", "Schema"]),
+    features.library("PullWorkersFeature", feature + ["CurlClient"], hasTexts: true),
     features.tests("PullWorkersTests", ["PullWorkersFeature", "SessionsFeature", "FleetStore", "WebTestKit"]),
 
     features.library(
         "SessionsFeature",
         feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "SystemThreads"],
-        texts: ["Queries", "Schema"]),
+        hasTexts: true),
     features.tests("SessionsTests", ["SessionsFeature", "FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
     features.library(
@@ -157,20 +157,20 @@ let featureTargets: [Target] = [
             "Spawning",
         ]
             + [.product(name: "NIOPosix", package: "swift-nio")],
-        texts: ["haproxy.cfg", "Queries", "Schema"]),
+        hasTexts: true),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("DashboardFeature", feature + ["FleetDoctor"], texts: ["Pages/Assets"]),
+    features.library("DashboardFeature", feature + ["FleetDoctor"], hasTexts: true),
     features.tests("DashboardTests", ["FleetChaos", "FleetModel", "FleetStore", "WebTestKit"]),
 
     features.library(
         "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics],
-        texts: ["Queries", "Schema"], isTestable: true),
+        hasTexts: true, isTestable: true),
     features.tests(
         "MemoryTests", ["MemoryFeature", "WebTestKit", metricsTestKit], exclude: ["Resources"]),
 
     features.library(
-        "UsabilityFeature", feature + [metrics], texts: ["Pages/Assets", "Queries", "Schema"], isTestable: true),
+        "UsabilityFeature", feature + [metrics], hasTexts: true, isTestable: true),
     features.tests(
         "UsabilityTests", ["UsabilityFeature", "FleetChaos", "WebTestKit"]),
 ]
@@ -255,7 +255,7 @@ let package = Package(
         engine.library("FleetBrokerHealth", ["FleetObservability", "AMQPClient"]),
         engine.library(
             "FleetStore", ["FleetModel", "FleetObservability", "JSONText", "PostgresClient", coreMetrics, log],
-            texts: ["Queries", "Schema"]),
+            hasTexts: true),
         engine.library("FleetCoordination", ["FleetModel", "FleetStore", "PostgresClient", log]),
         engine.library(
             "FleetWorker",
@@ -337,7 +337,7 @@ let package = Package(
                 "RootedFiles",
                 metrics,
             ],
-            texts: ["Page.js"], isTestable: true),
+            hasTexts: true, isTestable: true),
 
         subsystems.tests("OutboundTests", ["Outbound", "FleetModel"]),
         subsystems.tests("DevToolsTests", ["DevTools", "TestSupport"]),
@@ -390,7 +390,7 @@ let package = Package(
         operations.library(
             "FleetDoctor",
             ["FleetModel", "FleetBroker", "FleetStore", "FleetStatus", "AMQPClient", "PostgresClient", log],
-            texts: ["Queries"], isTestable: true),
+            hasTexts: true, isTestable: true),
         operations.library(
             "FleetStatus",
             process + ["CurlClient", .product(name: "UnixSignals", package: "swift-service-lifecycle")],
@@ -424,10 +424,10 @@ let package = Package(
             process + hummingbird + [
                 "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
                 "CurlClient", "Digests", "SystemThreads", coreMetrics, tracing,
-            ], texts: ["Queries", "Schema"]),
+            ], hasTexts: true),
         web.library(
             "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],
-            texts: ["Assets"]),
+            hasTexts: true),
 
         web.tests("FleetHTTPTests", ["FleetTestKit"]),
         web.tests("FleetWebTests", ["FleetChaos", "FleetWeb", "GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
@@ -495,7 +495,7 @@ let package = Package(
             [
                 "AllFeatures", "FleetHost", "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient",
                 "CurlClient", "FleetStack", "FleetWeb", "PullWorkersFeature", "SessionsFeature", log,
-            ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
+            ] + hummingbird + webSockets, hasTexts: true, isTestable: true),
 
         // Demo, fault injection and private servers.
         lab.executable(

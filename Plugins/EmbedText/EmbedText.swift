@@ -19,8 +19,8 @@ struct EmbedText: BuildToolPlugin {
         return [
             .buildCommand(
                 displayName: "Embedding the text files of \(target.name)", executable: URL(filePath: "/bin/sh"),
-                arguments: [script.path, output.path] + files.map(\.path), inputFiles: files + [script],
-                outputFiles: [output])
+                arguments: [script.path, output.path, target.directoryURL.lastPathComponent] + files.map(\.path),
+                inputFiles: files + [script], outputFiles: [output])
         ]
     }
 }

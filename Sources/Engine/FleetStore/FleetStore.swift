@@ -3,8 +3,8 @@ import PostgresClient
 
 /// # FleetStore
 ///
-/// The ledger in PostgreSQL: which worker owns which job, the results of jobs, and when to publish which job. The tables and
-/// functions are in `Schema/`, the statements in `Queries/`. Each write of a lease or claim names its epoch, token or term.
+/// The ledger in PostgreSQL: which worker owns which job, the results of jobs, and when to publish which job. Each write of a
+/// lease or claim names its epoch, token or term.
 ///
 /// ```
 ///  arrivals ──claim──▶ claimed             run ──complete──▶ settled, waiters
@@ -15,6 +15,20 @@ import PostgresClient
 ///  locks:  enter ─▶ held │ waiting ──look──▶ held       leave ─▶ the next request holds
 ///  limits: take ─▶ units of a rate │ share ─▶ permits │ close ─▶ nobody can use it
 /// ```
+///
+/// Each capability has a folder. Begin with its `*.tables.sql`, which says what it is for. `*.functions.sql` has the rules that run in
+/// the database, `*.queries.sql` has the statements that programs send, and the Swift files send them.
+///
+/// | folder | what it has |
+/// |---|---|
+/// | `Jobs` | the states of a job; enqueueing, claims and results. Read this one first |
+/// | `Workers` | leases, the leader's term, and the known job types |
+/// | `Control`, `Failures`, `Inspection` | what operators do, what they must look at, and what they can see |
+/// | `Backlog` | priorities, fair shares and groups |
+/// | `Steps`, `Workflows`, `Schedules` | parts of a job, jobs that wait for others, and cron |
+/// | `Locks`, `Limits` | what jobs share across the fleet |
+/// | `History`, `Retention`, `Recovery` | counts over time, deleting and erasing, and lost messages or commits |
+/// | `Database` | migrations, notifications and the outbox |
 ///
 /// Times are compared only with the database's clock.
 package struct FleetStore: Sendable {

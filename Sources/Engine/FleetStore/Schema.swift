@@ -21,20 +21,30 @@ package struct Schema: Sendable {
         functionsHash = Self.hash(self.functions)
     }
 
-    package static let engine = Schema(
-        name: "engine", tables: EmbeddedText.tables_sql,
-        functions: [
-            EmbeddedText.timeline_sql, EmbeddedText.causes_sql, EmbeddedText.jobs_sql, EmbeddedText.job_control_sql,
-            EmbeddedText.locks_sql,
-            EmbeddedText.limits_sql, EmbeddedText.cron_sql, EmbeddedText.workflows_sql, EmbeddedText.erasing_sql,
-            EmbeddedText.backlog_limits_sql, EmbeddedText.backlog_sql, EmbeddedText.picking_sql,
-            EmbeddedText.staging_sql, EmbeddedText.releasing_sql, EmbeddedText.steps_sql, EmbeddedText.signals_sql,
-            EmbeddedText.retry_sql,
-            EmbeddedText.runs_sql,
-            EmbeddedText.search_sql, EmbeddedText.bulk_sql, EmbeddedText.counting_sql,
-            EmbeddedText.notifying_sql, EmbeddedText.demand_sql,
-            EmbeddedText.expiry_sql, EmbeddedText.requests_sql,
-        ])
+    package static let engine: Schema = {
+        typealias Text = EmbeddedText
+        let tables = [
+            Text.database_tables_sql, Text.workers_tables_sql, Text.jobs_tables_sql, Text.control_tables_sql,
+            Text.failures_tables_sql, Text.inspection_tables_sql, Text.backlog_tables_sql, Text.steps_tables_sql,
+            Text.workflows_tables_sql, Text.schedules_tables_sql, Text.locks_tables_sql, Text.limits_tables_sql,
+            Text.history_tables_sql, Text.retention_tables_sql, Text.recovery_tables_sql,
+        ]
+        // A view, a trigger or a function in the language SQL must come after the functions that it calls.
+        let functions = [
+            Text.values_functions_sql, Text.notifying_functions_sql, Text.timeline_functions_sql,
+            Text.leases_functions_sql, Text.types_functions_sql, Text.states_functions_sql, Text.claims_functions_sql,
+            Text.causes_functions_sql, Text.locks_functions_sql, Text.limits_functions_sql,
+            Text.schedules_functions_sql, Text.dependencies_functions_sql, Text.releasing_functions_sql,
+            Text.steps_functions_sql, Text.waits_functions_sql, Text.calls_functions_sql, Text.signals_functions_sql,
+            Text.erasing_functions_sql, Text.limited_functions_sql, Text.backlog_functions_sql,
+            Text.groups_functions_sql, Text.picking_functions_sql, Text.staging_functions_sql,
+            Text.demand_functions_sql, Text.enqueueing_functions_sql, Text.decisions_functions_sql,
+            Text.retry_functions_sql, Text.inspection_functions_sql, Text.runs_functions_sql, Text.search_functions_sql,
+            Text.bulk_functions_sql, Text.requests_functions_sql, Text.history_functions_sql,
+            Text.retention_functions_sql,
+        ]
+        return Schema(name: "engine", tables: tables.joined(separator: "\n"), functions: functions)
+    }()
 
     /// FNV-1a, without indentation, empty lines and lines that are comments. So you can edit those without a migration.
     private static func hash(_ sql: String) -> Int64 {

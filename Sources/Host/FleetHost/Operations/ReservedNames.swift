@@ -6,7 +6,7 @@ import HTTPTypes
 // Keys, groups and runs that the fleet derives begin with a reserved prefix, so that no client can take them first:
 //
 //   u-HASH-   the names of one principal, such as a user
-//   cron/     the jobs and runs of schedules: see cron.sql
+//   cron/     the jobs and runs of schedules: see schedules.functions.sql
 //   call/     the children of calls that give no key: see gaia.start_child
 //
 // The other keys that the fleet makes are random. Give a new kind of derived name a prefix here.

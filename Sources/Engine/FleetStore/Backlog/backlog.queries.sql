@@ -1,0 +1,131 @@
+-- What workers do with the backlog: store delivered jobs, pick jobs, and settle them. The rules are in backlog.functions.sql.
+
+-- name: storeJobs
+-- Stores delivered jobs, and locks those that the ledger has already. Returns the jobs that are new or can start. A new job is
+-- refused if its options need the mode fair, or if it would expire during its delay. `SQL.classify` tells about the others.
+-- One array per column, with one element per job: $1 subsystems, $2 keys, $3 types, $4 payloads, $5 reply-tos, $6 correlation ids,
+-- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 deadlines, $12 repeatable, $13 backoffs,
+-- $14 runs, $15 publish times, $16 priorities, $17 groups, $18 whether the group skips, $19 quiet times, $20 longest delays,
+-- $21 delays, $22 expiries
+with arrived as materialized (
+    select a.*, d.not_before, case
+        when a.priority = 0 and a.group_name is null and d.not_before is null
+            or exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key offset 0) then null
+        when d.not_before >= a.expires_at then 'expiry'
+        when (a.priority <> 0 or a.group_name is not null) and not gaia.is_fair(a.subsystem) then 'mode' end as refusal
+    from unnest(
+        $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::int4[],
+        $11::int8[], $12::bool[], $13::text[], $14::text[], $15::timestamptz[], $16::int4[], $17::text[], $18::bool[],
+        $19::int8[], $20::int8[], $21::int8[], $22::timestamptz[]
+    ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
+            deadline_ms, repeatable, backoff, run, published_at, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
+            delay_ms, expires_at)
+    cross join lateral (select now() + a.delay_ms * interval '1 millisecond') d (not_before)
+), stored as (
+    insert into gaia.job as j (
+        subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer,
+        deadline, repeatable, backoff, run, priority, group_name, group_skips, debounce, debounce_max, not_before, expires_at,
+        queued_at)
+    select subsystem, key, type, case when not_before is null then 'queued' else 'scheduled' end, attempts_max, payload,
+        sha256(convert_to(payload, 'UTF8')), reply_to, correlation_id,
+        subject, traceparent, producer, deadline_ms * interval '1 millisecond', repeatable, backoff, run, priority, group_name,
+        group_skips, debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond', not_before, expires_at,
+        case when not_before is null then gaia.publish_time(published_at) end
+    from arrived
+    where refusal is null
+    order by subsystem, key
+    on conflict (subsystem, key) do update set message_seen_at = null
+    where j.type = excluded.type and j.payload_hash = excluded.payload_hash and gaia.is_takeable(j)
+    returning j.subsystem, j.key
+)
+select subsystem, key, null as refusal from stored
+union all
+select subsystem, key, refusal from arrived where refusal is not null;
+
+-- name: admitStored
+-- Follows `SQL.storeJobs` in its transaction, and puts its jobs into the backlog in the order of their arrival, or schedules them if
+-- they have a delay. The reply queue of a repeat becomes a waiter, since its delivery is acknowledged.
+-- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
+with stored as materialized (
+    select a.*, j.finished_at, j.not_before, (a.reply_to, coalesce(a.correlation_id, a.key))
+        is distinct from (j.reply_to, coalesce(j.correlation_id, a.key)) as is_repeat
+    from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as a (subsystem, key, reply_to, correlation_id, number)
+    cross join lateral (
+        -- Only the rows that this transaction has written.
+        select reply_to, correlation_id, finished_at, not_before from gaia.job
+        where subsystem = a.subsystem and key = a.key and xmin = pg_current_xact_id_if_assigned()::xid offset 0
+    ) j
+), delayed as (
+    -- A microsecond apart, so that the leader stages jobs with the same delay in the order of their arrival.
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    select subsystem, key, not_before + number * interval '1 microsecond', 'scheduled' from stored
+    where not_before > now() and finished_at is null
+    order by subsystem, key
+    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason
+), noted as (
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+    select subsystem, key, reply_to, coalesce(correlation_id, key) from stored where is_repeat and reply_to is not null
+    order by subsystem, key
+    on conflict do nothing
+    returning 1
+), placed as (
+    -- A delayed job has its place in its group at once.
+    select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number)) from stored
+    having bool_or(not_before > now())
+), erased as (
+    -- The job of an erased person ends when it is stored.
+    select gaia.publish_now(subsystem, key) from stored where finished_at is not null
+)
+select cardinality(gaia.admit(subsystem, keys)) as admitted
+from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) s
+-- The backlog is locked last. Other workers hold that lock for longer than `SQL.impatient` allows.
+where (select count(*) from noted) + (select count(*) from erased) + (select count(*) from placed) >= 0
+  and (select set_config('lock_timeout', '1s', true)) is not null;
+
+-- name: pickJobs
+-- $1 subsystem, $2 types or null; for each request: $3 workers, $4 epochs, $5 request ids, $6 how many; $7, $8 the range of priorities
+select cardinality(keys) as picked, wait_ms
+from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4);
+
+-- name: takenJobs
+-- The jobs that a request has picked, in starting order.
+-- $1 worker, $2 epoch, $3 request id
+select b.subsystem, b.key, b.taken_at, j.type, j.payload, j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer,
+    j.backoff, j.priority, j.group_name, j.group_skips, j.claimed_at is null as is_new,
+    greatest(0, date_part('epoch', now() - greatest(b.since, j.retried_at, j.due_at)) * 1000)::int8 as age_ms, j.run
+from gaia.backlog b
+cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j
+where b.worker = $1 and b.epoch = $2 and b.request = $3
+order by b.taken_at, b.priority desc, b.turn;
+
+-- name: settleJobs
+-- $1 subsystem, $2 keys, $3 when they were taken, $4 whether their results are published, $5 pause in ms or null
+select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, $5::int8 * interval '1 millisecond')::text as nothing,
+    -- Idle workers must learn when the pause ends.
+    (select pg_notify('gaia_backlog', $1)::text where $5::int8 is not null) as notified;
+
+-- name: backlogStates
+-- $1 subsystems
+select name, gaia.uses_backlog(name) as is_used, gaia.backlog_wait_ms(name) as wait_ms from unnest($1::text[]) as s (name);
+
+-- name: awaitLimits
+-- Makes jobs wait for limits in the backlog. Only jobs that this transaction has completed count, so a fenced or repeated completion
+-- changes nothing. $1 subsystems, $2 keys, $3 names of limits, $4 units, $5 pauses in ms
+select gaia.await_limits(w.subsystem, w.keys, w.names, w.units, w.pauses)
+from (
+    select n.subsystem, array_agg(n.key) as keys, array_agg(n.name) as names, array_agg(n.units::float8) as units,
+        array_agg(n.pause_ms * interval '1 millisecond') as pauses
+    from unnest($1::text[], $2::text[], $3::text[], $4::bigint[], $5::bigint[]) as n (subsystem, key, name, units, pause_ms)
+    cross join lateral (
+        select from gaia.job j
+        where j.subsystem = n.subsystem and j.key = n.key and j.state || '' = 'queued' and j.xmin = pg_current_xact_id()::xid
+        offset 0
+    ) j
+    group by n.subsystem
+    order by n.subsystem
+) w;
+
+-- name: stageInBacklog
+-- No row: the term has ended.
+-- $1 term, $2 subsystem, $3 keys, $4 due times, $5 recheck after ms
+select gaia.stage_in_backlog($2, $3, $4, $5::int8 * interval '1 millisecond') from gaia.leader where term = $1;

@@ -1,0 +1,188 @@
+import FleetModel
+import PostgresClient
+
+/// Retries, cancels or drops the jobs that match a filter. bulk.functions.sql has the rules, and gaia.bulk_action explains the fields.
+package struct BulkAction: Sendable {
+    package enum Verb: String, Codable, Sendable, CaseIterable { case retry, cancel, drop }
+    package enum State: String, Codable, Sendable, CaseIterable { case counting, ready, running, failed, done, stopped }
+
+    /// The most actions that run at the same time, and the most that one actor has counted and not started.
+    package static let runningMax = 20
+
+    package let id, actor, createdAt, changedAt: String
+    package let verb: Verb
+    package let state: State
+    /// Nil if it named a person who is erased.
+    package let filter: JobFilter?
+    package let types: [String]
+    package let states, leftAlone: [String: Int]
+    package let examples: [String: [String]]
+    package let isCut, continues: Bool
+    package let jobs, longerSubjects, downstream, changed, skipped, failures, waves: Int
+    /// As `SUBSYSTEM/KEY`.
+    package let wave: [String]
+    package let failedJob: String?
+    /// What it waits for while jobs may still be in the broker, as a sentence. It counts afterwards.
+    package let reading: String?
+    fileprivate let cursor: String
+    fileprivate let cutoff: Int64
+
+    fileprivate init(_ row: PostgresRow) throws {
+        func decoded<Value: Decodable>(_ text: String) throws -> Value {
+            try PayloadCoding.decode(Value.self, from: Array(text.utf8))
+        }
+        createdAt = try row.get("created_at", as: PostgresTimestamp.self).iso8601
+        cutoff = try row.get("cutoff", as: PostgresTimestamp.self).microsecondsSinceUnixEpoch
+        let unread: [String] = try row.get("unread")
+        let waitsFor = try row.get("reading", as: String?.self)
+        reading = unread.isEmpty ? nil : waitsFor ?? "Waiting for a dispatcher to read the broker's queues."
+        changedAt = try row.get("changed_at", as: PostgresTimestamp.self).iso8601
+        (id, actor, cursor) = try (row.get("id"), row.get("actor"), row.get("search_cursor"))
+        let names: (verb: String, state: String) = try (row.get("verb"), row.get("state"))
+        guard let verb = Verb(rawValue: names.verb), let state = State(rawValue: names.state) else {
+            throw UnknownState(name: "\(names.verb), \(names.state)")
+        }
+        (self.verb, self.state) = (verb, state)
+        filter = try row.get("filter", as: String?.self).map { try decoded($0) }
+        (states, leftAlone) = try (decoded(row.get("states")), decoded(row.get("left_alone")))
+        examples = try decoded(row.get("examples"))
+        (types, wave, failedJob) = try (row.get("types"), row.get("wave"), row.get("failed_job"))
+        (isCut, continues) = try (row.get("is_cut"), row.get("continues"))
+        (jobs, changed, skipped) = try (row.get("jobs"), row.get("changed"), row.get("skipped"))
+        (failures, waves) = try (row.get("failures"), row.get("waves"))
+        (longerSubjects, downstream) = try (row.get("longer_subjects"), row.get("downstream"))
+    }
+}
+
+/// A queue whose messages a bulk action waits for.
+package struct UnreadQueue: Sendable {
+    /// ``JobType/orderedLane`` for the queue of the jobs with a group.
+    package let subsystem: String
+    /// Whether those messages have left the queue. Workers may still hold some.
+    package let isPassed: Bool
+    package let hasWorkers: Bool
+}
+
+extension FleetStore {
+    private static let countedMax = 1_000
+
+    /// Adds an action, and counts its jobs for about `time`. The leader counts the rest. No job is changed.
+    /// A cancel first waits until the leader has read the broker's queues.
+    ///
+    /// - Parameter patch: for a retry; its members replace those of each payload.
+    /// - Returns: its id.
+    package func addBulkAction(
+        _ verb: BulkAction.Verb, on filter: JobFilter, by actor: String, includesCleanup: Bool = false,
+        patch: RawJSON? = nil, within time: Duration = .milliseconds(80)
+    ) async throws -> String {
+        let values: [PostgresValue] = [
+            .text(verb.rawValue), .text(try PayloadCoding.encode(filter)), .text(actor), .bool(includesCleanup),
+            .limit(BulkAction.runningMax), patch.map { .text($0.text) } ?? .null,
+        ]
+        let id: String = try await pool.execute(SQL.bulkAdd, values).only().get(0)
+        try await countBulkAction(id, within: time)
+        return id
+    }
+
+    package func countBulkAction(_ id: String, within time: Duration) async throws {
+        let end = ContinuousClock.now + time
+        while ContinuousClock.now < end, let action = try await bulkAction(id), action.state == .counting,
+            action.reading == nil
+        {
+            try await countFurther(action)
+        }
+    }
+
+    package func unreadQueues() async throws -> [UnreadQueue] {
+        try await pool.execute(SQL.bulkUnread).map { row in
+            try UnreadQueue(subsystem: row.get(0), isPassed: row.get(1), hasWorkers: row.get(2))
+        }
+    }
+
+    /// Lets the actions count whose queues are read, and notes what the others wait for.
+    ///
+    /// - Parameter restarting: subsystems whose messages can come back, so that earlier markers prove nothing.
+    package func noteReading(_ waits: [(subsystem: String, text: String)], restarting: [String] = []) async throws {
+        try await pool.execute(
+            SQL.bulkRead,
+            [.textArray(waits.map { $0.subsystem }), .textArray(waits.map { $0.text }), .textArray(restarting)])
+    }
+
+    private func countFurther(_ action: BulkAction) async throws {
+        guard var filter = action.filter else { return }
+        filter.until = min(filter.until ?? .max, action.cutoff)
+        // Among all jobs of a type, it would take long to count those that are left alone.
+        if [filter.key, filter.subject, filter.run, filter.state, filter.cause].allSatisfy(\.isEmpty) {
+            filter.state = action.verb == .cancel ? "open" : JobState.discarded.rawValue
+        }
+        // If there are too many, the action gets those that must come first.
+        let found = try await jobs(
+            matching: filter, oldestFirst: action.verb != .cancel, after: action.cursor.isEmpty ? nil : action.cursor,
+            atMost: Self.countedMax)
+        try await pool.execute(
+            SQL.bulkCount,
+            [
+                .text(action.id), .text(action.cursor), found.next.map { .text($0) } ?? .null,
+                .textArray(found.jobs.map { $0.identity.subsystem }), .textArray(found.jobs.map { $0.identity.key }),
+            ])
+    }
+
+    package func bulkAction(_ id: String) async throws -> BulkAction? {
+        try await pool.execute(SQL.bulkShow, [.text(id)]).first.map(BulkAction.init)
+    }
+
+    /// The actions that run or have failed, followed by the latest `ended` others that were started.
+    package func bulkActions(ended: Int) async throws -> [BulkAction] {
+        try await pool.execute(SQL.bulkList, [.limit(2 * BulkAction.runningMax), .limit(ended)]).map(BulkAction.init)
+    }
+
+    /// - Parameters:
+    ///   - state: `ready`, or `failed` to continue a retry.
+    ///   - continues: whether a retry goes on past failures.
+    /// - Returns: false if the action is in another state, its count is over an hour old, or too many run.
+    package func startBulkAction(
+        _ id: String, from state: BulkAction.State = .ready, by actor: String, atMost limit: Int? = nil,
+        continues: Bool = false, reason: String? = nil
+    ) async throws -> Bool {
+        let values: [PostgresValue] = [
+            .text(id), .text(state.rawValue), .text(actor), .limit(limit), .bool(continues),
+            reason.map { .text($0) } ?? .null, .limit(BulkAction.runningMax),
+        ]
+        return try await pool.pipeline([(SQL.bulkLock, []), (SQL.bulkStart, values)])[1].affectedRows > 0
+    }
+
+    /// - Returns: false if it has ended, or was never started.
+    package func stopBulkAction(_ id: String) async throws -> Bool {
+        try await pool.execute(SQL.bulkStop, [.text(id)]).affectedRows > 0
+    }
+
+    /// One round of the leader: one step of each action.
+    ///
+    /// - Returns: whether any is under way, and whether more can be done at once.
+    @discardableResult
+    package func advanceBulkActions(term: Int64) async throws -> (isActive: Bool, hasMore: Bool) {
+        var hasMore: Bool = try await pool.execute(SQL.bulkTidy, [.int64(term)]).only().get(0)
+        let actions = try await pool.execute(SQL.bulkDue, [.limit(BulkAction.runningMax)]).map(BulkAction.init)
+        var fault: (any Error)?
+        for action in actions where action.state != .counting || action.reading == nil {
+            do {
+                if action.state == .counting {
+                    try await countFurther(action)
+                    hasMore = true
+                } else if try await pool.execute(SQL.bulkAdvance, [.text(action.id), .int64(term)]).only().get(0) {
+                    hasMore = true
+                }
+            } catch  where DatabaseFault.isData(error) {
+                // One action must not hold up the others.
+                fault = error
+            }
+        }
+        if let fault { throw fault }
+        return (!actions.isEmpty, hasMore)
+    }
+}
+
+extension PostgresValue {
+    /// A value for `limit`; nil for no limit.
+    package static func limit(_ count: Int?) -> PostgresValue { count.map { .int64(Int64($0)) } ?? .null }
+}

@@ -1,0 +1,116 @@
+import FleetModel
+import PostgresClient
+
+/// The result of a request to cancel a job.
+package enum CancelAnswer: String, Sendable {
+    /// It had not started, and never will.
+    case cancelled
+    /// It is running, and its worker cancels it. Or it waits in a step, and runs once more to undo its steps.
+    case requested
+    /// There is no such job yet. If it arrives, it is cancelled.
+    case noted
+    /// It has already ended.
+    case finished
+}
+
+/// An operator's decision about an indeterminate job.
+package enum Resolution: Sendable {
+    /// It took effect. `output` is JSON text.
+    case succeeded(output: String?)
+    case discarded
+}
+
+extension FleetStore {
+    /// Notifies workers that jobs were cancelled, or that something was paused or resumed.
+    package static let controlChannel = "gaia_control"
+    /// Asks workers to report now.
+    package static let reportChannel = "gaia_report"
+    /// Notifies the leader that jobs are due.
+    package static let scheduledJobsChannel = "gaia_scheduled_job"
+    /// The payload which says that other transactions may commit without a notification. See notifying.functions.sql.
+    package static let morePayload = "more"
+
+    package func cancel(_ identity: JobIdentity, reason: String) async throws -> CancelAnswer {
+        let word: String = try await pool.execute(
+            SQL.cancel, [.text(identity.subsystem), .text(identity.key), .text(reason)]
+        ).only().get(0)
+        guard let answer = CancelAnswer(rawValue: word) else { throw UnknownState(name: word) }
+        return answer
+    }
+
+    /// Discards the jobs that have expired.
+    ///
+    /// - Returns: how many jobs it has looked at.
+    package func expireJobs(term: Int64, atMost limit: Int) async throws -> Int {
+        try await pool.execute(SQL.expireJobs, [.int64(term), .int32(Int32(limit))]).first?.get(0, as: Int.self) ?? 0
+    }
+
+    /// - Parameter step: the step that the decision is about, or nil for the whole job.
+    /// - Returns: nil if the job was resolved. Otherwise its state, which was not indeterminate, or "unknown" if there is no such
+    ///   job.
+    package func resolve(
+        _ identity: JobIdentity, as resolution: Resolution, reason: String, step: String? = nil, token: Int64? = nil
+    )
+        async throws -> String?
+    {
+        let (word, output): (String, String?) =
+            switch resolution {
+            case .succeeded(let output): ("succeeded", output)
+            case .discarded: ("discarded", nil)
+            }
+        let answer: String = try await pool.execute(
+            SQL.resolve,
+            [
+                .text(identity.subsystem), .text(identity.key), .text(word), output.map { .text($0) } ?? .null,
+                .text(reason), token.map { .int64($0) } ?? .null, step.map { .text($0) } ?? .null,
+            ]
+        ).only().get(0)
+        return answer == "resolved" ? nil : answer
+    }
+
+    /// Makes a delayed job, a retry or a job that sleeps due now. One that waits only for signals or calls is an error.
+    ///
+    /// - Returns: false if the job does not wait for a time.
+    package func runNow(_ identity: JobIdentity) async throws -> Bool {
+        try await pool.execute(SQL.runNow, [.text(identity.subsystem), .text(identity.key)]).only().get(0)
+    }
+
+    /// The jobs that this worker runs and that were cancelled, with the reasons.
+    package func cancelledJobs(_ owner: WorkerEpoch) async throws -> [(identity: JobIdentity, reason: String)] {
+        try await pool.execute(SQL.cancelledJobs, [.int64(owner.worker), .int32(owner.epoch)]).map { row in
+            (JobIdentity(subsystem: try row.get(0), key: try row.get(1)), try row.get(2))
+        }
+    }
+
+    /// Stores that this attempt is about to run alone.
+    ///
+    /// - Returns: false if the token no longer owns the job.
+    package func runAlone(_ identity: JobIdentity, token: Int64) async throws -> Bool {
+        let rows = try await pool.execute(
+            SQL.runAlone, [.text(identity.subsystem), .text(identity.key), .int64(token)])
+        return !rows.isEmpty
+    }
+
+    /// Stores the progress of running jobs.
+    package func note(_ progress: [(identity: JobIdentity, token: Int64, progress: JobProgress)]) async throws {
+        if progress.isEmpty { return }
+        _ = try await pool.execute(
+            SQL.progress,
+            [
+                .textArray(progress.map { $0.identity.subsystem }), .textArray(progress.map { $0.identity.key }),
+                .int64Array(progress.map { $0.token }), .textArray(progress.map { $0.progress.document }),
+            ])
+    }
+
+    /// Enqueues a job like any other program with a database connection: `select gaia.enqueue(…)`.
+    ///
+    /// - Returns: "scheduled" or "duplicate".
+    @discardableResult
+    package func enqueueBySQL<Parameters: JobParameters>(_ parameters: Parameters, key: String) async throws -> String {
+        let job = try Job(parameters, key: key)
+        return try await pool.execute(
+            SQL.enqueue,
+            [.text(job.type.name), .text(String(decoding: job.payload, as: UTF8.self)), .text(key)]
+        ).only().get(0)
+    }
+}

@@ -1,0 +1,84 @@
+import FleetModel
+import PostgresClient
+
+/// The jobs or steps that a retry treats alike. retry.functions.sql has the rules and the reasons.
+package struct RetryLine: Sendable {
+    package enum Action: String, Codable, Sendable, CaseIterable { case run, `repeat`, keep, leave }
+
+    package let action: Action
+    package let reason: String?
+    package let isStep: Bool
+    package let count: Int
+    /// The first jobs as `SUBSYSTEM/KEY`, or steps. Those of other jobs than the named one are `STEP of SUBSYSTEM/KEY`.
+    package let examples: [String]
+    /// The job, step or run that the reason is about, for one of them.
+    package let other: String?
+}
+
+extension [RetryLine] {
+    package var runsJobs: Bool { contains { !$0.isStep && ($0.action == .run || $0.action == .repeat) } }
+    /// Whether something runs again that has had its effect, or may have had it.
+    package var repeatsEffects: Bool { contains { $0.action == .repeat } }
+}
+
+/// A job that is discarded, cancelled or indeterminate.
+package struct StoppedJob: Sendable {
+    package let isIndeterminate: Bool
+    /// Why the retry of a run or a filter would leave it alone, and the job, step or run that this is about.
+    package let objection, other: String?
+    /// Its steps that have begun and have no result.
+    package let startedSteps: [String]
+}
+
+extension FleetStore {
+    /// Runs a discarded, cancelled or indeterminate job again, from its first attempt, under its own key.
+    ///
+    /// - Parameters:
+    ///   - payload: a new one, as the text of `RawJSON`.
+    ///   - steps: these run again although they have succeeded or begun. A name that does not fit is an error.
+    ///   - token: the fencing token that the operator saw.
+    /// - Returns: `retried`, `unknown`, `changed` if the job has another token, or the reason why it is left alone.
+    @discardableResult
+    package func retry(_ job: JobIdentity, payload: String? = nil, repeating steps: [String] = [], token: Int64? = nil)
+        async throws -> String
+    {
+        let values: [PostgresValue] = [
+            .text(job.subsystem), .text(job.key), payload.map { .text($0) } ?? .null, .textArray(steps),
+            token.map { .int64($0) } ?? .null,
+        ]
+        return try await pool.execute(SQL.retry, values).only().get(0)
+    }
+
+    /// What ``retry(_:payload:repeating:token:)`` would do.
+    package func retryPlan(_ job: JobIdentity, payload: String? = nil, repeating steps: [String] = []) async throws
+        -> [RetryLine]
+    {
+        try await retryLines([
+            .text(job.subsystem), .text(job.key), payload.map { .text($0) } ?? .null, .null, .textArray(steps),
+        ])
+    }
+
+    /// What ``retryRun(_:repeating:)`` would do.
+    package func retryPlan(ofRun name: String, repeating jobs: [String] = []) async throws -> [RetryLine] {
+        try await retryLines([.null, .null, .null, .text(name), .textArray(jobs)])
+    }
+
+    private func retryLines(_ values: [PostgresValue]) async throws -> [RetryLine] {
+        try await pool.execute(SQL.retryPlan, values).map { row -> RetryLine in
+            let word: String = try row.get("action")
+            guard let action = RetryLine.Action(rawValue: word) else { throw UnknownState(name: word) }
+            return try RetryLine(
+                action: action, reason: row.get("reason"), isStep: row.get("is_step"), count: row.get("count"),
+                examples: row.get("examples"), other: row.get("other"))
+        }
+    }
+
+    /// Nil if there is no such job, or if it is in another state.
+    package func stoppedJob(_ job: JobIdentity) async throws -> StoppedJob? {
+        let rows = try await pool.execute(SQL.stoppedJob, [.text(job.subsystem), .text(job.key)])
+        guard let row = rows.first else { return nil }
+        return try StoppedJob(
+            isIndeterminate: row.get("is_indeterminate"), objection: row.get("reason"), other: row.get("other"),
+            startedSteps: row.get("started"))
+    }
+}

@@ -1,0 +1,197 @@
+-- Cancels a job, resolves it, or ends its delay. Each takes effect when the caller's transaction commits.
+
+-- Cancels a job in any state. Other services can call it too, in their own transactions.
+--   select gaia.cancel('api', 'order-17', 'the customer left');
+-- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it waits in a step and runs once more to undo its steps),
+-- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
+-- The fleet passes false for `is_decision` if the job only shares the fate of its run, its caller or an upstream job.
+create or replace function gaia.cancel(the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true)
+returns text
+language plpgsql as $$
+#variable_conflict use_variable
+declare
+    j gaia.job;
+    answer text;
+begin
+    if the_subsystem is null or the_key is null then
+        raise exception 'the subsystem or the key is null; give both' using errcode = 'null_value_not_allowed';
+    end if;
+    the_reason := left(coalesce(the_reason, 'cancelled'), 500);
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if j.finished_at is not null then
+        return 'finished';
+    end if;
+    if j.waited_token = j.token and j.state <> 'running' and not j.is_undoing then
+        j.is_undoing := gaia.begin_undo(j, the_reason);
+    end if;
+    answer := case when j.key is null then 'noted' when j.state = 'running' or j.is_undoing then 'requested' else 'cancelled' end;
+    if is_decision or answer <> 'cancelled' then
+        insert into gaia.cancellation as c (subsystem, key, reason, is_decision, ended_job)
+        values (the_subsystem, the_key, the_reason, is_decision, answer = 'cancelled' or j.is_undoing is true)
+        on conflict on constraint cancellation_pkey do update
+        set is_decision = c.is_decision or excluded.is_decision, ended_job = excluded.ended_job
+        where excluded.is_decision > c.is_decision or excluded.ended_job > c.ended_job;
+    end if;
+    if answer = 'cancelled' then
+        update gaia.job
+        set state = 'cancelled', token = token + 1, not_before = null, finished_at = now(),
+            -- A retry needs the end of its delay.
+            due_at = coalesce(case when claimed_at is null then gaia.delay_end(not_before) end, due_at),
+            errors = gaia.with_error(errors, jsonb_build_object(
+                'kind', 'cancelled', 'code', 'cancelled', 'message', the_reason, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
+        where subsystem = the_subsystem and key = the_key;
+        perform gaia.publish_now(the_subsystem, the_key);
+    end if;
+    return answer;
+end $$;
+
+-- Cancels a job that the leader has locked. Returns false if an open transaction has asked for that too, before the job existed.
+create or replace function gaia.cancel_at_once(
+    the_subsystem text, the_key text, the_reason text, the_code text default 'cancelled', is_decision boolean default false) returns boolean
+language plpgsql set lock_timeout = '1ms' as $$
+begin
+    if gaia.cancel(the_subsystem, the_key, the_reason, is_decision) = 'cancelled' and the_code <> 'cancelled' then
+        update gaia.job set errors = jsonb_set(errors, '{-1,code}', to_jsonb(the_code)) where subsystem = the_subsystem and key = the_key;
+    end if;
+    return true;
+exception when lock_not_available then
+    return false;
+end $$;
+
+-- Applies an operator's decision to a step of a locked job that has begun and has no result. Without a step, it checks that no such
+-- step is in the way of a decision about the whole job.
+create or replace function gaia.resolve_step(j gaia.job, the_step text, decision text, the_output text) returns void
+language plpgsql as $$
+declare
+    bytes_max constant integer := (gaia.step_limits()).output_bytes;
+    started constant text[] := array(
+        select name from gaia.step where key = j.key and subsystem = j.subsystem and state = 'started' order by number);
+    job constant text := j.subsystem || '/' || j.key;
+    flaw constant text := case
+        when the_step is null then case when started <> '{}' and decision <> 'discarded' then format(
+            'the step ''%s'' of %s has begun and has no result; decide about it: %s',
+            started[1], job, gaia.shell_command('gaia job resolve %s --step %s --as %s', job, started[1], decision)) end
+        when decision = 'discarded' then format(
+            'the step ''%s'' cannot be discarded; to discard the whole job, name no step', left(the_step, 200))
+        when the_step <> all (started) then format('%s has no indeterminate step ''%s''; %s', job, left(the_step, 200),
+            case started when '{}' then 'decide about the whole job, without a step'
+                else 'name ''' || array_to_string(started[:10], ''' or ''') || '''' end)
+        when octet_length(the_output) > bytes_max then format(
+            'the result of the step ''%s'' has %s bytes, and the limit is %s; give a reference instead',
+            the_step, octet_length(the_output), bytes_max) end;
+begin
+    if flaw is not null then
+        raise exception '%', flaw using errcode = 'invalid_parameter_value';
+    elsif the_step is null then
+        return;
+    end if;
+    update gaia.step set state = 'succeeded', output = coalesce(the_output, 'null'), finished_at = now()
+    where key = j.key and subsystem = j.subsystem and name = the_step;
+    perform gaia.count_steps(j.subsystem, j.key);
+end $$;
+
+-- Resolves an indeterminate job: its worker died, and the job must not be repeated blindly. The operator decides that it
+-- succeeded (with this output) or that it failed. With `step`, the decision is about that step, and the job goes on when no other step is
+-- indeterminate. To run the job or the step again, use gaia.retry. If the handler then cannot decode the step's output, resolve it again.
+--   select gaia.resolve('shop', 'order-17', 'succeeded', '{"payment": 4711}', step => 'charge');
+-- Returns 'resolved', the job's state, or 'unknown'. A decision that does not fit the steps is an error: invalid_parameter_value (22023).
+create or replace function gaia.resolve(
+    the_subsystem text, the_key text, decision text, the_output text default null, the_reason text default '', step text default null
+) returns text
+language plpgsql as $$
+declare
+    goes_on constant boolean := step is not null;
+    j gaia.job;
+    note jsonb;
+begin
+    if decision is null or decision not in ('succeeded', 'discarded') then
+        raise exception 'the decision must be succeeded or discarded, not %; to run the job again, retry it', coalesce(decision, 'null')
+            using errcode = 'invalid_parameter_value';
+    elsif the_output is not null and decision <> 'succeeded' then
+        raise exception 'an output needs the decision succeeded; leave it out' using errcode = 'invalid_parameter_value';
+    end if;
+    -- Fails if it is not JSON, because it becomes part of the job's result.
+    perform the_output::json;
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if j.state = 'discarded' and j.errors -> -1 ->> 'code' = 'step.undecodable' and step is not null and the_output is not null then
+        -- The step is in doubt once more, only to get its output.
+        update gaia.step s set state = 'started', output = null, finished_at = null
+        where key = the_key and subsystem = the_subsystem and name = step and kind = 'step' and state = 'succeeded';
+        perform gaia.resolve_step(j, step, decision, the_output);
+        if gaia.retry(the_subsystem, the_key) <> 'retried' then
+            raise exception '%/% cannot run again; see: %', the_subsystem, the_key,
+                gaia.shell_command('gaia job explain %s', the_subsystem || '/' || the_key) using errcode = 'invalid_parameter_value';
+        end if;
+        return 'resolved';
+    elsif j.state is distinct from 'indeterminate' then
+        return coalesce(j.state, 'unknown');
+    end if;
+    perform gaia.resolve_step(j, step, decision, the_output);
+    note := jsonb_build_object('kind', 'resolved', 'code', 'resolved', 'message', left(
+        coalesce('the step ''' || step || ''' was ', '') || 'resolved by an operator: ' || decision
+            || coalesce(', ' || nullif(the_reason, ''), ''), 500),
+        'attempt', j.attempt, 'worker', '', 'at', gaia.time_text(now()));
+    if step is not null and j.steps_started > 1 then
+        -- The last error is the job's result, so it names the next step.
+        update gaia.job set errors = gaia.with_error(gaia.with_error(errors, note), gaia.error_of(subsystem, key, 'step', attempt, null))
+        where subsystem = the_subsystem and key = the_key;
+        return 'resolved';
+    end if;
+    update gaia.job
+    set state = case when goes_on then 'queued' else decision end,
+        token = token + 1,
+        crashes = 0,
+        attempt = case when goes_on then 0 else attempt end,
+        output = case when decision = 'succeeded' and step is null then coalesce(the_output, 'null') end,
+        finished_at = case when not goes_on then now() end,
+        -- As for a retried job, its age and its deadline start again.
+        retried_at = case when goes_on then now() else retried_at end,
+        due_at = case when not goes_on then due_at end,
+        aged_from = null,
+        deadline_at = case when not goes_on then deadline_at end,
+        errors = gaia.with_error(errors, note)
+    where subsystem = the_subsystem and key = the_key;
+    -- The operator has said what became of one step, and not that the job must go on.
+    perform gaia.cancel(the_subsystem, the_key, reason, false) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
+    perform gaia.publish_now(the_subsystem, the_key), gaia.rejoin_groups(array[the_subsystem], array[the_key]);
+    return 'resolved';
+end $$;
+
+-- Ends the wait of a delayed job or a retry, or the sleeps of a job. Returns false if the job does not wait for a time. A job that waits
+-- only for signals or calls is an error, because it would wait again at once: invalid_parameter_value (22023).
+create or replace function gaia.run_now(the_subsystem text, the_key text) returns boolean
+language plpgsql as $$
+declare
+    awaited gaia.step;
+begin
+    perform from gaia.job
+    where subsystem = the_subsystem and key = the_key and state in ('scheduled', 'retrying') and not_before > now()
+      and not_before < gaia.never()
+    for no key update;
+    if not found or not exists (
+        select from gaia.scheduled_job where subsystem = the_subsystem and key = the_key and reason in ('scheduled', 'retry')) then
+        return false;
+    end if;
+    select * into awaited from gaia.awaited_steps(the_subsystem, the_key) order by kind = 'sleep' desc, number limit 1;
+    if not found and (select waited_token = token from gaia.job where subsystem = the_subsystem and key = the_key and is_undoing) then
+        -- It waits until its children have stopped.
+        return false;
+    elsif not found then
+        update gaia.job set not_before = now(), due_at = case when due_at > now() then now() else due_at end
+        where subsystem = the_subsystem and key = the_key;
+        update gaia.scheduled_job set due_at = now() where subsystem = the_subsystem and key = the_key;
+    elsif awaited.kind = 'sleep' then
+        update gaia.step set until = now()
+        where key = the_key and subsystem = the_subsystem and awaited_by = awaited.awaited_by and kind = 'sleep' and state = 'waiting';
+        perform gaia.wake_job(the_subsystem, the_key);
+    else
+        raise exception '%/% cannot run now: its step ''%'' waits for %', the_subsystem, the_key, awaited.name, case awaited.kind
+            when 'signal' then 'a signal; add --payload if the handler reads one, and send it with: '
+                || gaia.shell_command('gaia job signal %s %s', the_subsystem || '/' || the_key, awaited.signal)
+            else 'another job; see: ' || gaia.shell_command('gaia job explain %s', awaited.child_subsystem || '/' || awaited.child_key) end
+            using errcode = 'invalid_parameter_value';
+    end if;
+    return true;
+end $$;
+
+revoke execute on function gaia.cancel_at_once, gaia.resolve_step, gaia.run_now from public;

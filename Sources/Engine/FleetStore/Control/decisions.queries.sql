@@ -1,0 +1,91 @@
+-- How jobs are cancelled, resolved and retried.
+
+-- name: cancel
+-- $1 subsystem, $2 key, $3 reason
+select gaia.cancel($1, $2, $3) as answer;
+
+-- name: cancelledJobs
+-- The running jobs of a worker that were cancelled. Requests of the last minutes are enough, because each claim reads the
+-- requests too. The few requests are read first, then their jobs by key. With one join, PostgreSQL would read every job, because
+-- it made the plan while all tables were small.
+-- $1 worker, $2 epoch
+with requests as materialized (
+    select subsystem, key, reason
+    from gaia.cancellation
+    where requested_at > now() - interval '10 minutes' and not ended_job
+      and subsystem = any ((select subsystems from gaia.worker where id = $1)::text[])
+)
+select j.subsystem, j.key, c.reason
+from requests c
+cross join lateral (
+    select * from gaia.job where subsystem = c.subsystem and key = c.key offset 0
+) j
+-- An erasure ends a job while its handler still runs.
+where (j.state = 'running' or j.state = 'cancelled' and j.erased) and j.worker = $1 and j.epoch = $2;
+
+-- name: cancelWaiting
+-- Cancels jobs that wait although they were cancelled. The request came before the job was stored, or while an attempt was ending.
+-- The next claim would find it, but there is none while the job is paused or not due.
+-- $1 term, $2 the age of the oldest request in ms, $3 at most
+with waiting as materialized (
+    select c.subsystem, c.key, c.reason, j.state
+    from gaia.cancellation c
+    cross join lateral (
+        select j.state from gaia.job j
+        where j.subsystem = c.subsystem and j.key = c.key
+          and (j.state in ('scheduled', 'queued', 'retrying')
+            -- Its worker was lost, and it is held.
+            or j.state = 'running'
+              and gaia.is_takeable(j)
+              and exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason || '' = 'held'))
+          and (j.not_before > now() or exists (select from gaia.pause p where p.scope in ('*', j.subsystem, j.type)))
+        for no key update skip locked
+    ) j
+    where c.requested_at > now() - $2::int8 * interval '1 millisecond'
+      and not c.ended_job and exists (select from gaia.leader where term = $1)
+    limit $3
+)
+-- For a running job, gaia.cancel would only ask its worker.
+select case state when 'running' then gaia.rescue(subsystem, array[key])::text else gaia.cancel(subsystem, key, reason, false) end
+    as answer
+from waiting
+order by subsystem, key;
+
+-- name: resolve
+-- A decision about an earlier run must not count for a later one, so the operator can name the fencing token that they saw.
+-- $1 subsystem, $2 key, $3 decision, $4 output, $5 reason, $6 token or null, $7 step or null
+select case when $6::int8 <> (select token from gaia.job where subsystem = $1 and key = $2 for no key update) then 'changed'
+    else gaia.resolve($1, $2, $3, $4, $5, $7) end as answer;
+
+-- name: runNow
+-- $1 subsystem, $2 key
+select gaia.run_now($1, $2);
+
+-- name: retry
+-- $1 subsystem, $2 key, $3 a new payload or null, $4 the steps to repeat, $5 the fencing token that the operator saw, or null
+select case when $5::int8 <> (select token from gaia.job where subsystem = $1 and key = $2 for no key update) then 'changed'
+    else gaia.retry($1, $2, $3, $4::text[]) end as answer;
+
+-- name: retryPlan
+-- What the retry of a job or of a run would do, with one row for each action and reason.
+-- $1 subsystem, $2 key and $3 a new payload, or nulls; $4 a run or null; $5 what to repeat
+select action, reason, step is not null as is_step, count(*) as count, min(other) as other,
+    (array_agg(
+        case when job = $1::text || '/' || $2::text then coalesce(step, job) else concat_ws(' of ', step, job) end
+        order by job <> $1::text || '/' || $2::text, job, case when step is not null then (
+            select s.number from gaia.step s
+            where s.subsystem = split_part(job, '/', 1) and s.key = substr(job, strpos(job, '/') + 1) and s.name = step) end))[1:3] as examples
+from (
+    select * from gaia.retry_plan($1::text, $2::text, $3::text, $5::text[]) where $4::text is null
+    union all
+    select * from gaia.retry_run_plan($4::text, $5::text[]) where $4::text is not null
+) line
+group by 1, 2, 3
+order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2;
+
+-- name: stoppedJob
+-- What decides the advice for a job that has not succeeded. $1 subsystem, $2 key
+select j.state = 'indeterminate' as is_indeterminate, o.reason, o.other,
+    array(select name from gaia.step s where s.key = j.key and s.subsystem = j.subsystem and s.state = 'started' order by number) as started
+from gaia.job j, gaia.retry_objection(j, false) o
+where j.subsystem = $1 and j.key = $2 and j.state in ('discarded', 'cancelled', 'indeterminate');

@@ -1,0 +1,248 @@
+import FleetModel
+import PostgresClient
+
+/// How jobs and attempts have ended in some time. A job that an operator retries counts each time that it ends.
+package struct OutcomeCounts: Sendable, Equatable {
+    package var succeeded, discarded, cancelled, indeterminate: Int
+    /// Attempts that failed and are retried.
+    package var retried: Int
+
+    package init(succeeded: Int = 0, retried: Int = 0, discarded: Int = 0, cancelled: Int = 0, indeterminate: Int = 0) {
+        (self.succeeded, self.retried, self.discarded) = (succeeded, retried, discarded)
+        (self.cancelled, self.indeterminate) = (cancelled, indeterminate)
+    }
+
+    /// Jobs that reached a final state.
+    package var ended: Int { succeeded + discarded + cancelled + indeterminate }
+
+    package mutating func add(_ other: OutcomeCounts) {
+        succeeded += other.succeeded
+        retried += other.retried
+        discarded += other.discarded
+        cancelled += other.cancelled
+        indeterminate += other.indeterminate
+    }
+
+    /// From the columns 1 to 5.
+    fileprivate init(_ row: PostgresRow) throws {
+        try self.init(
+            succeeded: row.get(1), retried: row.get(2), discarded: row.get(3), cancelled: row.get(4),
+            indeterminate: row.get(5))
+    }
+}
+
+/// Outcomes and durations in some time.
+package struct HistoryCounts: Sendable, Equatable {
+    package var outcomes: OutcomeCounts
+    /// From when a job was published or due until an attempt claimed it, if that is known.
+    package var wait = LatencyCounts()
+    /// How long attempts ran, whatever their outcome.
+    package var run = LatencyCounts()
+
+    package init(_ outcomes: OutcomeCounts = OutcomeCounts()) { self.outcomes = outcomes }
+
+    package mutating func add(_ other: HistoryCounts) {
+        outcomes.add(other.outcomes)
+        wait.add(other.wait)
+        run.add(other.run)
+    }
+}
+
+/// A time that ends with the current step.
+package enum HistoryPeriod: String, Sendable, CaseIterable {
+    case hour, day, week
+    case quarter = "90d"
+
+    /// The length of one point. Steps begin at multiples of it, in UTC.
+    package var stepSeconds: Int {
+        switch self {
+        case .hour: 60
+        case .day: 900
+        case .week: 7_200
+        case .quarter: 86_400
+        }
+    }
+
+    package var steps: Int {
+        switch self {
+        case .hour: 60
+        case .day: 96
+        case .week: 84
+        case .quarter: 90
+        }
+    }
+
+    package var seconds: Int { stepSeconds * steps }
+}
+
+/// What has happened to the jobs of a type, a subsystem or the fleet in a period, and in the period before.
+package struct JobHistory: Sendable {
+    package struct Point: Sendable, Equatable {
+        package let start: PostgresTimestamp
+        package var counts = HistoryCounts()
+    }
+
+    /// The first worker of a release has registered.
+    package struct Release: Sendable, Equatable {
+        package let name: String
+        package let at: PostgresTimestamp
+    }
+
+    package let period: HistoryPeriod
+    /// By the database's clock. The last point of ``points`` contains it, and is not complete.
+    package let now: PostgresTimestamp
+    /// One for each step, the oldest first.
+    package let points, previous: [Point]
+    /// The latest 100 within ``points``, the oldest first.
+    package let releases: [Release]
+    /// False if the leader is so far behind that some counts are missing.
+    package let isComplete: Bool
+
+    package var total: HistoryCounts { points.reduce(into: HistoryCounts()) { $0.add($1.counts) } }
+    package var previousTotal: HistoryCounts { previous.reduce(into: HistoryCounts()) { $0.add($1.counts) } }
+}
+
+/// The sums of each type that has any in some time.
+package struct HistoryTotals: Sendable {
+    package struct OfType: Sendable, Equatable {
+        package let type: String
+        package let outcomes: OutcomeCounts
+        /// In seconds. Nil if nothing was timed.
+        package let meanWait, meanRun: Double?
+    }
+
+    /// The start of the time.
+    package let since: PostgresTimestamp
+    /// By name.
+    package let types: [OfType]
+    /// False if the leader is so far behind that some counts are missing.
+    package let isComplete: Bool
+}
+
+/// Reads the history. See `history.functions.sql`.
+extension FleetStore {
+    /// The lengths of the rows of `gaia.history` in seconds, the longest first.
+    private static let historySteps = [86_400, 3_600, 60]
+
+    /// - Parameter scope: the name of a type or a subsystem. Nil for the whole fleet.
+    package func history(of scope: String? = nil, over period: HistoryPeriod) async throws -> JobHistory {
+        let (now, isComplete) = try await historyClock()
+        let step = period.stepSeconds
+        let first = (now.unixSeconds / step + 1) * step - 2 * period.seconds
+        let name = PostgresValue.text(scope ?? "*")
+        let rowStep = Self.historySteps.first { $0 <= step } ?? step
+        let results = try await pool.pipeline([
+            (
+                SQL.historySeries,
+                [name, .int32(Int32(rowStep)), .int64(Int64(first)), .int64(Int64(first + 2 * period.seconds))]
+            ),
+            (SQL.releases, [name, .int64(Int64(first + period.seconds))]),
+        ])
+        var points = (0..<2 * period.steps).map { JobHistory.Point(start: .init(unixSeconds: first + $0 * step)) }
+        for row in results[0] {
+            var counts = HistoryCounts(try OutcomeCounts(row))
+            counts.wait = try LatencyCounts(packed: row.get(6, as: [Int64]?.self) ?? [], seconds: row.get(7))
+            counts.run = try LatencyCounts(packed: row.get(8, as: [Int64]?.self) ?? [], seconds: row.get(9))
+            points[(try row.get(0, as: PostgresTimestamp.self).unixSeconds - first) / step].counts.add(counts)
+        }
+        return JobHistory(
+            period: period, now: now, points: Array(points[period.steps...]), previous: Array(points[..<period.steps]),
+            releases: try results[1].map { try JobHistory.Release(name: $0.get(0), at: $0.get(1)) }.reversed(),
+            isComplete: isComplete)
+    }
+
+    /// The sums over the same time as ``JobHistory/points``, or as ``JobHistory/previous``.
+    package func historyTotals(over period: HistoryPeriod, previous: Bool = false) async throws -> HistoryTotals {
+        try await historyTotals(step: period.stepSeconds, seconds: period.seconds, previous: previous)
+    }
+
+    /// The sums of the current minute and those before it, up to two days.
+    package func historyTotals(lastMinutes minutes: Int) async throws -> HistoryTotals {
+        try await historyTotals(step: 60, seconds: minutes * 60, previous: false)
+    }
+
+    private func historyTotals(step: Int, seconds: Int, previous: Bool) async throws -> HistoryTotals {
+        let (now, isComplete) = try await historyClock()
+        let end = (now.unixSeconds / step + 1) * step - (previous ? seconds : 0)
+        // The row of today has nothing from the future, so it can stand for all its hours.
+        let ranges = Self.cover(end - seconds, previous ? end : (now.unixSeconds / 86_400 + 1) * 86_400)
+        let rows = try await pool.execute(
+            SQL.historyTotals,
+            [
+                .int32Array(ranges.map { Int32($0.step) }), .int64Array(ranges.map { Int64($0.start) }),
+                .int64Array(ranges.map { Int64($0.end) }),
+            ])
+        return HistoryTotals(
+            since: PostgresTimestamp(unixSeconds: end - seconds),
+            types: try rows.map {
+                try .init(type: $0.get(0), outcomes: OutcomeCounts($0), meanWait: $0.get(6), meanRun: $0.get(7))
+            }, isComplete: isComplete)
+    }
+
+    /// Divides a time of whole minutes into the fewest rows.
+    static func cover(
+        _ start: Int, _ end: Int, steps: ArraySlice<Int> = historySteps[...]
+    ) -> [(step: Int, start: Int, end: Int)] {
+        guard let step = steps.first, start < end else { return [] }
+        let (first, last) = ((start + step - 1) / step * step, end / step * step)
+        guard first < last else { return cover(start, end, steps: steps.dropFirst()) }
+        return cover(start, first, steps: steps.dropFirst()) + [(step, first, last)]
+            + cover(last, end, steps: steps.dropFirst())
+    }
+
+    private func historyClock() async throws -> (now: PostgresTimestamp, isComplete: Bool) {
+        let row = try await pool.execute(SQL.historyClock).only()
+        return try (row.get(0), row.get(1))
+    }
+}
+
+extension PostgresTimestamp {
+    fileprivate init(unixSeconds: Int) { self.init(microsecondsSinceUnixEpoch: Int64(unixSeconds) * 1_000_000) }
+    fileprivate var unixSeconds: Int { Int(microsecondsSinceUnixEpoch / 1_000_000) }
+}
+
+/// Writes the history.
+extension FleetStore {
+    /// Adds counts, unless this report or a later one of the same sender was added before.
+    ///
+    /// - Parameters:
+    ///   - entries: each with the time since it was counted. So the sender's clock does not matter.
+    ///   - report: rises with each report of the sender.
+    package func addHistory(
+        _ entries: [(type: String, age: Duration, counts: HistoryCounts)], sender: Int64 = .random(in: 0...Int64.max),
+        report: Int64 = 1
+    ) async throws {
+        func numbers(_ value: (HistoryCounts) -> Int) -> PostgresValue {
+            .int64Array(entries.map { Int64(value($0.counts)) })
+        }
+        func times(_ path: KeyPath<HistoryCounts, LatencyCounts>) -> [PostgresValue] {
+            let all = entries.map { $0.counts[keyPath: path] }
+            return [
+                .int64Array(all.map { Int64($0.total) }), .doubleArray(all.map(\.seconds)),
+                .textArray(all.map { "{\($0.packed.map(String.init).joined(separator: ","))}" }),
+            ]
+        }
+        let values: [PostgresValue] = [
+            .int64(sender), .int64(report), .textArray(entries.map(\.type)),
+            .int64Array(entries.map(\.age.milliseconds)), numbers(\.outcomes.succeeded), numbers(\.outcomes.retried),
+            numbers(\.outcomes.discarded), numbers(\.outcomes.cancelled), numbers(\.outcomes.indeterminate),
+        ]
+        try await pool.execute(SQL.addHistory, values + times(\.wait) + times(\.run))
+    }
+
+    /// Moves the oldest entries into the rows of their minute, hour and day.
+    ///
+    /// - Returns: whether more can be left.
+    @discardableResult
+    package func foldHistory(term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
+        try await pool.execute(SQL.foldHistory, [.int64(term), .int32(limit)]).only().get(0, as: Int64.self) == limit
+    }
+
+    /// Deletes some rows that no period shows any more.
+    ///
+    /// - Returns: whether more can be left.
+    @discardableResult
+    package func retainHistory(term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
+        try await pool.execute(SQL.retainHistory, [.int64(term), .int32(limit)]).only().get(0, as: Int64.self) >= limit
+    }
+}

@@ -1,0 +1,58 @@
+-- History: how many jobs have ended in which way, and how long they took. The rows outlive the jobs.
+--
+-- For example, a chart of the last hour reads 60 rows of gaia.history, one for each minute.
+
+-- What has happened to the jobs of a type, a subsystem, or '*' for the whole fleet, in one minute, hour or day (UTC).
+create table gaia.history (
+    step_s integer not null,
+    at timestamptz not null,
+    scope text not null,
+    succeeded bigint not null default 0,
+    -- Attempts that failed and are retried.
+    retried bigint not null default 0,
+    discarded bigint not null default 0,
+    cancelled bigint not null default 0,
+    indeterminate bigint not null default 0,
+    -- How many waits and attempts were timed, and their sums.
+    waits bigint not null default 0,
+    wait_s double precision not null default 0,
+    runs bigint not null default 0,
+    run_s double precision not null default 0,
+    -- The buckets of `LatencyCounts` that are not empty, each as count * 256 + bucket.
+    wait_buckets bigint[],
+    run_buckets bigint[],
+    primary key (step_s, at, scope)
+) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02);
+
+-- What the leader has not added to gaia.history yet. Others only append, so nobody waits for a shared row.
+create table gaia.history_entry (
+    id bigint generated always as identity primary key,
+    at timestamptz not null default clock_timestamp(),
+    type text not null,
+    succeeded bigint not null default 0,
+    retried bigint not null default 0,
+    discarded bigint not null default 0,
+    cancelled bigint not null default 0,
+    indeterminate bigint not null default 0,
+    waits bigint not null default 0,
+    wait_s double precision not null default 0,
+    runs bigint not null default 0,
+    run_s double precision not null default 0,
+    wait_buckets bigint[],
+    run_buckets bigint[]
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+
+-- The last report of each process that counts jobs. So a report that is sent again is added once.
+create table gaia.history_sender (
+    id bigint primary key,
+    report bigint not null,
+    at timestamptz not null default now()
+) with (fillfactor = 50);
+
+-- When the first worker of each release registered for a subsystem.
+create table gaia.release (
+    subsystem text not null,
+    name text not null,
+    at timestamptz not null default now(),
+    primary key (subsystem, name)
+);

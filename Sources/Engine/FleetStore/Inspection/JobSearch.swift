@@ -1,0 +1,101 @@
+import FleetModel
+import PostgresClient
+
+/// A page of the jobs that match a ``JobFilter``. search.functions.sql finds them, in about the same time on a ledger of any size.
+package struct JobMatches: Sendable {
+    package struct Job: Sendable {
+        package let identity: JobIdentity
+        package let type: String
+        /// One of ``JobFilter/states``.
+        package let state: String
+        package let attempt: Int
+        /// Nil also if the caller must not see it.
+        package let subject: String?
+        package let createdAt: String
+    }
+
+    package var jobs: [Job] = []
+    /// The cursor to continue with. Nil if everything was searched. A page can be short, or empty, and still have one.
+    package var next: String?
+    /// Set if the time ran out before the page was full: jobs that were created beyond this time were not searched yet.
+    package var searchedTo: String?
+}
+
+package struct JobCount: Sendable, Equatable {
+    package var jobs = 0
+    /// If not, there are at least that many.
+    package var isExact = true
+
+    package init(jobs: Int = 0, isExact: Bool = true) { (self.jobs, self.isExact) = (jobs, isExact) }
+
+    /// Such as `42 jobs` or `At least 1 job`.
+    package var text: String {
+        if jobs == 0, !isExact { return "No jobs so far" }
+        return "\(isExact ? "" : "At least ")\(jobs) \(jobs == 1 ? "job" : "jobs")"
+    }
+}
+
+extension FleetStore {
+    /// Counting stops after this many matches.
+    private static let jobCountMax = 100_000
+
+    /// A page of matches, the newest first, and the number of matches on all pages.
+    ///
+    /// - Throws: ``InvalidCursor``.
+    package func search(
+        _ filter: JobFilter, after cursor: String? = nil, atMost limit: Int = 50,
+        within time: Duration = .milliseconds(120)
+    ) async throws -> (page: JobMatches, total: JobCount) {
+        if (cursor ?? "").isEmpty { return try await read(filter, atMost: limit, enough: Self.jobCountMax, time) }
+        let page = try await jobs(matching: filter, after: cursor, atMost: limit, within: time / 2)
+        var total = try await count(filter, within: time / 2)
+        total.jobs = max(total.jobs, page.jobs.count)
+        return (page, total)
+    }
+
+    /// One bounded step of a walk over all matches.
+    ///
+    /// - Throws: ``InvalidCursor``.
+    package func jobs(
+        matching filter: JobFilter, oldestFirst: Bool = false, after cursor: String? = nil, atMost limit: Int = 50,
+        within time: Duration = .milliseconds(80)
+    ) async throws -> JobMatches {
+        try await read(filter, oldestFirst: oldestFirst, after: cursor, atMost: limit, enough: limit + 1, time).page
+    }
+
+    package func count(_ filter: JobFilter, within time: Duration = .milliseconds(80)) async throws -> JobCount {
+        try await read(filter, atMost: 0, enough: Self.jobCountMax, time).total
+    }
+
+    private func read(
+        _ filter: JobFilter, oldestFirst: Bool = false, after cursor: String? = nil, atMost limit: Int, enough: Int,
+        _ time: Duration
+    ) async throws -> (page: JobMatches, total: JobCount) {
+        let place = try IndexCursor(cursor ?? "")
+        guard let hash = place.microseconds == nil ? 0 : Int64(place.name) else { throw InvalidCursor() }
+        let values: [PostgresValue] = [
+            .text(try PayloadCoding.encode(filter)), .bool(oldestFirst), place.microseconds.map { .int64($0) } ?? .null,
+            .int64(hash), .int64(Int64(limit)), .int64(Int64(enough)), .double(time / .seconds(1)),
+        ]
+        var (page, total) = (JobMatches(), JobCount())
+        var (lastJob, lastRead): (String?, Int64?)
+        for row in try await pool.execute(SQL.searchJobs, values) {
+            lastRead = try row.get("read_time", as: Int64?.self)
+            page.next = try lastRead.map { "\($0)/\(try row.get("read_hash", as: Int64.self))" }
+            total = JobCount(jobs: try row.get("counted"), isExact: lastRead == nil)
+            guard let created = try row.get("place_time", as: Int64?.self) else { continue }
+            lastJob = "\(created)/\(try row.get("place_hash", as: Int64.self))"
+            page.jobs.append(
+                try JobMatches.Job(
+                    identity: JobIdentity(subsystem: row.get("subsystem"), key: row.get("key")), type: row.get("type"),
+                    state: row.get("state"), attempt: row.get("attempt"), subject: row.get("subject"),
+                    createdAt: PostgresTimestamp(microsecondsSinceUnixEpoch: created).iso8601))
+        }
+        if total.jobs > page.jobs.count {
+            page.next = lastJob
+        } else if page.jobs.count < limit {
+            page.searchedTo = lastRead.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0).iso8601 }
+        }
+        return (page, total)
+    }
+}

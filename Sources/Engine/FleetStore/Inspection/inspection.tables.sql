@@ -1,0 +1,19 @@
+-- What people see of jobs and of the fleet: searches, explanations, logs and counts.
+--
+-- For example, `gaia job explain api/order-17` runs `SQL.explain`, and puts the job's worker, schedule and locks into sentences.
+
+-- What the attempts of a job have logged: see logs.queries.sql.
+create table gaia.job_log (
+    subsystem text not null,
+    key text not null,
+    -- Counts the lines of all attempts, also those that were left out.
+    number bigint not null,
+    -- The claim that wrote it, and its number among the lines of that claim.
+    token bigint not null,
+    line bigint not null,
+    at timestamptz not null,
+    attempt integer not null,
+    level text not null,
+    text text not null,
+    primary key (key, subsystem, number)
+) with (autovacuum_vacuum_scale_factor = 0.02);

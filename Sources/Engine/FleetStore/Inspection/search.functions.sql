@@ -1,0 +1,246 @@
+-- Finds the jobs that match a `JobFilter`, in the order of their creation.
+--
+-- A job's place in that order is its created_at, and then a hash of its name, because the jobs of one transaction have the same
+-- time. So a cursor names no job, and stays valid whichever index the next call reads.
+--
+-- No index has the type or the state: an attempt would no longer update its row in place. A search reads the first of these that fits:
+-- 1. all jobs of its run, key, cause, state or subject, if they are few;
+-- 2. the jobs of each of its subjects, if the subjects are few; else the discarded jobs, if it wants those; else all jobs.
+--    It reads them in order and in steps, until its time is over.
+
+-- The subsystems that have jobs, with one index lookup for each. With it, a search by key alone can use the primary key.
+create or replace recursive view gaia.job_subsystem (name) as
+    (select subsystem from gaia.job order by subsystem limit 1)
+    union all
+    select j.subsystem
+    from job_subsystem s
+    cross join lateral (select subsystem from gaia.job where subsystem > s.name order by subsystem limit 1) j;
+
+-- Whether one of these types and subsystems, or '*', covers a job.
+create or replace function gaia.names_job(names text[], type text, subsystem text) returns boolean
+language sql immutable as $$ select '*' = any (names) or type = any (names) or subsystem = any (names) $$;
+
+-- The job from which a result was copied at some time. Its type and its subject decide who can read the copy. If retention has deleted
+-- that job, its subsystem stands for its type.
+create or replace function gaia.source_of(the_subsystem text, the_key text, copied_at timestamptz, out type text, out subject text)
+language plpgsql stable as $$
+begin
+    select j.type, j.subject into type, subject from gaia.job j
+    where j.subsystem = the_subsystem and j.key = the_key and j.created_at <= coalesce(copied_at, 'infinity');
+    type := coalesce(type, the_subsystem);
+end $$;
+
+-- The type of such a job, unless it is among the readable ones.
+create or replace function gaia.unreadable_type(readable text[], the_subsystem text, the_key text, copied_at timestamptz) returns text
+language sql stable as $$
+    select type from gaia.source_of(the_subsystem, the_key, copied_at) where not gaia.names_job(readable, type, the_subsystem)
+$$;
+
+-- A text that sorts after all keys with this start. Null if the database's collation does not keep them together: in Czech, "ch"
+-- comes after "d". The candidates are the last characters in byte order, in ICU and in glibc.
+create or replace function gaia.end_of_keys(start text) returns text
+language sql stable as $$
+    select start || last from unnest(array[repeat(chr(1114111), 64), chr(65535), repeat(chr(40869), 67)]) last
+    where not exists (
+        select from (
+            select generate_series(32, 1327) union all values (3585), (3713), (8364), (12354), (20013), (44032), (128512), (131072)
+        ) c (code)
+        where start || chr(code) not between start and start || last)
+    limit 1
+$$;
+
+-- Queries for the subsystems and keys of some jobs. The jobs of each one include all that match the filter.
+create or replace function gaia.job_lookups(filter jsonb, subject_test text) returns setof text
+language sql stable as $$
+    select query from (values
+        -- If the planner knew the name, it could choose the index job_run_recent.
+        (filter ->> 'run' <> '', format('select subsystem, key from gaia.job where run = (select %L::text)', filter ->> 'run')),
+        (filter ->> 'cause' <> '', format('select subsystem, key from gaia.discarded_with(%L)', filter ->> 'cause')),
+        (subject_test is not null, 'select subsystem, key from gaia.job where ' || subject_test),
+        (filter ->> 'state' = 'discarded', 'select subsystem, key from gaia.discarded_job'),
+        (filter ->> 'state' = 'indeterminate', 'select subsystem, key from gaia.indeterminate_job'),
+        (filter ->> 'state' = 'blocked', 'select subsystem, key from gaia.dependency where state = ''blocked'''),
+        (filter ->> 'state' in ('scheduled', 'retrying', 'waiting', 'sleeping', 'awaiting-signal', 'awaiting-call'),
+            'select subsystem, key from gaia.scheduled_job
+            union all select subsystem, key from gaia.dependency where state in (''waiting'', ''blocked'')')
+    ) l (applies, query)
+    where applies
+    union all
+    select string_agg(format(
+        'select j.* from gaia.job_subsystem s, lateral (
+            select subsystem, key from gaia.job where subsystem = s.name and key between %L and %L offset 0) j
+        where %L in ('''', s.name)', start, last, split_part(filter ->> 'type', '.', 1)), ' union all ')
+    from unnest(array[filter ->> 'key', (filter -> 'access' ->> 'keyPrefix') || (filter ->> 'key')]) start, gaia.end_of_keys(start) last
+    where filter ->> 'key' <> '' and start is not null
+    having bool_and(last is not null)
+$$;
+
+-- Returns the first matches after the place (after_time, after_hash), or one row without a job. Each row also tells how many matches
+-- it has counted, and the place up to which it has read: null if nothing is left. It stops when it has counted `enough`.
+create or replace function gaia.search_jobs(
+    filter jsonb, is_ascending boolean, after_time bigint, after_hash bigint, at_most integer, enough bigint, time_limit interval
+) returns table (
+    counted bigint, read_time bigint, read_hash bigint, place_time bigint, place_hash bigint, subsystem text, key text, type text,
+    state text, attempt integer, subject text
+)
+language plpgsql stable set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
+#variable_conflict use_column
+declare
+    few_jobs constant integer := 5000;
+    few_subjects constant integer := 64;
+    -- The time is checked between steps. Each job can need a read from the disk, so steps begin small, and grow while they are fast.
+    step_min constant integer := least(500, greatest(64, at_most + 1));
+    step integer := step_min;
+    step_began timestamptz;
+    stop_at constant timestamptz := clock_timestamp() + time_limit;
+
+    access constant jsonb := filter -> 'access';
+    from_time constant timestamptz := gaia.moment(coalesce((filter ->> 'from')::bigint, 0));
+    last_time constant timestamptz := gaia.moment(coalesce((filter ->> 'until')::bigint, 1::bigint << 53) - 1);
+    -- A user who sees only their own jobs has one subject.
+    only_subject constant text := case when not (access -> 'seesAll')::boolean then access ->> 'user' end;
+    start constant text := coalesce(only_subject, nullif(filter ->> 'subject', ''));
+    -- A subject has at most 255 bytes.
+    last_subject constant text := start
+        || case when only_subject is null and not (filter -> 'isExact')::boolean then repeat(chr(1114111), 64) else '' end;
+
+    hash constant text := 'hashtextextended(key, hashtext(subsystem))';
+    direction constant text := case when is_ascending then 'asc' else 'desc' end;
+    ordering constant text := format('order by created_at %1$s, hash %1$s', direction);
+    -- In all statements here, ($1, $2) is the place before the first job, $3 the other end of the time range, and $4 the step.
+    ahead constant text := format(
+        case when is_ascending then '(created_at, %s) > ($1, $2) and created_at between $1 and $3'
+        else '(created_at, %s) < ($1, $2) and created_at between $3 and $1' end, hash);
+    at_time timestamptz := case when is_ascending then from_time - interval '1 microsecond'
+        else last_time + interval '1 microsecond' end;
+    at_hash bigint := case when is_ascending then ~(1::bigint << 63) else 1::bigint << 63 end;
+    end_time constant timestamptz := case when is_ascending then last_time else from_time end;
+    fields constant text := 'subsystem, key, type, state, attempt, subject, run, not_before';
+    in_order constant text := format(
+        'select created_at, %s as hash, %s from gaia.job where %s and %%s %s limit $4', hash, fields, ahead, ordering);
+
+    is_readable text;
+    shows_subject text;
+    test text;
+    source text;
+    lookup text;
+    subjects text[];
+    size bigint;
+    page jsonb := '[]';
+    one record;
+begin
+    if after_time is not null and is_ascending = ((gaia.moment(after_time), after_hash) > (at_time, at_hash)) then
+        at_time := gaia.moment(after_time);
+        at_hash := after_hash;
+    end if;
+
+    is_readable := format('gaia.names_job(%L, type, subsystem)', array(select jsonb_array_elements_text(access -> 'readable')))
+        || case when access ->> 'user' is null then '' else format(
+            ' and subject is not distinct from %L and type <> all (%L)', access ->> 'user',
+            array(select jsonb_array_elements_text(access -> 'internalTypes'))) end;
+    shows_subject := format(
+        '((%s or not gaia.names_job(%L, type, subsystem)) and not gaia.names_job(%L, type, subsystem))', is_readable,
+        array(select jsonb_array_elements_text(access -> 'hidden')), array(select jsonb_array_elements_text(access -> 'concealed')));
+    select coalesce(string_agg(format(condition, filter ->> name), ' and '), 'true') into test
+    from (values
+        ('key', case when access ->> 'keyPrefix' is null then 'starts_with(key, %L)'
+            else format('(starts_with(key, %%1$L) or starts_with(key, %L || %%1$L))', access ->> 'keyPrefix') end),
+        ('type', '%L in (type, subsystem)'), ('run', 'run = %L'),
+        ('subject', case when (filter -> 'isExact')::boolean then 'subject = %L' else 'starts_with(subject, %L)' end),
+        ('state', case when filter ->> 'state' in ('waiting', 'blocked', 'sleeping', 'awaiting-signal', 'awaiting-call')
+            then 'not_before is not null and gaia.wait_of(subsystem, key, not_before) = %L'
+            -- Only for a bulk cancel.
+            when filter ->> 'state' = 'open' then 'state not in (''succeeded'', ''discarded'', ''cancelled'')'
+            else 'state = %L' end)
+    ) c (name, condition)
+    where filter ->> name <> '';
+    test := concat_ws(' and ', test,
+        case when filter ->> 'subject' <> '' then shows_subject end,
+        case when not (access -> 'seesAll')::boolean then is_readable end,
+        case when filter ->> 'state' = 'discarded' or filter ->> 'cause' <> '' then format(
+            'state = ''discarded'' and (select %L in ('''', d.cause, d.fingerprint) from gaia.discarded_job d
+                where d.subsystem = j.subsystem and d.key = j.key)', filter ->> 'cause') end);
+
+    for lookup in
+        select gaia.job_lookups(
+            filter, case when start is not null then format('subject ~>=~ %L and subject ~<=~ %L', start, last_subject) end)
+    loop
+        execute format('select count(*) from (%s limit %s) l', lookup, few_jobs + 1) into size;
+        continue when size > few_jobs;
+        source := format(
+            'select * from (select distinct * from (%s) l) l (s, k), lateral (
+                select created_at, %s as hash, %s from gaia.job where subsystem = l.s and key = l.k offset 0) j
+            where %s', lookup, hash, fields, ahead);
+        step := few_jobs + 1;
+        exit;
+    end loop;
+
+    if source is null and start is not null then
+        subjects := array(
+            with recursive known (name) as (
+                (select subject from gaia.job where subject ~>=~ start and subject ~<=~ last_subject order by subject using ~<~ limit 1)
+                union all
+                select j.subject from known k, lateral (
+                    select subject from gaia.job where subject ~>~ k.name and subject ~<=~ last_subject
+                    order by subject using ~<~ limit 1) j)
+            select name from known limit few_subjects + 1);
+        if cardinality(subjects) <= few_subjects then
+            select format('select * from (%s) j %s limit $4',
+                string_agg('(' || format(in_order, format('subject = %L', s)) || ')', ' union all '), ordering)
+            into source from unnest(subjects) s;
+        end if;
+    end if;
+    if source is null and (filter ->> 'state' = 'discarded' or filter ->> 'cause' <> '') then
+        source := format(
+            'select d.created_at, d.hash, j.*
+            from (select created_at, %s as hash, subsystem, key from gaia.discarded_job where %s %s limit $4) d
+            left join lateral (select %s from gaia.job where subsystem = d.subsystem and key = d.key offset 0) j on true',
+            hash, ahead, ordering, fields);
+    end if;
+    source := coalesce(source, format(in_order, 'octet_length(key) >= 0'));
+
+    counted := 0;
+    loop
+        step_began := clock_timestamp();
+        if filter ->> 'run' <> '' then
+            -- Skips periods without jobs of the run.
+            execute format(
+                'select created_at from gaia.job where run = (select $1) and created_at %s $2 order by created_at %s limit 1',
+                case when is_ascending then '>=' else '<=' end, direction)
+            into one using filter ->> 'run', at_time;
+            if one.created_at is null then
+                at_time := null;
+                exit;
+            elsif one.created_at <> at_time then
+                at_time := one.created_at + case when is_ascending then -1 else 1 end * interval '1 microsecond';
+                at_hash := case when is_ascending then ~(1::bigint << 63) else 1::bigint << 63 end;
+            end if;
+        end if;
+        execute format(
+            'with seen as materialized (select j.*, %s as matches from (%s) j)
+            select (select count(*) from seen) as size, (select count(*) from seen where matches) as matches, l.created_at, l.hash,
+                (select jsonb_agg(m %s) from (
+                    select created_at, gaia.microseconds(created_at) as micros, hash, subsystem, key, type, attempt,
+                        coalesce(case when not_before is not null then gaia.wait_of(subsystem, key, not_before) end, state) as state,
+                        case when %4$s then subject end as subject
+                    from (select * from seen where matches %3$s limit $5) f) m) as page
+            from (select) one left join (select created_at, hash from seen order by created_at %5$s, hash %5$s limit 1) l on true',
+            test, source, ordering, shows_subject, case when is_ascending then 'desc' else 'asc' end)
+        into one using at_time, at_hash, end_time, step, at_most - jsonb_array_length(page);
+        counted := counted + one.matches;
+        page := page || coalesce(one.page, '[]');
+        at_time := case when one.size >= step then one.created_at end;
+        at_hash := one.hash;
+        exit when at_time is null or counted >= enough or clock_timestamp() >= stop_at;
+        step := case when clock_timestamp() - step_began < time_limit / 4 then least(500, step * 2) else step_min end;
+    end loop;
+
+    return query
+    select search_jobs.counted, gaia.microseconds(at_time), at_hash, m.micros, m.hash,
+        m.subsystem, m.key, m.type, m.state, m.attempt, m.subject
+    from (select) o
+    left join rows from (jsonb_to_recordset(page) as (
+        micros bigint, hash bigint, subsystem text, key text, type text, state text, attempt integer, subject text))
+        with ordinality m on true
+    order by m.ordinality;
+end $$;

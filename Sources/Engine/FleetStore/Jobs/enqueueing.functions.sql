@@ -1,0 +1,223 @@
+-- How services enqueue jobs in their own transactions, and when a key can be used again.
+
+-- Enqueues a job in the caller's transaction. The job is published after the commit, and never if the transaction is rolled back.
+--   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-17');
+--   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-18', delay => interval '5 minutes');
+--   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-19', group_name => 'customer-7', priority => 5);
+-- Returns 'scheduled', or 'duplicate' if the same job exists already. A different job with the same key is an error:
+-- unique_violation (23505). So is a malformed type or key, or a type that the fleet does not know: invalid_parameter_value
+-- (22023). An unknown type is an error and not a warning, because hardly any program reads warnings, and the job would wait for
+-- ever.
+create or replace function gaia.enqueue(
+    type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
+    correlation_id text default null, subject text default null, max_attempts integer default 0,
+    deadline interval default null, backoff text default null, priority integer default 0,
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
+    run text default null, expires_at timestamptz default null
+) returns text
+language plpgsql as $$
+#variable_conflict use_variable
+declare
+    answer text := gaia.enqueue_known(
+        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
+        group_failure, debounce, debounce_max, run, expires_at);
+    refusal record;
+begin
+    -- Checked last, so that a malformed type gets its own error. This error rolls the insert back.
+    if answer = 'scheduled' and not gaia.takes(type) then
+        select * into refusal from gaia.type_refusal(type);
+        raise exception '%', refusal.cause using errcode = 'invalid_parameter_value', hint = refusal.hint;
+    end if;
+    return answer;
+end
+$$;
+
+-- Raises an error unless these options are valid. `Job.setOrder` in the program has the same rules.
+create or replace function gaia.check_order(
+    priority integer, group_name text, group_failure text, debounce interval, debounce_max interval) returns void
+language plpgsql immutable as $$
+declare
+    flaw constant text := case
+        when group_failure not in ('block', 'skip') then 'the rule for a failure in a group must be ''block'' or ''skip'''
+        when debounce is null and debounce_max is not null then 'a longest delay needs a debounce; give the quiet time too'
+        when group_name is null and debounce is not null then 'a debounce needs a group; name one'
+        when group_name is null and group_failure is not null then 'a rule for a failure in a group needs a group; name one'
+        when priority is null or priority not between -100 and 100 then 'the priority must be a whole number from -100 to 100'
+        when octet_length(group_name) not between 1 and 200 or group_name ~ '[\x01-\x1f\x7f]'
+            then 'the name of a group must be 1 to 200 bytes of printable text; hash a longer one'
+        when debounce not between '1 millisecond' and '24 hours' then 'the quiet time of a debounce must be from 1 ms to a day'
+        when debounce_max not between debounce and '24 hours'
+            then 'the longest delay of a debounce must be at least its quiet time, and at most a day' end;
+begin
+    if flaw is not null then
+        raise exception '%', flaw using errcode = 'invalid_parameter_value';
+    end if;
+end $$;
+
+-- Has the result of a job sent to one more queue, now or when the job ends. It locks no job, because the caller's transaction can be long.
+-- It runs with the owner's rights, for every role that can enqueue.
+create or replace function gaia.add_waiter(the_subsystem text, the_key text, the_queue text, the_id text) returns void
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id) values (the_subsystem, the_key, the_queue, the_id)
+    on conflict do nothing;
+    perform gaia.wake_later(the_subsystem, the_key);
+end $$;
+
+-- Does what gaia.enqueue does, without the check that the fleet knows the type.
+create or replace function gaia.enqueue_known(
+    type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
+    correlation_id text default null, subject text default null, max_attempts integer default 0,
+    deadline interval default null, backoff text default null, priority integer default 0,
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
+    run text default null, expires_at timestamptz default null
+) returns text
+language plpgsql as $$
+#variable_conflict use_variable
+declare
+    the_subsystem text := split_part(type, '.', 1);
+    made boolean;
+    has_ended boolean;
+    existing gaia.job;
+    is_same boolean;
+begin
+    if type is null or type !~ '^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$' or octet_length(type) > 120
+        or octet_length(the_subsystem) > 40 or the_subsystem = 'ordered' then
+        raise exception '''%'' is not a job type', type using errcode = 'invalid_parameter_value',
+            hint = 'write it as SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, as in api.request.v1';
+    end if;
+    if key is null or octet_length(key) not between 1 and 200 or key ~ '[\x01-\x1f\x7f]' then
+        raise exception 'the idempotency key must be 1 to 200 bytes of printable text'
+            using errcode = 'invalid_parameter_value', hint = 'hash a longer one';
+    end if;
+    if payload is null or jsonb_typeof(payload) <> 'object' then
+        raise exception 'the payload of a job must be a JSON object' using errcode = 'invalid_parameter_value';
+    end if;
+    if greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject)) > 255 then
+        raise exception 'reply_to, correlation_id and subject can have at most 255 bytes each'
+            using errcode = 'invalid_parameter_value';
+    end if;
+    if max_attempts is null or max_attempts not between 0 and 1000 or delay is null
+        or delay not between interval '0' and interval '100 years'
+        or deadline <= interval '0' or deadline > interval '100 years' then
+        raise exception 'max_attempts must be 0 (the type''s own) to 1000, delay and deadline at most 100 years, deadline above 0'
+            using errcode = 'invalid_parameter_value';
+    end if;
+    if expires_at not between '1970-01-01Z' and '9999-12-31Z' then
+        raise exception 'expires_at must be between the years 1970 and 9999, or null for never' using errcode = 'invalid_parameter_value';
+    end if;
+    if backoff !~ '^(fixed( [0-9]{1,9}(ms|s|m|h|d))|(exponential|linear)( [0-9]{1,9}(ms|s|m|h|d)){2}|schedule( [0-9]{1,9}(ms|s|m|h|d)){1,50})$' then
+        raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
+            hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m';
+    end if;
+    if run is not null then
+        perform gaia.check_run(run);
+        if debounce is not null then
+            raise exception 'a debounced job cannot be part of a run, because a job of another run can replace it; remove one of the two'
+                using errcode = 'invalid_parameter_value';
+        end if;
+    end if;
+    if priority is distinct from 0 or num_nonnulls(group_name, group_failure, debounce, debounce_max) > 0 then
+        perform gaia.check_order(priority, group_name, group_failure, debounce, debounce_max);
+        if debounce is not null then
+            debounce_max := coalesce(debounce_max, least(debounce * 10, '24 hours'));
+        end if;
+    end if;
+    loop
+        insert into gaia.job (
+            subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
+            not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
+        values (
+            the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
+            'sql', now() + delay, deadline, backoff, priority, group_name, group_failure is not distinct from 'skip', debounce,
+            debounce_max, run, expires_at)
+        on conflict on constraint job_pkey do nothing
+        returning true, finished_at is not null into made, has_ended;
+        exit when made;
+        continue when gaia.free_keys(array[the_subsystem], array[key]) > 0;
+        select j.* into existing from gaia.job j where j.subsystem = the_subsystem and j.key = key;
+        -- The other job may have been deleted meanwhile.
+        exit when found;
+    end loop;
+    if made then
+        -- Only a new job is refused: a repeat is a duplicate in any mode. An unknown type gets its own error.
+        if (priority <> 0 or group_name is not null) and not gaia.is_fair(the_subsystem) and gaia.takes(type) then
+            raise exception 'a job with a % needs the mode fair; to switch: %', case when group_name is null then 'priority' else 'group' end,
+                gaia.shell_command('gaia subsystem set %s --mode fair', the_subsystem) using errcode = 'invalid_parameter_value';
+        end if;
+        if delay > '0' and now() + delay >= expires_at then
+            raise exception 'the job would expire during its delay; shorten the delay, or let it expire later'
+                using errcode = 'invalid_parameter_value';
+        end if;
+        if group_name is not null then
+            perform gaia.reserve_places(array[the_subsystem], array[key]);
+        end if;
+        -- The job of an erased person ends when it is stored.
+        delay := case when has_ended then '0' else delay end;
+        insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+        values (the_subsystem, key, now() + delay, case when has_ended then 'answer' else 'scheduled' end);
+        return 'scheduled';
+    end if;
+    begin
+        is_same := existing.type = type and case
+            when existing.details_removed then gaia.repeats_removed(type, existing.erased, existing.payload_hash, payload::text)
+            when existing.erased then gaia.repeats_erased(type, existing.payload, payload::text) else existing.payload::jsonb = payload end;
+    exception when data_exception then
+        -- The existing payload is valid JSON that jsonb cannot store, such as "\u0000". So it differs from this one.
+        is_same := false;
+    end;
+    if is_same then
+        if reply_to <> '' and (reply_to, coalesce(correlation_id, key))
+            is distinct from (existing.reply_to, coalesce(existing.correlation_id, key)) or reply_to <> '' and existing.finished_at is not null
+        then
+            perform gaia.add_waiter(the_subsystem, key, reply_to, coalesce(correlation_id, key));
+        end if;
+        return 'duplicate';
+    end if;
+    raise exception 'the key ''%'' belongs to another job of the subsystem %', key, the_subsystem
+        using errcode = 'unique_violation',
+        hint = 'use another key for this job';
+end $$;
+
+-- Whether another job can have this job's key. A job that was discarded before any worker claimed it has done nothing, so it does not
+-- use up its key, unless it still has a place in the backlog. An expired job keeps its key, so that a late repeat does not run.
+create or replace function gaia.is_free(j gaia.job) returns boolean
+language sql stable as $$
+    select j.state = 'discarded' and j.claimed_at is null and not j.is_called and not gaia.is_in_backlog(j.subsystem, j.key)
+        and coalesce(j.errors -> -1 ->> 'code', '') not in ('expired', 'cycle')
+$$;
+
+-- Deletes the jobs whose keys are free, with their other rows, and does not change any other job. Waiters and signals are deleted too:
+-- they are not for the next job with this key. Returns how many jobs were deleted.
+-- It runs with the rights of the schema's owner, since every role that can enqueue needs it.
+-- It deletes the dependencies of the jobs too.
+create or replace function gaia.free_keys(subsystems text[], keys text[]) returns integer
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    the_subsystems text[];
+    the_keys text[];
+begin
+    -- All jobs are locked first, as in all statements: see "The order of locks" in docs/architecture.md.
+    select array_agg(l.subsystem), array_agg(l.key) into the_subsystems, the_keys
+    from (
+        select j.subsystem, j.key
+        from unnest(subsystems, keys) as u (subsystem, key)
+        join gaia.job j on j.subsystem = u.subsystem and j.key = u.key
+        where gaia.is_free(j)
+        order by j.subsystem, j.key
+        for update of j
+    ) l;
+    if the_keys is null then
+        return 0;
+    end if;
+    delete from gaia.job where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    delete from gaia.discarded_job where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    delete from gaia.cancellation where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    delete from gaia.scheduled_job where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    delete from gaia.waiter where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    delete from gaia.dependency where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    delete from gaia.signal where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    return cardinality(the_keys);
+end $$;
+
+revoke execute on function gaia.add_waiter, gaia.free_keys from public;

@@ -1,0 +1,72 @@
+import FleetModel
+import PostgresClient
+
+/// The database has failed over, was restored or has crashed. So it may have lost commits.
+package struct TimelineChange: Sendable, Equatable {
+    package enum Cause: String, Sendable {
+        /// A standby was promoted, or the database was recovered to a point in time.
+        case failover
+        case restore
+        /// The server crashed, or it was started from a copy of its files. It cannot tell which.
+        case crash
+    }
+
+    package let cause: Cause
+    /// The last time at which the ledger was certainly complete, and when the leader noticed the change. Both in RFC 3339.
+    package let lostSince, noticedAt: String
+
+    /// Nil for a change that loses nothing, such as a restart.
+    init?(_ row: PostgresRow) throws {
+        guard let cause = try row.get("cause", as: String?.self).flatMap(Cause.init) else { return nil }
+        self.cause = cause
+        lostSince = try row.get("lost_since", as: PostgresTimestamp.self).iso8601
+        noticedAt = try row.get("noticed_at", as: PostgresTimestamp.self).iso8601
+    }
+
+    package var text: String {
+        let (what, unless) =
+            switch cause {
+            case .failover: ("failed over or was recovered from a backup", ", unless the standby was synchronous")
+            case .restore: ("was restored from a backup", "")
+            case .crash: ("crashed or was started from a copy of its files", " if it was a copy")
+            }
+        return "The database \(what) (noticed at \(noticedAt)). Commits since \(lostSince) may be lost\(unless)."
+    }
+}
+
+/// What leader and workers need after the database has gone back in time. See `timeline.functions.sql`.
+extension FleetStore {
+    /// Records where the ledger is, if that has changed.
+    ///
+    /// - Returns: the change, once, if it can have lost commits.
+    @discardableResult
+    package func checkTimeline() async throws -> TimelineChange? {
+        try await pool.execute(SQL.checkTimeline).first.flatMap(TimelineChange.init)
+    }
+
+    /// The claims that the epoch must confirm or ``abandon(_:)``.
+    package func recheckedClaims(of owner: WorkerEpoch) async throws -> [ClaimID] {
+        try await pool.execute(SQL.rechecked, owner.values).map(ClaimID.init)
+    }
+
+    /// Lets other workers claim jobs that their owner does not run any more.
+    package func abandon(_ claims: [ClaimID]) async throws { try await pool.execute(SQL.abandon, claims.values) }
+
+    /// The locks that an epoch holds or waits for.
+    package func lockRequests(of owner: WorkerEpoch) async throws -> [(id: LockRequestID, isHeld: Bool)] {
+        try await pool.execute(SQL.lockOwned, owner.values).map {
+            try (LockRequestID(name: $0.get(0), request: $0.get(1)), $0.get(2))
+        }
+    }
+
+    /// Frees the permits that the ledger counts as an epoch's, if their name is not in use.
+    package func returnPermits(of owner: WorkerEpoch, isInUse: (String) -> Bool) async throws {
+        let unused = try await pool.execute(SQL.limitOwned, owner.values)
+            .map { (name: try $0.get(0, as: String.self), turn: try $0.get(1, as: Int64.self)) }.filter {
+                !isInUse($0.name)
+            }
+        if unused.isEmpty { return }
+        try await pool.execute(
+            SQL.limitReturn, owner.values + [.textArray(unused.map(\.name)), .int64Array(unused.map(\.turn))])
+    }
+}

@@ -1,0 +1,72 @@
+-- Erases a person from the ledger. The rules are in erasing.functions.sql.
+
+-- name: eraseBegin
+-- $1 id
+insert into gaia.erased_person (hash) values (gaia.person_hash($1)) on conflict do nothing;
+
+-- name: eraseLift
+-- $1 id
+delete from gaia.erased_person where hash = gaia.person_hash($1);
+
+-- name: eraseWriters
+-- The open transactions that store data about people: see gaia.erased_among.
+select distinct virtualtransaction from pg_locks
+where locktype = 'advisory' and classid = 1195460933 and objsubid = 2
+  and database = (select oid from pg_database where datname = current_database());
+
+-- name: eraseJobs
+-- $1 id, $2 at most
+select gaia.erase_jobs($1, $2);
+
+-- name: eraseSubsystems
+-- The subsystems whose backlog can know a subject.
+select name from gaia.subsystem union select subsystem from gaia.backlog_clock order by 1;
+
+-- name: eraseFromBacklog
+-- $1 subsystem, $2 id, $3 at most
+select gaia.erase_from_backlog($1, $2, $3);
+
+-- name: bitmapScans
+-- Allows them for the rest of this transaction. The index of people needs them.
+select set_config('enable_bitmapscan', 'on', true);
+
+-- name: eraseJobsLeft
+-- $1 id
+select count(*) from gaia.job
+where subject in ($1::text, 'user:' || $1) or people && array[hashtextextended($1, 0), hashtextextended('user:' || $1, 0)];
+
+-- name: eraseSchedules
+-- Removes the schedules of erased people, and their entries in the schedules that they share with others.
+with screened as materialized (
+    select name, type, subject, payload, gaia.without_erased(type, subject, payload) as rest
+    from gaia.cron
+    where subject is not null or type in (select type from gaia.person_field)
+), removed as (
+    delete from gaia.cron c using screened s
+    where c.name = s.name and s.rest is null and (c.type, c.subject, c.payload) is not distinct from (s.type, s.subject, s.payload)
+), changed as (
+    update gaia.cron c set payload = s.rest from screened s where c.name = s.name and s.rest <> s.payload and c.payload = s.payload
+)
+select count(*) from screened where rest is distinct from payload;
+
+-- name: eraseFilters
+-- Removes the filters of bulk actions that name a person. A run is often named after its person. An action that has been counted goes on.
+-- But one whose patch names the person ends, or it would write them into more payloads.
+-- $1 id
+update gaia.bulk_action
+set filter = null, search_cursor = '', (state, patch) = (
+    select case
+            when state = 'counting' or is_named and state = 'ready' then 'abandoned'
+            when is_named and state in ('running', 'failed') then 'stopped'
+            else state end,
+        case when not is_named then patch end
+    from gaia.patch_names(patch, $1) is_named)
+where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0 or gaia.patch_names(patch, $1);
+
+-- name: eraseScreen
+-- For each job of a message: whether it names erased people, and if so, what is left of its payload.
+-- $1 types, $2 subjects, $3 payloads
+select rest is distinct from payload as names_erased, nullif(rest, payload) as rest
+from unnest($1::text[], $2::text[], $3::text[]) with ordinality as m (type, subject, payload, position)
+cross join lateral (select gaia.without_erased(type, subject, payload) as rest offset 0) r
+order by position;

@@ -1,0 +1,95 @@
+-- Schedules: a job for each tick of a cron expression.
+--
+-- For example, the schedule 'report' ticks at 06:00, and the leader creates the job cron/report/2027-01-01T06:00Z. The key names the tick,
+-- so the job is created once, however many dispatchers there are.
+
+-- Schedules (cron). Each tick creates one job whose key names the schedule and the tick, so it is created once, however many
+-- dispatchers there are.
+create table gaia.cron (
+    name text primary key,
+    expression text not null,
+    -- As in pg_timezone_names.
+    zone text not null,
+    type text not null,
+    payload text not null,
+    reply_to text,
+    correlation_id text,
+    subject text,
+    attempts_max integer not null default 0,
+    -- Each job expires this long after its tick.
+    expires_in interval,
+    deadline interval,
+    backoff text,
+    priority smallint not null default 0 check (priority between -100 and 100),
+    group_name text check (octet_length(group_name) between 1 and 200),
+    group_skips boolean not null default false,
+    debounce interval,
+    debounce_max interval,
+    -- Which ticks to make up for if no dispatcher ran: none of them, the last one, or all.
+    catch_up text not null default 'last' check (catch_up in ('skip', 'last', 'all')),
+    -- What a tick does while an earlier job of the schedule has not ended.
+    overlap text not null default 'allow' check (overlap in ('allow', 'skip', 'wait')),
+
+    paused boolean not null default false,
+    -- The latest pause. Ticks that fall into it raise no alarm when they are skipped.
+    last_pause tstzrange,
+    -- Why the leader has paused the schedule. Null if an operator did.
+    fault text,
+    -- The oldest tick that has neither created a job nor been skipped.
+    next_at timestamptz not null,
+    -- The tick of the latest job, or the time at which an operator created it.
+    last_at timestamptz,
+    -- The job that the due tick waits for, as SUBSYSTEM/KEY.
+    waits_for text,
+    -- When the leader last decided about a tick, or the schedule was resumed. It has been overdue only since then.
+    checked_at timestamptz,
+    -- The leader leaves the schedule alone until then, unless the job in waits_for ends.
+    retry_at timestamptz,
+    -- All skipped ticks, also those that gaia.cron_skip no longer has.
+    skipped bigint not null default 0,
+    created_at timestamptz not null default now(),
+    -- An infinite time in one schedule would make the query for due schedules fail.
+    constraint cron_time check (isfinite(next_at))
+);
+create index cron_due on gaia.cron (next_at) where not paused;
+
+-- The jobs of a schedule whose runs may not have ended. Failed runs stay here, because an operator can retry them; retention removes
+-- the others. There is no foreign key: a schedule that is removed and added again must still see its running job.
+create table gaia.cron_job (
+    name text not null,
+    subsystem text not null,
+    key text not null,
+    primary key (name, subsystem, key)
+);
+
+-- How the latest runs of each schedule went. The rows outlive the jobs. See gaia.judge_cron_runs.
+create table gaia.cron_result (
+    run text primary key,
+    name text not null references gaia.cron on delete cascade,
+    at timestamptz not null default clock_timestamp(),
+    state text not null default 'running' check (state in ('running', 'succeeded', 'failed', 'cancelled', 'unknown')),
+    -- The job that made the run fail or count as cancelled, and its error code.
+    subsystem text,
+    key text,
+    code text,
+    -- When the leader last looked at the jobs, and when it looks again. Null if the jobs are gone.
+    checked_at timestamptz not null default '-infinity',
+    check_at timestamptz default now()
+);
+create index cron_result_latest on gaia.cron_result (name, at);
+create index cron_result_due on gaia.cron_result (check_at) where check_at is not null;
+
+-- The latest ticks of each schedule that created no job. docs/how-to/schedules.md explains the reasons.
+create table gaia.cron_skip (
+    name text not null references gaia.cron on delete cascade,
+    tick timestamptz not null,
+    reason text not null check (reason in ('missed', 'overlap', 'key-taken', 'paused', 'changed')),
+    -- The job that was in the way, as SUBSYSTEM/KEY.
+    job text,
+    at timestamptz not null default now(),
+    primary key (name, tick)
+);
+create index cron_skip_age on gaia.cron_skip (at);
+
+-- What the leader did with some ticks: 'created', 'waiting', 'locked', or the reason for which it skipped them.
+create type gaia.cron_outcome as (outcome text, ticks bigint, first_tick timestamptz, last_tick timestamptz, job text);

@@ -1,0 +1,178 @@
+-- Calls: a step enqueues a child job and waits for its result.
+
+-- Whether a child was cancelled only because of its caller, and can run again for another one.
+create or replace function gaia.is_orphan(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return exists (
+        select from gaia.job c
+        where subsystem = the_subsystem and key = the_key and is_child and state = 'cancelled'
+          and (gaia.own_objection(c, false, '{}', null)).reason is null);
+end $$;
+
+-- Whether a called child has not ended, although no job waits for it any more.
+create or replace function gaia.is_abandoned(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return exists (select from gaia.job where subsystem = the_subsystem and key = the_key and is_child and finished_at is null)
+        and not exists (
+            select from gaia.step
+            where child_key = the_key and child_subsystem = the_subsystem and state || '' in ('waiting', 'again')
+              and gaia.is_unfinished(subsystem, key))
+        and not exists (
+            select from gaia.open_dependency
+            where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || the_key and not always and plan_token is null);
+end $$;
+
+-- Passes the cancellation or the deadline of a locked job on to its children, except those that another job needs too. Returns whether
+-- the job must still wait for one of them to stop.
+create or replace function gaia.stop_children(j gaia.job) returns boolean
+language plpgsql as $$
+declare
+    -- The others follow in later rounds, so that they do not hold up the leader.
+    room integer := 50;
+    one record;
+    must_wait boolean := false;
+begin
+    for one in
+        select name, child_subsystem as subsystem, child_key as key, exists (
+            select from gaia.cancellation c where c.subsystem = s.child_subsystem and c.key = s.child_key
+              and (select state = 'running' or is_undoing from gaia.job where subsystem = c.subsystem and key = c.key) offset 0) as is_asked
+        from gaia.step s where s.key = j.key and s.subsystem = j.subsystem and is_stopping
+    loop
+        continue when one.is_asked and must_wait;
+        if not one.is_asked and gaia.is_abandoned(one.subsystem, one.key) then
+            perform from gaia.job where subsystem = one.subsystem and key = one.key and room > 0 for no key update skip locked;
+            room := room - found::integer;
+            -- Another job can have called it just before the lock.
+            if not found or not gaia.is_abandoned(one.subsystem, one.key) or not gaia.cancel_at_once(
+                one.subsystem, one.key, format('its caller %s/%s %s', j.subsystem, j.key,
+                    case j.state when 'discarded' then 'has passed its deadline' else 'was cancelled' end)) then
+                perform gaia.wake_later(j.subsystem, j.key);
+                must_wait := true;
+                exit when room = 0;
+                continue;
+            end if;
+        end if;
+        if j.finished_at is null and gaia.is_abandoned(one.subsystem, one.key) then
+            -- Its end wakes this job again.
+            must_wait := true;
+        else
+            update gaia.step set is_stopping = false where key = j.key and subsystem = j.subsystem and name = one.name;
+        end if;
+    end loop;
+    return must_wait;
+end $$;
+
+-- A job has ended. Its callers go on. Its children stop if it was cancelled or has passed its deadline.
+create or replace function gaia.wake_relatives() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    perform gaia.wake_later(subsystem, key) from gaia.step
+    where new.is_called and child_key = new.key and child_subsystem = new.subsystem and (state || '' = 'waiting' or is_stopping);
+    if new.state = 'cancelled' or new.state = 'discarded' and new.errors -> -1 ->> 'code' = 'deadline' then
+        update gaia.step set is_stopping = true
+        where key = new.key and subsystem = new.subsystem and kind = 'call' and state in ('waiting', 'again');
+        perform gaia.wake_later(new.subsystem, new.key) where found;
+    end if;
+    return null;
+end $$;
+-- Not "update of state": an erasure cancels a job in another trigger.
+create or replace trigger job_called after update on gaia.job
+for each row when ((new.is_called or new.steps > 0 and new.state <> 'succeeded') and new.state <> old.state and new.finished_at is not null)
+execute function gaia.wake_relatives();
+
+-- Enqueues the child of a call, unless it exists. Returns its name, or why it is refused. `child` is a job document. Its key is optional.
+-- With `is_again`, an operator has retried the caller, so a child that has failed runs again, with the payload of this call.
+create or replace function gaia.start_child(
+    j gaia.job, the_name text, child jsonb, is_again boolean, out child_subsystem text, out child_key text, out flaw text)
+language plpgsql as $$
+declare
+    depth_max constant integer := (gaia.step_limits()).call_depth;
+    callers record;
+    child_group text;
+    existing gaia.job;
+    has_steps boolean;
+    cycle_flaw text;
+    hint text;
+begin
+    child_subsystem := split_part(child ->> 'type', '.', 1);
+    -- No client can take a key that begins with 'call/': see ReservedNames.swift.
+    child_key := 'call/' || j.subsystem || '/' || j.key || '/' || the_name || gaia.revision_suffix(j.revisions, the_name);
+    child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
+        else 'call/' || left(the_name, 30) || '~' || encode(sha256(convert_to(child_key, 'UTF8')), 'hex') end);
+    -- The lock waits for the leader, if that is just cancelling the child with another caller.
+    select * into existing from gaia.job where subsystem = child_subsystem and key = child_key for no key update;
+    -- A job that exists keeps its own group.
+    child_group := case when not found then child ->> 'group'
+                        when existing.state <> 'succeeded' then existing.group_name end;
+    with recursive caller (subsystem, key, depth) as (
+        select j.subsystem, j.key, 1
+        union
+        select s.subsystem, s.key, c.depth + 1
+        from caller c, lateral (
+            select subsystem, key from gaia.step s
+            where s.child_key = c.key and s.child_subsystem = c.subsystem and state || '' = 'waiting' offset 0) s
+        where c.depth <= depth_max
+    )
+    select max(c.depth) as depth,
+        bool_or((c.subsystem, c.key) = (start_child.child_subsystem, start_child.child_key)
+            or gaia.waits_for(array[start_child.child_subsystem], array[start_child.child_key], c.subsystem, c.key)) as is_cycle,
+        bool_or(c.subsystem = start_child.child_subsystem and child_group = (
+            select group_name from gaia.job where subsystem = c.subsystem and key = c.key)) as shares_group
+    into callers
+    from (select * from caller limit 10000) c;
+    cycle_flaw := format('%s/%s is this job or waits for it; call a job with another key', child_subsystem, child_key);
+    flaw := case
+        when callers.is_cycle then cycle_flaw
+        when child ->> 'type' = j.type and child -> 'payload' = gaia.readable_json(j.payload)::jsonb
+            then 'the job calls itself, with the same type and payload, so it would never end; call another job, or use a loop of steps'
+        when child ? 'debounce_ms' then 'a called job cannot be debounced, because it belongs to its caller; enqueue it instead'
+        when callers.shares_group then 'the child is in the group of a job that waits for it, so it could never start; use another group'
+        when callers.depth > depth_max then format('calls are nested more than %s deep; enqueue the next job instead', depth_max) end;
+    if flaw is not null then
+        return;
+    end if;
+    if is_again and existing.key is not null or gaia.is_orphan(child_subsystem, child_key) then
+        if (gaia.own_objection(existing, false, '{}', null)).reason is null then
+            perform gaia.run_again(
+                array[child_subsystem], array[child_key], true, '{}', format('run again with its caller %s/%s', j.subsystem, j.key),
+                array[case when is_again and existing.is_child then child ->> 'payload' end]);
+        end if;
+    end if;
+    if j.priority <> 0 and gaia.is_fair(child_subsystem) then
+        child := jsonb_build_object('priority', j.priority) || child;
+    end if;
+    -- The job's own child stays its child, also if the payload differs now.
+    if (is_again and existing.is_child) is not true then
+        if gaia.fan_out(
+            j.subsystem, j.key, j.token, j.traceparent, jsonb_build_array(child || jsonb_build_object('key', child_key)), '[]', null, null,
+            false, is_call => true) = 'fenced' then
+            child_key := null;
+            return;
+        end if;
+    end if;
+    -- This waits for a completion of the child that is in progress. A later one sees the step.
+    update gaia.job set is_called = true where subsystem = child_subsystem and key = child_key returning steps > 0 into has_steps;
+    if not found then
+        -- Retention has just deleted an old job with this key.
+        select * into child_subsystem, child_key, flaw from gaia.start_child(j, the_name, child, is_again);
+        return;
+    elsif has_steps then
+        -- The child may have made calls itself. Such calls are checked one at a time, or two of them could close a cycle together.
+        perform pg_advisory_xact_lock(1195460935, 0);
+        if gaia.waits_for(array[child_subsystem], array[child_key], j.subsystem, j.key) then
+            flaw := cycle_flaw;
+            return;
+        end if;
+    end if;
+    -- So that a clean-up job after the caller also waits for the child.
+    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, is_call, state, progress, acyclic)
+    values (j.subsystem, j.key, child_subsystem, child_key, false, true, 'closed', 'ignored', true)
+    on conflict do nothing;
+exception when data_exception or unique_violation then
+    get stacked diagnostics flaw = message_text, hint = pg_exception_hint;
+    flaw := concat_ws('; ', flaw, nullif(hint, ''));
+end $$;
+
+revoke execute on function gaia.stop_children, gaia.wake_relatives, gaia.start_child from public;

@@ -1,0 +1,69 @@
+-- Steps: named parts of a job whose results are recorded, and the waits between them.
+--
+-- For example, a handler charges a card in the step 'charge', and then waits for the signal 'approved'. The wait ends the attempt. When the
+-- signal comes, the next attempt reads the result of 'charge' from gaia.step, and does not charge again.
+
+-- A step is found by its name, never by its position. So a deploy can add, remove and reorder steps.
+create table gaia.step (
+    subsystem text not null,
+    key text not null,
+    name text not null,
+    -- The order in which the steps of the job were first written.
+    number integer not null,
+    kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
+    -- 'started': it must not be repeated, and has begun. 'failed': its child has, or its body threw an error that the handler caught.
+    -- 'timed-out': no signal came in time. 'cancelled': the job was cancelled in this wait. 'again': a retry lets it call its child again.
+    -- 'erased': it had succeeded, and its output was erased with a person. 'too-large': the job had no room for the result of this wait.
+    -- 'removed': its child had succeeded long before the call, and retention had removed the output.
+    state text not null check (state in (
+        'started', 'waiting', 'succeeded', 'failed', 'timed-out', 'cancelled', 'again', 'erased', 'too-large', 'removed')),
+    -- If it has ended without success: how many steps the job had then. With more, the handler has caught the failure and gone on.
+    steps_before integer,
+    -- Its job was cancelled or has passed its deadline, and the leader passes that on to the child.
+    is_stopping boolean not null default false,
+    -- The last attempt that wrote it, and the last one that was told to wait for it.
+    token bigint not null,
+    awaited_by bigint,
+    -- Whether that attempt has asked again, and was told that the wait is over.
+    is_told boolean not null default false,
+    -- For 'started': the highest number that the attempt has sent with the intent.
+    use_number bigint not null default 1,
+    -- JSON: the result, the payload of the signal, or the output or the error of the child.
+    output text,
+    signal text,
+    child_subsystem text,
+    child_key text,
+    started_at timestamptz not null,
+    until timestamptz,
+    finished_at timestamptz,
+    primary key (key, subsystem, name)
+) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02);
+create index step_child on gaia.step (child_key) where child_key is not null;
+
+-- A signal stays after it was read, so that a repeat is recognised. Its job need not exist.
+create table gaia.signal (
+    subsystem text not null,
+    key text not null,
+    signal_key text not null,
+    number bigint generated always as identity,
+    name text not null,
+    -- Null if it was erased, or removed by retention.
+    payload text,
+    -- The ledger did not have the job, and retention has not looked for it yet.
+    is_early boolean not null default false,
+    sent_at timestamptz not null default clock_timestamp(),
+    -- The name of the step that has it.
+    read_by text,
+    primary key (key, subsystem, signal_key)
+);
+create index signal_early on gaia.signal (sent_at) where is_early;
+
+-- Jobs that the leader must look at, because something has happened that they may wait for.
+create table gaia.wake (
+    id bigint generated always as identity primary key,
+    subsystem text not null,
+    key text not null,
+    -- The dependency to judge. Null for the waits in its steps.
+    upstream_subsystem text,
+    upstream_key text
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

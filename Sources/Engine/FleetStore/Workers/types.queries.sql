@@ -1,0 +1,112 @@
+-- The subsystems and job types that the fleet knows.
+
+-- name: rememberTypes
+-- Stores the types that a program has handlers for. If programs differ, the one that started last wins. So the stored types
+-- follow an upgrade, and also a rollback. See also `SQL.jobTypes`.
+-- $1 subsystems, $2 types, $3 summaries, $4 schemas, $5 attempts at most, $6 timeout of an attempt in ms, $7 repeatable
+with subsystems as (
+    insert into gaia.subsystem (name)
+    select distinct s from unnest($1::text[]) s where not exists (select from gaia.known_subsystem where name = s) order by s
+    on conflict (name) do update set since = now()
+)
+insert into gaia.job_type as t (name, summary, schema, attempts_max, timeout_ms, repeatable)
+select * from unnest($2::text[], $3::text[], $4::text[], $5::int4[], $6::int8[], $7::bool[]) as reported (name)
+order by name
+on conflict (name) do update
+set summary = excluded.summary, schema = excluded.schema, attempts_max = excluded.attempts_max,
+    timeout_ms = excluded.timeout_ms, repeatable = excluded.repeatable, changed_at = now()
+where (t.summary, t.schema, t.attempts_max, t.timeout_ms, t.repeatable)
+    is distinct from (excluded.summary, excluded.schema, excluded.attempts_max, excluded.timeout_ms, excluded.repeatable);
+
+-- name: knownTypes
+-- The names of all known subsystems and types.
+-- $1 at most, of each
+(select name, false as is_type, mode = 'fair' as is_fair from gaia.known_subsystem order by name limit $1)
+union all
+(select name, true, false from gaia.job_type order by name limit $1);
+
+-- name: jobTypes
+-- The known types. The schema is that of the live worker that started last, if there is one: the table may have the schema of a
+-- release that is gone.
+-- $1 at most
+with live as materialized (
+    select distinct on (s.key) s.key as name, s.value as schema
+    from (
+        select distinct on (types_hash) id, types from gaia.worker
+        where state <> 'gone' and lease_until > now() order by types_hash, id desc
+    ) w, jsonb_each_text(w.types) s
+    order by s.key, w.id desc
+), schemas as materialized (
+    select jsonb_object_agg(name, schema) as by_name from live
+)
+select name, summary, coalesce((select by_name from schemas) ->> name, schema) as schema, attempts_max, timeout_ms, repeatable
+from gaia.job_type order by name limit $1;
+
+-- name: otherHandlers
+-- The schemas of a type in other releases than the one that asks: those of live workers, and that of the worker that started last.
+-- That worker may be restarting.
+-- $1 type; $2 its schema in the worker that asks, null if that has no handler; $3 the release of that worker, $4 its version
+with releases as materialized (
+    select distinct on (types_hash, release, version) types, release, version
+    from gaia.worker
+    where state <> 'gone' and lease_until > now()
+)
+select r.types ->> $1::text as schema, true as is_live
+from releases r
+where r.types ->> $1::text is not null
+  and (r.types ->> $1::text, r.release, r.version) is distinct from ($2::text, $3::text, $4::text)
+union all
+select t.schema, false from gaia.job_type t where t.name = $1::text and t.schema is distinct from $2::text;
+
+-- name: needsSubsystem
+-- What still needs a subsystem: a worker that serves it, a schedule, or a job that waits in the ledger.
+-- $1 subsystem
+select
+    (select w.name from gaia.worker w where w.state <> 'gone' and w.mode <> 'intake' and $1 = any (w.subsystems)
+        order by w.id limit 1) as worker,
+    (select c.name from gaia.cron c where split_part(c.type, '.', 1) = $1 order by c.name limit 1) as schedule,
+    coalesce(
+        (select a.key from gaia.scheduled_job a where a.subsystem = $1 order by a.key limit 1),
+        (select o.key from gaia.backlog o where o.subsystem = $1 limit 1),
+        (select d.key from gaia.open_dependency d where d.subsystem = $1 order by d.key limit 1)) as job;
+
+-- name: forgetTypes
+-- Removes a type, or a subsystem with all its types. Its gaia.backlog_clock stays, so that the tokens of its groups never fall.
+-- $1 name
+with subsystems as (
+    delete from gaia.subsystem where name = $1 returning 1
+), weights as (
+    delete from gaia.subject_weight where subsystem = $1
+), types as (
+    delete from gaia.job_type where name = $1 or split_part(name, '.', 1) = $1 returning 1
+)
+select (select count(*) from subsystems) + (select count(*) from types) as forgotten;
+
+-- name: subsystemSetMode
+-- $1 subsystem, $2 mode
+with changed as (
+    insert into gaia.subsystem as s (name, mode) values ($1, $2)
+    on conflict (name) do update set mode = excluded.mode where excluded.mode = 'fair' or not s.is_remote
+    returning 1
+)
+select exists (select from changed) as is_set, pg_notify('gaia_control', '')::text as notified;
+
+-- name: subsystemRecords
+-- $1 at most
+select name, mode, is_remote, has_own_choice from gaia.subsystem order by name limit $1;
+
+-- name: subsystemServeDirectly
+-- Lets Swift workers serve a subsystem. They pick the jobs that wait in its backlog.
+-- $1 subsystem
+with changed as (
+    update gaia.subsystem set is_remote = false where name = $1 and is_remote
+)
+select pg_notify('gaia_control', '')::text;
+
+-- name: subsystemFairSchedule
+-- A schedule whose jobs need the mode fair.
+-- $1 subsystem
+select name from gaia.cron where split_part(type, '.', 1) = $1 and (priority <> 0 or group_name is not null) order by name limit 1;
+
+-- name: knownSubsystems
+select name from gaia.known_subsystem order by name;

@@ -1,0 +1,323 @@
+-- Workflows: jobs that wait for other jobs. See docs/how-to/workflows.md.
+--
+-- A waiting job is a 'scheduled' job whose not_before is gaia.never(), so no worker can claim it. The leader compares its
+-- dependencies with the ledger, and releases it when all are met: then it is an ordinary scheduled job. See releasing.functions.sql.
+--
+-- Whoever changes the dependencies of a job locks that job's row first. So a job cannot get a dependency while it is released.
+
+-- The not_before of a job that waits for other jobs. It is finite because a parked repeat copies it to gaia.scheduled_job.
+create or replace function gaia.never() returns timestamptz
+language sql immutable as $$ select timestamptz '9000-01-01 00:00Z' $$;
+
+-- A not_before if it is the end of a delay. Null for that of a job that is held, or waits for other jobs.
+create or replace function gaia.delay_end(not_before timestamptz) returns timestamptz
+language sql stable as $$ select case when not_before < now() + interval '50 years' then not_before end $$;
+
+-- The dependencies that keep a job waiting now. The condition does not match dependency_open, or the planner could read all of it.
+create or replace view gaia.open_dependency as
+select d.* from gaia.dependency d
+where d.state not in ('met', 'closed')
+  and (select j.not_before = gaia.never() from gaia.job j where j.subsystem = d.subsystem and j.key = d.key);
+
+-- The entries of a valid list such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, the stricter entry
+-- counts. `is_mixed`: only some of them have on_failure.
+create or replace function gaia.upstreams(after jsonb)
+returns table (subsystem text, key text, always boolean, on_failure boolean, is_mixed boolean)
+language sql immutable as $$
+    select split_part(job, '/', 1), substr(job, strpos(job, '/') + 1), bool_and(always or on_failure), bool_and(on_failure),
+        bool_or(on_failure) and not bool_and(on_failure)
+    from (
+        select coalesce(e ->> 'job', e #>> '{}') as job, coalesce(e -> 'always' = 'true', false) as always,
+            coalesce(e -> 'on_failure' = 'true', false) as on_failure
+        from jsonb_array_elements(after) e
+    ) entry
+    group by job
+$$;
+
+-- Whether one of the first jobs is the last job, or comes after it, directly or through others. Cancelled jobs count, because a
+-- clean-up job waits through them. It searches from both ends, in turns and ever further. So it costs only as much as the smaller
+-- side, and a chain is cheap to build from either end.
+create or replace function gaia.waits_for(subsystems text[], keys text[], the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+declare
+    budget bigint := 16;
+    visited bigint;
+    is_found boolean;
+begin
+    loop
+        with recursive downstream (subsystem, key) as (
+            select the_subsystem, the_key
+            union
+            select d.* from downstream n, lateral (
+                select subsystem, key from gaia.dependency
+                where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key and progress || '' <> 'done' and plan_token is null
+                offset 0) d
+        ), part as materialized (select * from downstream limit budget)
+        select count(*), exists (select * from part intersect select * from unnest(subsystems, keys))
+        into visited, is_found from part;
+        exit when is_found or visited < budget;
+
+        with recursive upstream (subsystem, key) as (
+            select * from unnest(subsystems, keys)
+            union
+            select d.* from upstream n, lateral (
+                select upstream_subsystem, upstream_key from gaia.dependency
+                where subsystem || '/' || key = n.subsystem || '/' || n.key and progress <> 'done' and plan_token is null offset 0) d
+        )
+        select count(*), bool_or(subsystem = the_subsystem and key = the_key)
+        into visited, is_found from (select * from upstream limit budget) part;
+        exit when is_found or visited < budget;
+        budget := budget * 4;
+    end loop;
+    return is_found;
+end $$;
+
+-- Adds dependencies to a job that the caller has locked. Returns false, and adds none, if they would close a cycle. It cannot
+-- see the rows of other open transactions, so the leader checks again.
+-- It refuses an unknown subsystem. Otherwise the job would wait for a week.
+create or replace function gaia.add_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
+language plpgsql as $$
+declare
+    subsystems text[];
+    keys text[];
+    flags boolean[];
+    failure_flags boolean[];
+    mixed text;
+    unknown text;
+begin
+    select array_agg(u.subsystem), array_agg(u.key), array_agg(u.always), array_agg(u.on_failure),
+        min(u.subsystem || '/' || u.key) filter (where u.is_mixed)
+    into subsystems, keys, flags, failure_flags, mixed from gaia.upstreams(after) u;
+    if mixed is not null then
+        raise exception '''after'' names % with and without on_failure', mixed
+            using errcode = 'invalid_parameter_value', hint = 'name it once';
+    end if;
+    if true = any (flags) and (select group_name is not null from gaia.job where subsystem = the_subsystem and key = the_key) then
+        raise exception 'a job that runs after a failure cannot have a group, because that failure can block the group'
+            using errcode = 'invalid_parameter_value', hint = 'remove the group';
+    end if;
+    select s into unknown from (select distinct unnest(subsystems)) u (s)
+    where not exists (select from gaia.known_subsystem where name = s);
+    if found then
+        raise exception '''after'' names a job of the subsystem ''%'', which does not exist', unknown
+            using errcode = 'invalid_parameter_value', hint = 'write SUBSYSTEM/KEY, also if the key contains a slash';
+    end if;
+    if gaia.waits_for(subsystems, keys, the_subsystem, the_key) then
+        return false;
+    end if;
+    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure)
+    select the_subsystem, the_key, u.* from unnest(subsystems, keys, flags, failure_flags) as u (subsystem, key, always, on_failure)
+    order by u.subsystem, u.key
+    on conflict do nothing;
+    perform gaia.wake_dependencies(the_subsystem, the_key, subsystems, keys);
+    return true;
+end $$;
+
+-- Whether a job has all of these dependencies. A handler may have added others.
+--
+-- A failover can lose a job that was released, while its message is still in a queue. The job then comes back from the message,
+-- without dependencies. It had them and they were met, so whoever repeats its enqueue or a fan-out before it gets no error.
+create or replace function gaia.has_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
+language sql stable as $$
+    select not exists (
+        select from gaia.upstreams(after) u
+        where not exists (
+            select from gaia.dependency d
+            where d.subsystem = the_subsystem and d.key = the_key and d.upstream_subsystem = u.subsystem
+              and d.upstream_key = u.key and d.always = u.always and d.on_failure = u.on_failure and not d.is_call
+            offset 0))
+        or not exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and not is_call and plan_token is null)
+            and exists (
+                select from gaia.job
+                where subsystem = the_subsystem and key = the_key and queued_at < created_at and gaia.may_have_lost(queued_at))
+$$;
+
+-- Makes a locked job wait for its dependencies. Until its release, due_at keeps the end of its delay. A message that is under way will
+-- be parked.
+create or replace function gaia.hold_back(the_subsystem text, the_key text) returns void
+language plpgsql as $$
+begin
+    update gaia.job
+    set state = 'scheduled', not_before = gaia.never(), message_seen_at = null, due_at = coalesce(gaia.delay_end(not_before), due_at)
+    where subsystem = the_subsystem and key = the_key and finished_at is null;
+    -- The job of an erased person has ended already.
+    if found then
+        delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
+    end if;
+end $$;
+
+-- Turns a job that this transaction has just scheduled into a waiting job.
+-- Returns false, and deletes the job, if it would close a cycle.
+create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
+language plpgsql as $$
+begin
+    delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
+    -- Left by an earlier job with this key, if somebody deleted it by hand. Met dependencies would never release this one.
+    delete from gaia.dependency where subsystem = the_subsystem and key = the_key;
+    if not gaia.add_dependencies(the_subsystem, the_key, after) then
+        delete from gaia.job where subsystem = the_subsystem and key = the_key;
+        return false;
+    end if;
+    update gaia.job
+    set not_before = gaia.never(), due_at = not_before, is_cleanup = is_cleanup or (select bool_and(always) from gaia.upstreams(after))
+    where subsystem = the_subsystem and key = the_key and finished_at is null;
+    -- The job of an erased person has ended already.
+    if not found then
+        perform gaia.publish_now(the_subsystem, the_key);
+    end if;
+    return true;
+end $$;
+
+-- Does what gaia.enqueue does, for a job that waits for other jobs.
+--   select gaia.enqueue_after('["api/a", {"job": "api/b", "always": true}]', 'api.request.v1', '{"url": "http://…"}', 'report');
+-- A malformed list or a cycle is an error: invalid_parameter_value (22023). So is an existing job that does not wait for these
+-- jobs: unique_violation (23505). It runs with the rights of the schema's owner, so that a service need not update jobs.
+create or replace function gaia.enqueue_after(
+    after jsonb, type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
+    correlation_id text default null, subject text default null, max_attempts integer default 0,
+    deadline interval default null, backoff text default null, priority integer default 0,
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
+    run text default null, expires_at timestamptz default null
+) returns text
+language plpgsql security definer set search_path = pg_catalog, pg_temp
+-- As in FleetStore.keyed: the caller's session may have planned these statements when the tables were empty.
+set enable_seqscan = off set jit = off as $$
+declare
+    the_subsystem constant text := split_part(type, '.', 1);
+    answer text;
+    flawed jsonb;
+begin
+    if jsonb_typeof(after) is distinct from 'array' then
+        raise exception '''after'' must be a JSON list, such as ["api/a"]' using errcode = 'invalid_parameter_value';
+    end if;
+    if jsonb_array_length(after) > 100000 then
+        raise exception '''after'' can name at most 100000 jobs' using errcode = 'invalid_parameter_value',
+            hint = 'let several jobs wait for a part each, and wait for those';
+    end if;
+    select e into flawed
+    from jsonb_array_elements(after) e, lateral (select coalesce(e ->> 'job', e #>> '{}') as job) n
+    where (n.job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and n.job !~ '^ordered/' and strpos(n.job, '/') <= 41
+        and octet_length(n.job) - strpos(n.job, '/') <= 200
+        and case jsonb_typeof(e) when 'object'
+            then e - 'job' - 'always' - 'on_failure' = '{}' and coalesce(jsonb_typeof(e -> 'always'), 'boolean') = 'boolean'
+                and coalesce(jsonb_typeof(e -> 'on_failure'), 'boolean') = 'boolean' and not e @> '{"always": true, "on_failure": true}'
+            else true end
+    ) is not true
+    limit 1;
+    if found then
+        raise exception '% in ''after'' does not name a job', left(flawed::text, 300) using errcode = 'invalid_parameter_value',
+            hint = 'write "SUBSYSTEM/KEY", or {"job": "SUBSYSTEM/KEY"} with either "always": true or "on_failure": true';
+    end if;
+    answer := gaia.enqueue(
+        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
+        group_failure, debounce, debounce_max, run, expires_at);
+    if after = '[]' then
+        return answer;
+    elsif debounce is not null then
+        raise exception 'a debounced job cannot wait for other jobs, because a job that does not wait can replace it'
+            using errcode = 'invalid_parameter_value', hint = 'remove ''after'' or the debounce';
+    elsif answer = 'scheduled' then
+        if not gaia.make_wait(the_subsystem, key, after) then
+            raise exception '%/% would wait for itself', the_subsystem, key using errcode = 'invalid_parameter_value',
+                hint = 'remove the cycle from ''after''';
+        end if;
+    elsif not gaia.has_dependencies(the_subsystem, key, after) then
+        raise exception 'the key ''%'' belongs to a job of the subsystem % that does not wait for these jobs', key, the_subsystem
+            using errcode = 'unique_violation', hint = 'use another key for this job';
+    end if;
+    return answer;
+end $$;
+
+-- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. Those
+-- without a subject get the attempt's, so that they are erased with it. Those without a run join its run, unless they
+-- are debounced. They start when the job has succeeded or waits, unless this is a call or the job undoes its steps. Returns
+-- - 'enqueued';
+-- - 'fenced': the attempt no longer owns its job;
+-- - 'absent': there is no job `next`;
+-- - 'not-waiting': `next` does not wait for the attempt's job, so nothing keeps it from running before these jobs.
+create or replace function gaia.fan_out(
+    the_subsystem text, the_key text, the_token bigint, the_traceparent text, jobs jsonb, after jsonb,
+    next_subsystem text, next_key text, is_always boolean, is_on_failure boolean default false, is_call boolean default false
+) returns text
+language plpgsql as $$
+declare
+    children constant jsonb := (
+        select jsonb_agg(jsonb_build_object(
+            'job', split_part(j ->> 'type', '.', 1) || '/' || (j ->> 'key'), 'always', is_always, 'on_failure', is_on_failure))
+        from jsonb_array_elements(jobs) j);
+    child jsonb;
+    is_next_waiting boolean;
+    the_subject text;
+    the_run text;
+    is_from_cleanup boolean;
+    is_held boolean;
+    corrected_since bigint;
+    child_subsystem text;
+begin
+    if next_key is not null then
+        -- Before the token is checked: however long this transaction takes from here, `next` is not released without its jobs.
+        select not_before = gaia.never() into is_next_waiting from gaia.job where subsystem = next_subsystem and key = next_key for share;
+        if not found then
+            return 'absent';
+        end if;
+    end if;
+    select j.subject, j.run, j.is_cleanup or j.is_undoing, not (fan_out.is_call or j.is_undoing),
+        case when j.revisions ? '' then coalesce(j.waited_token, 0) end
+    into the_subject, the_run, is_from_cleanup, is_held, corrected_since from gaia.job j
+    where j.subsystem = the_subsystem and j.key = the_key and j.token = the_token and j.state = 'running'
+      and gaia.lock_lives(j.worker, j.epoch, null);
+    if not found then
+        return 'fenced';
+    end if;
+    if next_key is not null and (
+        is_next_waiting is not true
+        or not gaia.waits_for(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
+        -- An earlier attempt may have done all this.
+        return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
+    end if;
+    -- By key, which is the order of locks. But the jobs of groups must arrive in the order of the list.
+    for child in
+        select j from jsonb_array_elements(jobs) with ordinality as e (j, number)
+        order by case when j ? 'group' then number end, split_part(j ->> 'type', '.', 1), j ->> 'key'
+    loop
+        child_subsystem := split_part(child ->> 'type', '.', 1);
+        if corrected_since is not null then
+            -- An operator has corrected this job's payload. A child that still waits for this job gets its new payload too.
+            update gaia.job c
+            set payload = child ->> 'payload',
+                payload_hash = case when payload_hash is not null then sha256(convert_to(child ->> 'payload', 'UTF8')) end
+            where subsystem = child_subsystem and key = child ->> 'key' and not erased and not details_removed
+              and not gaia.is_same_json(payload, child ->> 'payload') and exists (
+                  select from gaia.dependency d
+                  where (d.subsystem, d.key, upstream_subsystem, upstream_key) = (c.subsystem, c.key, the_subsystem, the_key)
+                    and plan_token > corrected_since);
+        end if;
+        if gaia.enqueue_after(
+            after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
+            coalesce(child ->> 'subject', the_subject), coalesce((child ->> 'max_attempts')::integer, 0),
+            (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff',
+            coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
+            (child ->> 'debounce_ms')::bigint * interval '1 millisecond',
+            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond',
+            coalesce(child ->> 'run', case when not child ? 'debounce_ms' then the_run end),
+            coalesce((child ->> 'expires_at')::timestamptz, now() + (child ->> 'expires_in_ms')::bigint * interval '1 millisecond')
+        ) = 'scheduled' then
+            update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, is_child = fan_out.is_call,
+                is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
+            where subsystem = child_subsystem and key = child ->> 'key';
+            if is_held then
+                insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, plan_token, acyclic)
+                values (child_subsystem, child ->> 'key', the_subsystem, the_key, false, the_token, true)
+                on conflict do nothing;
+                perform gaia.hold_back(child_subsystem, child ->> 'key');
+            end if;
+        end if;
+    end loop;
+    if next_key is not null and not gaia.add_dependencies(next_subsystem, next_key, children) then
+        raise exception '%/% would wait for itself', next_subsystem, next_key using errcode = 'invalid_parameter_value',
+            hint = 'jobs that run before it must not wait for it';
+    end if;
+    return 'enqueued';
+end $$;
+
+revoke execute on function gaia.add_dependencies, gaia.hold_back, gaia.make_wait, gaia.enqueue_after, gaia.fan_out from public;

@@ -1,0 +1,141 @@
+-- Runs: the jobs that have the same name in gaia.job.run. See docs/how-to/runs.md. A run has no row or counter, so its jobs share no lock.
+--
+-- A row in gaia.run_cancellation cancels a run. Each claim reads it, so no job of the run starts after its commit. The rest of this file
+-- ends the jobs that no worker would claim soon, and asks running jobs to stop:
+-- - A job that is stored later, or was locked, gets a row in gaia.wake.
+-- - The leader passes over the stored jobs, again and again with growing pauses. Later passes find the jobs that transactions stored or
+--   claimed before they could see the request.
+
+-- Raises an error unless this can name a run. `Job.flaw(inRun:)` in the program has the same rule.
+create or replace function gaia.check_run(run text) returns void
+language plpgsql immutable as $$
+begin
+    if (octet_length(run) between 1 and 200 and run !~ '[\x01-\x1f\x7f]') is not true then
+        raise exception 'the name of a run must be 1 to 200 bytes of printable text; hash a longer one'
+            using errcode = 'invalid_parameter_value';
+    end if;
+end $$;
+
+-- The state of a job as its run shows it: see `RunSummary.jobStates`.
+create or replace function gaia.state_in_run(j gaia.job) returns text
+language sql stable as $$
+    select case
+        when j.state = 'cancelled' and j.errors -> -1 ->> 'code' = 'not-needed' then 'skipped'
+        when j.is_child and j.state in ('discarded', 'cancelled') and not gaia.is_wanted(j, false) then 'caught'
+        when j.not_before = gaia.never() then gaia.wait_of(j.subsystem, j.key, j.not_before)
+        when j.finished_at is null and (j.steps > 0 or j.group_name is not null) and gaia.needs_operator(j.subsystem, j.key) then 'blocked'
+        when j.state = 'scheduled' and j.steps > 0 then coalesce(gaia.wait_of(j.subsystem, j.key, j.not_before), j.state)
+        else j.state end
+$$;
+
+-- Whether retention must still keep a job of this run. That is most likely the newest one.
+create or replace function gaia.is_run_kept(the_run text) returns boolean
+language plpgsql stable as $$
+begin
+    perform from gaia.job where run = the_run and not outlived order by created_at desc limit 1;
+    return found;
+end $$;
+
+-- Cancels a locked job if its run is cancelled, and returns whether it has done so.
+create or replace function gaia.cancel_with_run(j gaia.job) returns boolean
+language plpgsql as $$
+declare
+    reason constant text := gaia.run_cancel_reason(j.run, j.is_cleanup);
+begin
+    if reason is null or j.finished_at is not null or j.is_undoing then
+        return false;
+    end if;
+    perform gaia.cancel_at_once(j.subsystem, j.key, reason);
+    return true;
+end $$;
+
+-- The job is not cancelled here, because its transaction may yet make it a clean-up job.
+create or replace function gaia.notice_cancelled_run() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off as $$
+begin
+    if gaia.run_cancel_reason(new.run, false) is not null then
+        perform gaia.wake_later(new.subsystem, new.key);
+    end if;
+    return null;
+end $$;
+create or replace trigger job_run after insert on gaia.job
+for each row when (new.run is not null and new.finished_at is null) execute function gaia.notice_cancelled_run();
+
+-- Cancels the next stored jobs for a request that the caller has locked. It waits for no job's row. Only if `is_patient`, it waits for an
+-- open transaction that has asked to cancel one of these jobs before that job existed.
+create or replace function gaia.sweep_run(
+    request gaia.run_cancellation, is_patient boolean,
+    out cancelled integer, out requested integer, out spared integer, out is_complete boolean)
+language plpgsql as $$
+declare
+    jobs_max constant integer := 1000;
+    seen integer := 0;
+    one record;
+    j gaia.job;
+begin
+    select 0, 0, 0, true into cancelled, requested, spared, is_complete;
+    for one in
+        select created_at, subsystem, key, finished_at, is_cleanup from gaia.job
+        where run = request.run and (created_at, subsystem, key) > (request.swept_time, request.swept_subsystem, request.swept_key)
+        order by created_at, subsystem, key
+        limit jobs_max
+    loop
+        seen := seen + 1;
+        continue when one.finished_at is not null;
+        if one.is_cleanup and not request.includes_cleanup then
+            spared := spared + 1;
+            continue;
+        end if;
+        select * into j from gaia.job where subsystem = one.subsystem and key = one.key for no key update skip locked;
+        if not found then
+            is_complete := false;
+            perform gaia.wake_later(one.subsystem, one.key);
+        end if;
+        continue when j.run is distinct from request.run or j.finished_at is not null;
+        if is_patient then
+            perform gaia.cancel(j.subsystem, j.key, request.reason, false);
+        elsif not gaia.cancel_at_once(j.subsystem, j.key, request.reason) then
+            continue;
+        end if;
+        if gaia.is_unfinished(j.subsystem, j.key) then
+            requested := requested + 1;
+        else
+            cancelled := cancelled + 1;
+        end if;
+    end loop;
+    if seen = jobs_max then
+        is_complete := false;
+        update gaia.run_cancellation
+        set sweep_at = now(), swept_time = one.created_at, swept_subsystem = one.subsystem, swept_key = one.key
+        where hash = request.hash;
+    else
+        update gaia.run_cancellation
+        set sweep_at = now() + greatest('1 second', (now() - requested_at) / 4), swept_time = default, swept_subsystem = '', swept_key = ''
+        where hash = request.hash;
+    end if;
+end $$;
+
+-- Cancels all jobs of a run, also those that arrive later, when the caller's transaction commits. Clean-up jobs still run, unless
+-- `includes_cleanup` is true. A repeat keeps the first reason.
+--   select * from gaia.cancel_run('import-2026-12-27', 'wrong file');
+-- It looks at the first 1,000 jobs itself, and counts those that it has cancelled, asked to stop, and spared. Unless `is_complete`, the
+-- leader does the rest. `is_known` says whether the ledger has a job of the run.
+create or replace function gaia.cancel_run(
+    run text, reason text default 'cancelled', includes_cleanup boolean default false,
+    out cancelled integer, out requested integer, out spared integer, out is_complete boolean, out is_known boolean)
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+#variable_conflict use_variable
+declare
+    request gaia.run_cancellation;
+begin
+    perform gaia.check_run(run);
+    insert into gaia.run_cancellation as r (hash, run, reason, includes_cleanup)
+    values (gaia.run_hash(run), run, left(coalesce(reason, 'cancelled'), 500), includes_cleanup is true)
+    on conflict on constraint run_cancellation_pkey do update
+    set run = excluded.run, includes_cleanup = r.includes_cleanup or excluded.includes_cleanup, swept_time = default
+    returning r.* into request;
+    select * into cancelled, requested, spared, is_complete from gaia.sweep_run(request, true);
+    is_known := exists (select from gaia.job j where j.run = run);
+end $$;
+
+revoke execute on function gaia.cancel_with_run, gaia.notice_cancelled_run, gaia.sweep_run, gaia.cancel_run from public;
