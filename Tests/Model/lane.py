@@ -195,9 +195,9 @@ class Lane:
     def pass_time(self, keys: list[str], minutes: int) -> None:
         """The one way to move time: all times in the rows of these jobs go back. So other lanes keep their own clocks.
 
-        It knows no table or column. It leaves out the times that stand for "never".
+        It knows no table or column.
         """
-        shift = "{0} = case when {0} < now() + interval '50 years' then {0} - make_interval(mins => %(minutes)s) else {0} end"
+        shift = "{0} = {0} - make_interval(mins => %(minutes)s)"
         while True:
             with contextlib.suppress(psycopg.errors.DeadlockDetected), self.database.transaction():
                 self.database.execute("set local session_replication_role = replica")

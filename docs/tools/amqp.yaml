@@ -359,6 +359,7 @@ components:
         x-gaia-parked-at: {type: integer, description: When the job began to wait for a worker of another release.}
         x-gaia-rerouted: {type: integer, description: How often a job without a queue was published again.}
         x-gaia-flaw: {type: string, description: Why a job from the ledger does not fit into a message.}
+        x-gaia-stored: {type: boolean, description: The leader has published the job from the ledger.}
         x-gaia-marker: {type: integer, description: The time of a marker. Markers show which jobs a queue has lost.}
     JobProperties:
       type: object

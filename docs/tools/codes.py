@@ -37,6 +37,7 @@ def job_codes() -> set[str]:
     codes |= set(find(r'\(\.(?:permanent|transient|unsafe), "([\w.-]+)"', "Steps.swift"))
     codes |= set(find(r'code\.isEmpty \? "(\w+)"', "JobFailure.swift"))
     codes |= set(find(r"'code', '([\w.-]*\w)',", "*.sql"))
+    codes |= set(find(r"new_error\('\w+', '([\w.-]+)'", "*.sql"))
     codes |= set(find(r"(?:refuse_task\(\s*[\w.]+|cancel_at_once\(.*'), '([a-z.-]+)'", "*.sql"))
     for choice in find(r"(?s)'code', case (.*?) end", "*.sql"):
         codes |= set(re.findall(r"(?:then|else) '([\w.-]+)'", choice))

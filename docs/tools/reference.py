@@ -190,6 +190,27 @@ def errors_page(program: dict[str, Any]) -> Blocks:
     yield table(["status", "meaning"], ([code(status), f"{text.capitalize()}."] for status, text in statuses))
 
 
+def states_page() -> Blocks:
+    source = "Sources/Engine/FleetStore/Jobs/States/states.functions.sql"
+    paragraphs = (ROOT / source).read_text().split("\n--\n")
+    states, reasons, transitions = (
+        [[cell.strip() for cell in line.split("|")[1:]] for line in paragraph.splitlines()]
+        for paragraph in paragraphs
+        if paragraph.startswith("-- |")
+    )
+    yield NOTICE.format(f"[states.functions.sql](../../{source})")
+    yield "# The states of a job"
+    yield "`gaia job show KEY` prints the state of a job, and `gaia job explain KEY` says what it waits for."
+    yield table(states[0], ([code(name), meaning] for name, meaning in states[1:]))
+    yield "## Reasons for waiting"
+    yield "For a job that is `scheduled` or `retrying`, the column `waits_for` of `gaia.job` has the reason."
+    yield table(reasons[0], ([code(name), meaning] for name, meaning in reasons[1:]))
+    yield "A `queued` job can also wait in the [backlog](../how-to/backlog.md), for its group, a limit or a free slot."
+    yield "## Transitions"
+    yield '"Waiting" stands for `scheduled` and `retrying`, and "ended" for the last four states.'
+    yield table(transitions[0][:-1], (row[:-1] for row in transitions[1:]))
+
+
 def generate(directory: Path) -> dict[Path, str]:
     programs = [ask(directory / name, "--experimental-dump-help")["command"] for name in ("gaia", "gaia-lab")]
     pages = {
@@ -197,6 +218,7 @@ def generate(directory: Path) -> dict[Path, str]:
         "settings.md": settings_page(ask(directory / "gaia", "settings", "--json")),
         "metrics.md": metrics_page(),
         "errors.md": errors_page(programs[0]),
+        "states.md": states_page(),
     }
     files = {name: "\n\n".join(blocks) + "\n" for name, blocks in pages.items()} | {"asyncapi.yaml": asyncapi(directory / "gaia")}
     return {ROOT / "docs/reference" / name: text for name, text in files.items()}

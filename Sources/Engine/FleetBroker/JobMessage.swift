@@ -31,6 +31,8 @@ package enum JobHeader {
     package static let shortened = "x-gaia-shortened"
     /// Why a job from the ledger cannot be sent. The message has no payload and only reports this.
     package static let flaw = "x-gaia-flaw"
+    /// The leader has published the job from the ledger, so its claim will find a row there.
+    package static let stored = "x-gaia-stored"
     /// How often a job without a queue was published again.
     package static let rerouted = "x-gaia-rerouted"
 
@@ -84,7 +86,7 @@ extension AMQPDelivery {
     /// Whether the fleet has added this header. An operator can move a dead letter back with all its headers.
     private func isNoteOfFleet(_ name: String) -> Bool {
         switch name {
-        case JobHeader.parkedAt, JobHeader.rerouted, JobHeader.shortened, JobHeader.reason: true
+        case JobHeader.parkedAt, JobHeader.rerouted, JobHeader.stored, JobHeader.shortened, JobHeader.reason: true
         case JobHeader.error, JobHeader.queue, JobHeader.worker: properties.headers[JobHeader.reason] != nil
         default: false
         }

@@ -48,7 +48,12 @@ struct StageDuty {
                 ? .zero : try await untilNext(isBacklogOnly)
         }
         let time = WallClock.milliseconds
-        let outcomes = await publish(due.map { $0.job.message(publishedAt: time) })
+        let outcomes = await publish(
+            due.map { delivery in
+                var message = delivery.job.message(publishedAt: time)
+                message.properties.headers[JobHeader.stored] = .bool(true)
+                return message
+            })
         let confirmed = zip(due, outcomes).filter { $1 == .confirmed }.map(\.0)
         try await store.staged(confirmed, term: term)
         record.count(.staged, confirmed.count)

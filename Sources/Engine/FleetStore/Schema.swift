@@ -32,7 +32,8 @@ package struct Schema: Sendable {
         // A view, a trigger or a function in the language SQL must come after the functions that it calls.
         let functions = [
             Text.values_functions_sql, Text.notifying_functions_sql, Text.timeline_functions_sql,
-            Text.leases_functions_sql, Text.types_functions_sql, Text.states_functions_sql, Text.claims_functions_sql,
+            Text.leases_functions_sql, Text.types_functions_sql, Text.jobs_functions_sql, Text.states_functions_sql,
+            Text.effects_functions_sql, Text.claims_functions_sql,
             Text.causes_functions_sql, Text.locks_functions_sql, Text.limits_functions_sql,
             Text.schedules_functions_sql, Text.dependencies_functions_sql, Text.releasing_functions_sql,
             Text.steps_functions_sql, Text.waits_functions_sql, Text.calls_functions_sql, Text.signals_functions_sql,

@@ -137,7 +137,8 @@ package final class Arrival: Sendable {
     var claim: ClaimRequest {
         ClaimRequest(
             job: job, payload: payload, attemptsMax: job.attemptsMax ?? definition.retry.attemptsMax,
-            isRepeatable: run.isRepeatable, publishedAt: publishedAt, delay: delay)
+            isRepeatable: run.isRepeatable, publishedAt: publishedAt, delay: delay,
+            isStored: message.map { $0.properties.headers[JobHeader.stored] != nil } ?? true)
     }
 }
 

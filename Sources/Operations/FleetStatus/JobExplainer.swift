@@ -187,7 +187,7 @@ package struct JobExplainer: Sendable {
         if let place = job.place, let verdict = try await backlog(record.identity, job, place) { return verdict }
         let leads = try await store.leader()?.leads == true
         let orphan = leads ? "" : " There is no leader to publish it: start gaia dispatcher"
-        if let wait = job.wait, wait > .zero, let time = job.notBefore, job.scheduledReason != "held" {
+        if let wait = job.wait, wait > .zero, let time = job.notBefore {
             let pause =
                 wait < .seconds(100) ? "\(Format.tenths(wait / .seconds(1))) s" : Format.span(wait / .seconds(1))
             if job.state == .scheduled, !record.errors.contains(#""kind""#) {
@@ -365,7 +365,7 @@ package struct JobExplainer: Sendable {
         }
         if let at = job.finishedAt {
             events.append(JobExplanation.Event(at: at, what: job.state.rawValue))
-        } else if let at = job.notBefore, job.scheduledReason != "held", job.stepWait == nil {
+        } else if let at = job.notBefore, job.stepWait == nil {
             events.append(JobExplanation.Event(at: at, what: "can run"))
         }
         if let at = job.deadlineAt, job.isLate || !job.state.isFinal {

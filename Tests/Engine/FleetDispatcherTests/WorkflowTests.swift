@@ -249,7 +249,7 @@ struct WorkflowTests {
         let steps: [(write: String, upstream: String)] = [
             ("update on gaia.dependency for each row when (new.state = 'met' and new.key like '%next')", "succeed"),
             (
-                "update on gaia.job for each row when (old.not_before = gaia.never() and new.key like '%next')",
+                "update on gaia.job for each row when (old.waits_for = 'jobs' and new.key like '%next')",
                 "succeed"
             ),
             ("insert on gaia.scheduled_job for each row when (new.key like '%next')", "succeed"),

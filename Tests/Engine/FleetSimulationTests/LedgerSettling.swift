@@ -58,7 +58,7 @@ extension LedgerModel {
         var row = row
         row.state = settlement.state
         row.endedAt = row.state.isFinal ? now : nil
-        row.notBefore = delay(settlement).map { now + $0 }
+        row.notBefore = settlement == .suspend ? Self.never : delay(settlement).map { now + $0 }
         if !spendsAttempt(settlement) { row.attempt -= 1 }
         if row.state == .queued { row.giveBackAge() }
         switch settlement {
@@ -71,8 +71,7 @@ extension LedgerModel {
     private func delay(_ settlement: Settlement) -> Int64? {
         switch settlement {
         case .retry(_, let delay, _), .snooze(let delay): delay.milliseconds
-        case .suspend: 36_525 * 86_400_000
-        case .succeed, .discard, .cancel, .markIndeterminate, .handBack, .awaitLimit: nil
+        case .succeed, .discard, .cancel, .markIndeterminate, .suspend, .handBack, .awaitLimit: nil
         }
     }
 

@@ -28,7 +28,7 @@ struct ModelVerdict: Sendable {
 }
 
 extension LedgerModel {
-    /// gaia.never
+    /// The time 'infinity'.
     static let never: Int64 = 1 << 48
 
     /// gaia.make_wait

@@ -291,7 +291,7 @@ struct RealLedger: Sendable {
         try await pool.script(
             """
             update gaia.worker set lease_until = lease_until \(by), gone_at = gone_at \(by);
-            update gaia.job set not_before = case not_before when gaia.never() then not_before else not_before \(by) end,
+            update gaia.job set not_before = not_before \(by),
                 created_at = created_at \(by), due_at = due_at \(by), finished_at = finished_at \(by),
                 claimed_at = claimed_at \(by), aged_from = aged_from \(by);
             update gaia.backlog set not_before = not_before \(by), taken_at = taken_at \(by);
@@ -305,7 +305,7 @@ struct RealLedger: Sendable {
     /// All rows, in the same form as the model.
     func rows() async throws -> [String] {
         let time = { (column: String) in
-            "case when \(column) > gaia.never() - interval '1 year' then 'never' else "
+            "case when \(column) = 'infinity' then 'never' else "
                 + "coalesce(ceil(extract(epoch from \(column) - now()) * 1000 / \(LedgerModel.unit))::int::text, '-') end"
         }
         let owner = "coalesce(worker || '/' || epoch, '-')"

@@ -365,7 +365,7 @@ extension Ledger {
         try await pool.script(
             """
             update gaia.job
-            set state = '\(state)', finished_at = now(), not_before = null, payload_hash = sha256('{}'),
+            set state = '\(state)', finished_at = now(), waits_for = null, not_before = null, payload_hash = sha256('{}'),
                 errors = '[{"kind": "permanent", "code": "broken", "message": "broken"}]'
             where \(condition)
             """)

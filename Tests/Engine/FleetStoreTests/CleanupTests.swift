@@ -264,7 +264,7 @@ extension Ledger {
         var words: [String] = []
         for key in keys {
             words += try await lines(
-                "select coalesce(gaia.wait_of(subsystem, key, not_before), state) from gaia.job where key = '\(key)'")
+                "select coalesce(gaia.wait_of(subsystem, key, waits_for), state) from gaia.job where key = '\(key)'")
         }
         return words
     }

@@ -29,7 +29,8 @@ struct CompleteRowTests {
             "update gaia.job set state = 'succeeded'", "update gaia.job set state = 'running'",
             "update gaia.job set state = 'queued'", "update gaia.job set not_before = null",
             "update gaia.job set reply_to = repeat('r', 256)", "update gaia.scheduled_job set worker = 1",
-            "update gaia.scheduled_job set due_at = 'infinity'",
+            "update gaia.scheduled_job set due_at = '-infinity'", "update gaia.job set not_before = 'infinity'",
+            "update gaia.job set waits_for = 'rain'", "update gaia.job set state = 'cancelled'",
             "insert into gaia.limit_rule (name, rate, burst) values ('a', 0, 1)",
             "insert into gaia.limit_rule (name, rate, burst) values ('a', 1e-300, 1)",
             "insert into gaia.cron (name, expression, zone, type, payload, next_at) values ('a', '', '', '', '', '-infinity')",
@@ -65,19 +66,6 @@ struct CompleteRowTests {
             _ = try await ledger.complete("k", owned, .handBack)
             try await ledger.pool.script(#"update gaia.job set payload = '{"n":5}'"#)
             #expect(try await ledger.claim(Ledger.request("k", payload: #"{"n":5}"#), by: worker).word == "unreadable")
-        }
-    }
-
-    @Test("A cancelled job keeps the time of its end, even if an update clears it")
-    func endIsKept() async throws {
-        try await Ledger.with { ledger in
-            try await ledger.pool.script(
-                """
-                \(Self.enqueueLater);
-                select gaia.cancel('test', 'k');
-                update gaia.job set finished_at = null;
-                """)
-            #expect(try await ledger.record("k").finishedAt != nil)
         }
     }
 

@@ -88,7 +88,8 @@ struct ErasingTests {
             let rest = #"{"all":[{"id":"17","note":"177"}]}"#
             try await ledger.pool.script("select gaia.declare_people('test.do.v1', 'id', list => 'all')")
             _ = try await ledger.store.hold([Self.request("stored", for: nil, batch)])
-            try await ledger.passTime(of: "stored", hours: 1_000_000)
+            let term = try await ledger.store.beginTerm(name: "d")
+            #expect(try await ledger.store.releaseHeld(term: term, atMost: 1) == 1)
 
             #expect(try await Self.erase("177", ledger) == 1)
             for key in ["stored", "late"] {

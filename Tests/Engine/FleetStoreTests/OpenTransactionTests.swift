@@ -18,7 +18,7 @@ struct OpenTransactionTests {
         select gaia.enqueue('test.do.v1', '{}', k) from unnest(array['good', 'bad']) k;
         delete from gaia.scheduled_job where key !~ '^(due|held)';
         update gaia.scheduled_job set due_at = due_at - interval '1 hour' where key = 'due1';
-        update gaia.scheduled_job set reason = 'held', due_at = gaia.never() where key ~ '^held';
+        update gaia.scheduled_job set reason = 'held', type = 'test.do.v1', due_at = 'infinity' where key ~ '^held';
         update gaia.job set payload_hash = sha256('{}'), not_before = null, message_seen_at = now() - interval '1 hour',
             claimed_at = case when key !~ '^free' then now() end,
             state = case when key ~ '^lost' then 'queued' when key ~ '^(failed|free)' then 'discarded'

@@ -78,6 +78,27 @@ struct PlanTests {
         }
     }
 
+    @Test("The leader does not read the held jobs of a type that is still paused")
+    func held() async throws {
+        try await Ledger.with { ledger in
+            var single = ledger.configuration
+            single.poolSize = 1
+            try await withPool(single) { pool in
+                let store = FleetStore(pool: pool)
+                let term = try await store.beginTerm(name: "d")
+                #expect(try await store.releaseHeld(term: term, atMost: 10) == 0)
+                #expect(try await store.pause("test.do.v1", reason: ""))
+                _ = try await store.hold((1...Self.jobs).map { Ledger.request("k-\($0)") })
+                _ = try await store.hold(["a", "z"].map { Ledger.request($0, type: "test.resumed.v1") })
+                let before = try await rowsRead(pool)
+                #expect(try await store.releaseHeld(term: term, atMost: 10) == 2)
+                for (table, rows) in try await rowsRead(pool) {
+                    #expect(rows - before[table, default: 0] <= Self.rowsMax, "too many rows of \(table) were read")
+                }
+            }
+        }
+    }
+
     /// Rows read, by table, since the start of the statistics.
     private func rowsRead(_ pool: PostgresPool) async throws -> [String: Int64] {
         _ = try await pool.execute(PostgresStatement(name: "flush", sql: "select pg_stat_force_next_flush()::text"))

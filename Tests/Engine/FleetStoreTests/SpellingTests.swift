@@ -111,7 +111,8 @@ struct SpellingTests {
     func held() async throws {
         try await Ledger.with { ledger in
             #expect(try await ledger.store.hold([Ledger.request("k", payload: payload)]).count == 1)
-            try await ledger.passTime(of: "k", hours: 24 * 365 * 101)
+            let term = try await ledger.store.beginTerm(name: "d")
+            #expect(try await ledger.store.releaseHeld(term: term, atMost: 1) == 1)
             #expect(try await ledger.store.hold(others.map { Ledger.request("k", payload: $0) }.suffix(1)).count == 1)
             #expect(try await ledger.store.hold([Ledger.request("k", payload: "{}")]).isEmpty)
         }

@@ -66,7 +66,7 @@ struct StepLedgerTests {
             select case when j.not_before > now() + '1 year' then 'never'
                 else round(extract(epoch from j.not_before - now()) / 3600)::text end
             from gaia.job j join gaia.scheduled_job s using (subsystem, key)
-            where key = '\(key)' and state = 'scheduled' and s.due_at - j.not_before between '0' and '1 ms'
+            where key = '\(key)' and state = 'scheduled' and s.due_at between j.not_before and j.not_before + '1 ms'
             """
         ).joined()
     }
@@ -464,7 +464,7 @@ struct StepLedgerTests {
             try await attempt.end(.handBack)
             try await ledger.pool.script(
                 """
-                update gaia.job set state = 'scheduled', not_before = now() + '100 years';
+                update gaia.job set state = 'scheduled', waits_for = 'resume', not_before = 'infinity';
                 insert into gaia.scheduled_job (subsystem, key, due_at, reason) select subsystem, key, not_before, 'held' from gaia.job
                 """)
             try await Self.signal(1, in: ledger)

@@ -192,8 +192,8 @@ extension FleetStore {
                 ), jobs as (
                     insert into gaia.job (
                         subsystem, key, type, state, attempts_max, token, worker, epoch, payload, payload_hash, claimed_at, not_before,
-                        due_at, steps)
-                    select 'gaia', key, '\(NoopParameters.type)', 'scheduled', 10, 1, 0, 1, '{}', sha256('{}'), now(), due, due, 1
+                        due_at, steps, waits_for)
+                    select 'gaia', key, '\(NoopParameters.type)', 'scheduled', 10, 1, 0, 1, '{}', sha256('{}'), now(), due, due, 1, 'step'
                     from sleeper
                 ), steps as (
                     insert into gaia.step (subsystem, key, name, number, kind, state, token, awaited_by, started_at, until)

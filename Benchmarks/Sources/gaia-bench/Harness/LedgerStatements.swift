@@ -119,15 +119,13 @@ extension FleetStore {
             [
                 "\(id)", "\(epoch)",
                 repeated("'gaia'::text"), "$1::text[]", repeated("'\(type)'::text"), repeated("'{}'::text"), nothing,
-                nothing, nothing, nothing, nothing, repeated("10::int4"), repeated("null::int8"), repeated("true"),
-                nothing, nothing, repeated("now()"), "'{}'::text[]",
+                nothing, nothing, nothing, nothing, repeated("10::int4"), repeated("true"), nothing, repeated("now()"),
             ])
         let complete = Self.filled(
             Self.claimAndCompleteSQL.complete,
             [
-                repeated("'gaia'::text"), "$1::text[]", "$2::int8[]", repeated("'succeeded'::text"),
-                repeated("'null'::text"), nothing, repeated("null::int8"), repeated("true"),
-                repeated("\(id)::int8"), repeated("\(epoch)::int4"), repeated("false"),
+                repeated("'gaia'::text"), "$1::text[]", "$2::int8[]", repeated("'null'::text"),
+                repeated("\(id)::int8"), repeated("\(epoch)::int4"),
             ])
         return FloorStatements(claim: claim, complete: complete)
     }

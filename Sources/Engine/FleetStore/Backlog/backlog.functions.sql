@@ -128,12 +128,7 @@ begin
     from entered;
 
     if due <> '{}' then
-        update gaia.job
-        set state = 'queued', not_before = null, due_at = coalesce(due_at, case when claimed_at is null then not_before end)
-        where ctid = any (array(
-            select (select ctid from gaia.job where subsystem = the_subsystem and key = n.key) from unnest(due) as n (key)))
-          -- A feature's trigger on gaia.backlog can have refused the job.
-          and finished_at is null;
+        perform gaia.queue_jobs(array_fill(the_subsystem, array[cardinality(due)]), due, has_message => false);
     end if;
     if cancelled <> '{}' then
         perform gaia.cancel(the_subsystem, n.key, coalesce(

@@ -4,8 +4,8 @@
 -- Stores delivered jobs, and locks those that the ledger has already. Returns the jobs that are new or can start. A new job is
 -- refused if its options need the mode fair, or if it would expire during its delay. `SQL.classify` tells about the others.
 -- One array per column, with one element per job: $1 subsystems, $2 keys, $3 types, $4 payloads, $5 reply-tos, $6 correlation ids,
--- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 deadlines, $12 repeatable, $13 backoffs,
--- $14 runs, $15 publish times, $16 priorities, $17 groups, $18 whether the group skips, $19 quiet times, $20 longest delays,
+-- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 repeatable, $12 backoffs, $13 publish times,
+-- $14 deadlines, $15 runs, $16 priorities, $17 groups, $18 whether the group skips, $19 quiet times, $20 longest delays,
 -- $21 delays, $22 expiries
 with arrived as materialized (
     select a.*, d.not_before, case
@@ -15,10 +15,10 @@ with arrived as materialized (
         when (a.priority <> 0 or a.group_name is not null) and not gaia.is_fair(a.subsystem) then 'mode' end as refusal
     from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::int4[],
-        $11::int8[], $12::bool[], $13::text[], $14::text[], $15::timestamptz[], $16::int4[], $17::text[], $18::bool[],
+        $11::bool[], $12::text[], $13::timestamptz[], $14::int8[], $15::text[], $16::int4[], $17::text[], $18::bool[],
         $19::int8[], $20::int8[], $21::int8[], $22::timestamptz[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, run, published_at, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
+            repeatable, backoff, published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
             delay_ms, expires_at)
     cross join lateral (select now() + a.delay_ms * interval '1 millisecond') d (not_before)
 ), stored as (

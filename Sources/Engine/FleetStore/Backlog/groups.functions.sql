@@ -150,6 +150,7 @@ create or replace function gaia.end_replaced(the_subsystem text) returns void
 language plpgsql as $$
 declare
     keys text[];
+    outputs text[];
 begin
     with due as materialized (
         select j.row_id, b.replaced_by, ran.output, ran.claimed_at, ran.people
@@ -161,22 +162,21 @@ begin
         ) j
         where b.subsystem = the_subsystem and b.replaced_by is not null
         limit 1000
-    ), ended as (
+    ), marked as (
         update gaia.job j
-        set state = 'succeeded', replaced_by = d.replaced_by, output = d.output, token = j.token + 1, not_before = null,
-            claimed_at = d.claimed_at, finished_at = now(),
+        set replaced_by = d.replaced_by, claimed_at = d.claimed_at,
             -- An erasure must find the copy of the result.
             people = j.people || d.people
         from due d
         where j.ctid = d.row_id
-        returning j.key
+        returning j.key, d.output
     )
-    select array_agg(key) into keys from ended;
+    select array_agg(key), array_agg(output) into keys, outputs from marked;
     if keys is null then
         return;
     end if;
     delete from gaia.backlog where key = any (keys) and subsystem = the_subsystem;
-    perform gaia.publish_now(the_subsystem, key) from unnest(keys) as n (key);
+    perform gaia.end_job(the_subsystem, key, 'succeeded', null, output) from unnest(keys, outputs) as replaced (key, output);
 end $$;
 
 -- The jobs that an unfinished job waits for: upstream jobs, children, and the head of its group.
@@ -220,13 +220,10 @@ begin
         )
         select min(waiter) into behind from (select * from awaited limit 10000) part;
         continue when behind is null;
-        update gaia.job
-        set state = 'discarded', token = token + 1, not_before = null, finished_at = now(), errors = gaia.with_error(
-            errors, gaia.error_of(subsystem, key, 'discarded', attempt, null) || jsonb_build_object('code', 'cycle', 'message', format(
-                'it waits for %s, which cannot start before it has ended; a retry puts it at the end of its group', behind)))
-        where ctid = (
-            select ctid from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled' for no key update skip locked);
-        perform gaia.publish_now(the_subsystem, head) where found;
+        perform from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled' for no key update skip locked;
+        continue when not found;
+        perform gaia.end_job(the_subsystem, head, 'discarded', gaia.new_error('permanent', 'cycle', format(
+            'it waits for %s, which cannot start before it has ended; a retry puts it at the end of its group', behind)));
     end loop;
     update gaia.backlog_clock set checked_group = coalesce(the_group, ''), check_at = began + (clock_timestamp() - began) * 50
     where subsystem = the_subsystem and (the_group is not null or checked_group <> '' or clock_timestamp() > began + interval '20 milliseconds');

@@ -53,7 +53,7 @@ language sql stable as $$
         when j.group_name is not null then coalesce(
             (select array[2, -position] from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem), '{0}')
         else array[
-            case when j.not_before = gaia.never() or j.state = 'scheduled' and j.steps > 0 then 1
+            case when j.waits_for in ('jobs', 'step') then 1
                 when j.state <> 'running' then 3 else 4 end,
             -gaia.microseconds(j.created_at)] end
 $$;
@@ -145,7 +145,7 @@ language sql stable as $$
         -- A step can wait for days.
         when j.state = 'scheduled' and (
             select wait = 'sleeping' and j.not_before > now() + '1 minute' or wait is not null and j.retried_at < now() - interval '1 minute'
-            from gaia.wait_of(j.subsystem, j.key, j.not_before) wait) then 'passed'
+            from gaia.wait_of(j.subsystem, j.key, j.waits_for) wait) then 'passed'
         else 'busy' end
 $$;
 

@@ -33,14 +33,7 @@ begin
         where excluded.is_decision > c.is_decision or excluded.ended_job > c.ended_job;
     end if;
     if answer = 'cancelled' then
-        update gaia.job
-        set state = 'cancelled', token = token + 1, not_before = null, finished_at = now(),
-            -- A retry needs the end of its delay.
-            due_at = coalesce(case when claimed_at is null then gaia.delay_end(not_before) end, due_at),
-            errors = gaia.with_error(errors, jsonb_build_object(
-                'kind', 'cancelled', 'code', 'cancelled', 'message', the_reason, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
-        where subsystem = the_subsystem and key = the_key;
-        perform gaia.publish_now(the_subsystem, the_key);
+        perform gaia.end_job(the_subsystem, the_key, 'cancelled', gaia.new_error('cancelled', 'cancelled', the_reason));
     end if;
     return answer;
 end $$;
@@ -100,7 +93,6 @@ create or replace function gaia.resolve(
 ) returns text
 language plpgsql as $$
 declare
-    goes_on constant boolean := step is not null;
     j gaia.job;
     note jsonb;
 begin
@@ -127,33 +119,22 @@ begin
         return coalesce(j.state, 'unknown');
     end if;
     perform gaia.resolve_step(j, step, decision, the_output);
-    note := jsonb_build_object('kind', 'resolved', 'code', 'resolved', 'message', left(
+    note := jsonb_build_object('attempt', j.attempt) || gaia.new_error('resolved', 'resolved', left(
         coalesce('the step ''' || step || ''' was ', '') || 'resolved by an operator: ' || decision
-            || coalesce(', ' || nullif(the_reason, ''), ''), 500),
-        'attempt', j.attempt, 'worker', '', 'at', gaia.time_text(now()));
+            || coalesce(', ' || nullif(the_reason, ''), ''), 500));
     if step is not null and j.steps_started > 1 then
         -- The last error is the job's result, so it names the next step.
         update gaia.job set errors = gaia.with_error(gaia.with_error(errors, note), gaia.error_of(subsystem, key, 'step', attempt, null))
         where subsystem = the_subsystem and key = the_key;
         return 'resolved';
+    elsif step is null then
+        perform gaia.end_job(the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end);
+    else
+        perform gaia.restart_jobs(array[the_subsystem], array[the_key], note);
+        -- The operator has said what became of one step, and not that the job must go on. So a request to cancel it still applies.
+        perform gaia.cancel(the_subsystem, the_key, reason, false) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
+        perform gaia.rejoin_groups(array[the_subsystem], array[the_key]);
     end if;
-    update gaia.job
-    set state = case when goes_on then 'queued' else decision end,
-        token = token + 1,
-        crashes = 0,
-        attempt = case when goes_on then 0 else attempt end,
-        output = case when decision = 'succeeded' and step is null then coalesce(the_output, 'null') end,
-        finished_at = case when not goes_on then now() end,
-        -- As for a retried job, its age and its deadline start again.
-        retried_at = case when goes_on then now() else retried_at end,
-        due_at = case when not goes_on then due_at end,
-        aged_from = null,
-        deadline_at = case when not goes_on then deadline_at end,
-        errors = gaia.with_error(errors, note)
-    where subsystem = the_subsystem and key = the_key;
-    -- The operator has said what became of one step, and not that the job must go on.
-    perform gaia.cancel(the_subsystem, the_key, reason, false) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
-    perform gaia.publish_now(the_subsystem, the_key), gaia.rejoin_groups(array[the_subsystem], array[the_key]);
     return 'resolved';
 end $$;
 
@@ -165,11 +146,9 @@ declare
     awaited gaia.step;
 begin
     perform from gaia.job
-    where subsystem = the_subsystem and key = the_key and state in ('scheduled', 'retrying') and not_before > now()
-      and not_before < gaia.never()
+    where subsystem = the_subsystem and key = the_key and not_before > now() and (waits_for is null or waits_for = 'step')
     for no key update;
-    if not found or not exists (
-        select from gaia.scheduled_job where subsystem = the_subsystem and key = the_key and reason in ('scheduled', 'retry')) then
+    if not found then
         return false;
     end if;
     select * into awaited from gaia.awaited_steps(the_subsystem, the_key) order by kind = 'sleep' desc, number limit 1;
@@ -177,9 +156,7 @@ begin
         -- It waits until its children have stopped.
         return false;
     elsif not found then
-        update gaia.job set not_before = now(), due_at = case when due_at > now() then now() else due_at end
-        where subsystem = the_subsystem and key = the_key;
-        update gaia.scheduled_job set due_at = now() where subsystem = the_subsystem and key = the_key;
+        perform gaia.make_due(the_subsystem, the_key, now());
     elsif awaited.kind = 'sleep' then
         update gaia.step set until = now()
         where key = the_key and subsystem = the_subsystem and awaited_by = awaited.awaited_by and kind = 'sleep' and state = 'waiting';

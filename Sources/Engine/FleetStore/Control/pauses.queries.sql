@@ -35,44 +35,6 @@ where exists (
   or exists (
     select from gaia.run_cancellation r where r.requested_at >= greatest(p.since, now() - $2::int8 * interval '1 millisecond'));
 
--- name: hold
--- Holds jobs whose type is paused: schedules them a hundred years ahead, so that their deliveries can be acknowledged. Jobs that
--- run, have finished or wait in the backlog are not changed and not returned.
--- One array per column, with one element per job, as in `SQL.claim` without its first two: $1 subsystems, $2 keys, $3 types,
--- $4 payloads, $5 reply-tos, $6 correlation ids, $7 subjects, $8 traceparents, $9 producers, $10 attempts at most,
--- $11 deadlines, $12 repeatable, $13 backoffs, $14 runs, $15 publish times
-with arrived as (
-    select * from unnest(
-        $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::int4[], $11::int8[], $12::bool[], $13::text[], $14::text[], $15::timestamptz[]
-    ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, run, published_at)
-), held as (
-    insert into gaia.job as j (
-        subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent,
-        producer, not_before, deadline, repeatable, backoff, run, queued_at)
-    select a.subsystem, a.key, a.type, 'scheduled', a.attempts_max, a.payload, sha256(convert_to(a.payload, 'UTF8')),
-        a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now() + interval '100 years',
-        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.run, gaia.publish_time(a.published_at)
-    from arrived a
-    order by a.subsystem, a.key
-    on conflict (subsystem, key) do update
-    set state = case j.state when 'queued' then 'scheduled' else j.state end,
-        not_before = case when j.state = 'running' then null else excluded.not_before end
-    where j.type = excluded.type and j.payload_hash = excluded.payload_hash
-      and gaia.is_takeable(j) and gaia.backlog_allows(j.subsystem, j.key, j.group_name, null, null)
-    returning j.subsystem, j.key, j.state
-), scheduled as (
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    -- The job of an erased person ends when it is stored.
-    select subsystem, key, case state when 'cancelled' then now() else now() + interval '100 years' end,
-        case state when 'cancelled' then 'answer' else 'held' end
-    from held order by subsystem, key
-    on conflict (subsystem, key) do update
-    set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null
-)
-select subsystem, key from held;
-
 -- name: holdFinish
 -- Follows `SQL.hold` in its transaction. The reply queue of a repeat becomes a waiter, since its delivery is acknowledged. A job that
 -- was cancelled before it arrived ends now, and not when it is resumed.
@@ -101,18 +63,26 @@ order by h.subsystem, h.key;
 -- Makes held jobs due if neither their type, their subsystem nor the fleet is paused any more. Locked jobs are left to the next
 -- round.
 -- $1 term, $2 at most
-with free as materialized (
-    select j.subsystem, j.key
-    from gaia.scheduled_job h
-    join gaia.job j on j.subsystem = h.subsystem and j.key = h.key
-    where h.reason = 'held'
-      and not exists (select from gaia.pause p where p.scope in ('*', j.subsystem, j.type))
+with recursive held_type (name) as (
+    -- One index lookup for each type that has held jobs.
+    select min(type) from gaia.scheduled_job where reason = 'held'
+    union all
+    select (select min(type) from gaia.scheduled_job where reason = 'held' and type > name) from held_type where name is not null
+), resumed as materialized (
+    select name from held_type
+    where not exists (select from gaia.pause where scope in ('*', split_part(name, '.', 1), name))
       and exists (select from gaia.leader where term = $1)
+), free as materialized (
+    select free.* from resumed, lateral (
+        select job.subsystem, job.key
+        from gaia.scheduled_job held join gaia.job using (subsystem, key)
+        where held.reason = 'held' and held.type = resumed.name
+        for no key update of job, held skip locked
+    ) free
     limit $2
-    for no key update of j, h skip locked
 ), released as (
     update gaia.job j
-    set not_before = case when j.state in ('scheduled', 'retrying') then now() end
+    set waits_for = null, not_before = case when j.state in ('scheduled', 'retrying') then now() end
     from (select * from free order by subsystem, key) f
     where j.subsystem = f.subsystem and j.key = f.key
     returning j.subsystem, j.key

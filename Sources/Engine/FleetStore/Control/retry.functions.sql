@@ -302,13 +302,11 @@ begin
     end loop;
 
     with named as materialized (
-        select n.*, j.*
-        from unnest(chosen.subsystems, chosen.keys, chosen.payloads) with ordinality n (subsystem, key, new_payload, number), lateral (
-            select ctid as row_id, n.subsystem || '/' || n.key = any (repeated_jobs) as is_repeated,
-                is_undoing and state <> 'cancelled' and n.subsystem || '/' || n.key <> all (repeated_jobs) as goes_on_undoing,
-                -- A job that has never started keeps the rest of its delay.
-                case when claimed_at is null and due_at > now() then due_at end as delay_end
-            from gaia.job where subsystem = n.subsystem and key = n.key offset 0) j
+        select given.*, stored.*
+        from unnest(chosen.subsystems, chosen.keys) given (subsystem, key), lateral (
+            select ctid as row_id, steps_doubted and state = 'indeterminate' as was_doubted,
+                is_undoing and state <> 'cancelled' and subsystem || '/' || key <> all (repeated_jobs) as goes_on_undoing
+            from gaia.job where subsystem = given.subsystem and key = given.key offset 0) stored
     ), failures as (
         delete from gaia.discarded_job
         where ctid = any (array(select (select ctid from gaia.discarded_job where subsystem = n.subsystem and key = n.key) from named n))
@@ -316,33 +314,11 @@ begin
         delete from gaia.cancellation
         where ctid = any (array(
             select (select ctid from gaia.cancellation where subsystem = n.subsystem and key = n.key) from named n where not goes_on_undoing))
-    ), changed as (
-        update gaia.job j
-        set token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null, retried_at = now(),
-            due_at = null, aged_from = null, deadline_at = null, expires_at = null, outlived = false, is_undoing = goes_on_undoing,
-            -- If the steps that had begun did not run, the lost attempt got no further.
-            steps_doubted = steps_doubted and state <> 'indeterminate',
-            -- A job from SQL can have been cancelled before its payload was normalised.
-            state = case when delay_end is not null or payload_hash is null and new_payload is null then 'scheduled' else 'queued' end,
-            not_before = coalesce(delay_end, case when payload_hash is null and new_payload is null then now() end),
-            payload = coalesce(new_payload, payload),
-            payload_hash = case when payload_hash is not null or new_payload is not null
-                                then sha256(convert_to(coalesce(new_payload, payload), 'UTF8')) end,
-            revisions = case when new_payload is not null or is_repeated then gaia.with_revision(revisions, '{""}') else revisions end,
-            -- In its old place it would wait for the jobs behind it again.
-            group_position = case when errors -> -1 ->> 'code' = 'cycle' then nextval('gaia.backlog_position') else group_position end,
-            errors = gaia.with_error(errors, jsonb_build_object(
-                'kind', 'retried', 'code', 'retried', 'message', note, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
-        from named n where j.ctid = n.row_id
-        returning j.subsystem, j.key, j.finished_at, n.delay_end, n.number
     )
-    -- A microsecond apart, so that the leader stages them in this order. An erasure may just have ended a job.
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    select subsystem, key, coalesce(delay_end, now() - (cardinality(chosen.keys) - number) * interval '1 microsecond'),
-        case when finished_at is null then 'scheduled' else 'answer' end
-    from changed
-    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
+    -- The operator has said that a step in doubt did not run. So the attempt that the database has lost did not get to later steps.
+    update gaia.job set steps_doubted = false where ctid = any (array(select row_id from named where was_doubted));
 
+    perform gaia.restart_jobs(chosen.subsystems, chosen.keys, gaia.new_error('retried', 'retried', note), chosen.payloads, repeated_jobs);
     perform gaia.wait_again(chosen.subsystems, chosen.keys), gaia.rejoin_groups(chosen.subsystems, chosen.keys);
 
     -- A cancellation may still have been spreading from these jobs when they were judged.
@@ -537,7 +513,7 @@ language plpgsql stable as $$
 begin
     return (
         select min(subsystem || '/' || key) from gaia.job j
-        where run = the_run and finished_at is null and (not_before is distinct from gaia.never() or exists (
+        where run = the_run and finished_at is null and (waits_for is distinct from 'jobs' or exists (
             -- The job that has enqueued it has succeeded, and the leader is about to release it.
             select from gaia.dependency d
             where j.is_cleanup and d.subsystem = j.subsystem and d.key = j.key and d.plan_token is not null
@@ -622,7 +598,7 @@ begin
     -- Jobs that have not started wait for them again.
     perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from gaia.job j
     where retried > 0 and run = the_run and finished_at is null and not gaia.has_begun(j)
-      and (repeat <> '{}' or is_cleanup and not_before is distinct from gaia.never());
+      and (repeat <> '{}' or is_cleanup and waits_for is distinct from 'jobs');
 end $$;
 
 revoke execute on function gaia.reopen_steps, gaia.run_again, gaia.wait_again, gaia.retry, gaia.retry_run from public;

@@ -35,5 +35,5 @@ extension FleetStore {
     package func hasOpenDependencies() async throws -> Bool { try await pool.execute(SQL.dependencyOpen).only().get(0) }
 
     /// The statements that claim and complete jobs, for a benchmark that runs them from C.
-    package static var claimAndCompleteSQL: (claim: String, complete: String) { (SQL.claim.sql, SQL.complete.sql) }
+    package static var claimAndCompleteSQL: (claim: String, complete: String) { (SQL.claimNew.sql, SQL.succeed.sql) }
 }

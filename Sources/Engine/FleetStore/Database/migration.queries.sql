@@ -11,7 +11,7 @@ create table if not exists gaia.migration (
     namespace text not null,
     tables_hash bigint not null,
     functions_hash bigint not null,
-    -- Its functions, views and triggers: {'function gaia.never() returns timestamptz', 'view gaia.server'}.
+    -- Its functions, views and triggers: {'function gaia.token_floor() returns bigint', 'view gaia.server'}.
     signatures text[] not null,
     applied_at timestamptz not null default now()
 );

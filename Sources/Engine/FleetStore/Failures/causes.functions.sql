@@ -124,40 +124,36 @@ language sql stable as $$
     where name = group_name
 $$;
 
--- Lists the jobs that an operator must look at. A trigger does this, so no statement can forget it.
-create or replace function gaia.note_failure() returns trigger language plpgsql as $$
+-- Lists a job whose state has changed, if an operator must look at it now.
+create or replace function gaia.note_failure(job gaia.job, old_state text) returns void
+language plpgsql as $$
 declare
-    error constant jsonb := new.errors -> -1;
+    error constant jsonb := job.errors -> -1;
     the_code constant text := coalesce(error ->> 'code', '');
     the_message constant text := left(coalesce(error ->> 'message', ''), 1000);
     -- A row that was written by hand can have a type that fits into no index.
-    the_type constant text := left(new.type, 120);
+    the_type constant text := left(job.type, 120);
     the_host text;
 begin
-    if old.state = 'indeterminate' then
-        delete from gaia.indeterminate_job where subsystem = new.subsystem and key = new.key;
+    if old_state = 'indeterminate' then
+        delete from gaia.indeterminate_job where subsystem = job.subsystem and key = job.key;
     end if;
-    if new.state = 'indeterminate' then
-        insert into gaia.indeterminate_job (subsystem, key) values (new.subsystem, new.key) on conflict do nothing;
+    if job.state = 'indeterminate' then
+        insert into gaia.indeterminate_job (subsystem, key) values (job.subsystem, job.key) on conflict do nothing;
     -- If an operator has decided this, no operator has to look at it.
-    elsif new.state = 'discarded' and error ->> 'kind' is distinct from 'resolved' then
+    elsif job.state = 'discarded' and error ->> 'kind' is distinct from 'resolved' then
         -- A job that has never run has called no host.
-        the_host := case error ->> 'attempt' when '0' then '' else gaia.failure_host(new.payload, the_message) end;
+        the_host := case error ->> 'attempt' when '0' then '' else gaia.failure_host(job.payload, the_message) end;
         insert into gaia.discarded_job (subsystem, key, type, fingerprint, kind, code, host, message, attempt, worker, created_at)
         values (
-            new.subsystem, new.key, the_type, gaia.fingerprint(the_type, the_code, the_host, coalesce(error ->> 'message', '')),
+            job.subsystem, job.key, the_type, gaia.fingerprint(the_type, the_code, the_host, coalesce(error ->> 'message', '')),
             coalesce(error ->> 'kind', ''), the_code, the_host, the_message,
-            coalesce((error ->> 'attempt')::integer, new.attempt), coalesce(error ->> 'worker', ''), new.created_at)
+            coalesce((error ->> 'attempt')::integer, job.attempt), coalesce(error ->> 'worker', ''), job.created_at)
         on conflict (subsystem, key) do update
         set type = excluded.type, fingerprint = excluded.fingerprint, kind = excluded.kind, code = excluded.code, host = excluded.host,
-            message = excluded.message, attempt = excluded.attempt, worker = excluded.worker, at = now(), created_at = new.created_at;
+            message = excluded.message, attempt = excluded.attempt, worker = excluded.worker, at = now(), created_at = job.created_at;
     end if;
-    return null;
 end $$;
--- Not "update of state": an erasure cancels a job in another trigger.
-create or replace trigger job_failed after update on gaia.job
-for each row when ((new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate') and new.state <> old.state)
-execute function gaia.note_failure();
 
 create or replace function gaia.note_cause_change() returns trigger language plpgsql as $$
 begin
@@ -207,3 +203,5 @@ begin
     delete from gaia.cause_count where ctid = any (emptied);
     return folded;
 end $$;
+
+revoke execute on function gaia.note_failure from public;

@@ -32,15 +32,15 @@ with seen as materialized (
     set due_at = a.due_at + interval '1 microsecond'
     from seen s
     where s.verdict = 'waiting' and a.subsystem = s.subsystem and a.key = s.key
-), ended as (
-    update gaia.job j
-    set state = 'discarded', token = j.token + 1, not_before = null, finished_at = now(),
-        payload_hash = sha256(convert_to(j.payload, 'UTF8')),
-        errors = gaia.with_error(j.errors, $8::jsonb || jsonb_build_object('attempt', j.attempt, 'at', gaia.time_text(now())))
-    from seen s
-    where j.subsystem = s.subsystem and j.key = s.key and s.verdict = 'ours'
-      and s.state not in ('succeeded', 'discarded', 'cancelled', 'indeterminate')
-    returning j.state, j.finished_at, j.errors
+), sealed as (
+    update gaia.job set payload_hash = sha256(convert_to(job.payload, 'UTF8'))
+    from seen
+    where job.subsystem = seen.subsystem and job.key = seen.key and seen.verdict = 'ours' and seen.finished_at is null
+    returning job.attempt
+), ended as materialized (
+    select 'discarded' as state, now() as finished_at, jsonb_build_array(error) as errors,
+        gaia.end_job($1, $2, 'discarded', error, publishes => false)::text
+    from sealed, lateral (select $8::jsonb || jsonb_build_object('attempt', attempt, 'at', gaia.time_text(now()))) refusal (error)
 ), settled as (
     -- No worker will settle its row in the backlog, so the leader must.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)

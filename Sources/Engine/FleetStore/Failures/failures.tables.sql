@@ -41,8 +41,13 @@ create index cause_count_largest on gaia.cause_count (parent, jobs desc, name) w
 create index cause_count_recent on gaia.cause_count (minute) where length(name) = 12 and minute < 'infinity';
 
 -- Changes of those counts that the leader has not folded yet. So no two jobs wait for the same row.
-create table gaia.cause_change (type text not null, fingerprint text not null, minute timestamptz not null, jobs integer not null)
-with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000);
+create table gaia.cause_change (
+    id bigint generated always as identity primary key,
+    type text not null,
+    fingerprint text not null,
+    minute timestamptz not null,
+    jobs integer not null
+) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000);
 
 -- Jobs in that state, so that alarms find them without a scan of all jobs.
 create table gaia.indeterminate_job (subsystem text not null, key text not null, primary key (subsystem, key));

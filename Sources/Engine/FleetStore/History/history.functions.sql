@@ -1,7 +1,7 @@
 -- The history of jobs.
 --
 --   successes, waits and run times ── added up by each process ── SQL.addHistory ──┐
---   all other outcomes ── triggers, in the transaction that writes them ───────────┴─▶ gaia.history_entry ── leader ─▶ gaia.history
+--   all other outcomes ── a trigger, in the transaction that writes them ──────────┴─▶ gaia.history_entry ── leader ─▶ gaia.history
 --
 -- So a job that succeeds writes nothing for its history, and a process that is killed loses no failure.
 
@@ -15,26 +15,15 @@ create or replace aggregate gaia.sum_buckets(bigint[]) (sfunc = gaia.add_buckets
 -- The entries that pages add to gaia.history, so that they need not wait for the leader. The limit is in `SQL.historyClock` too.
 create or replace view gaia.history_pending as select * from gaia.history_entry order by id desc limit 10000;
 
--- It runs with the owner's rights, since every role that can end a job needs it.
-create or replace function gaia.count_outcome() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+-- Counts a job that has reached this state.
+create or replace function gaia.count_outcome(the_type text, state text) returns void
+language plpgsql as $$
 begin
     insert into gaia.history_entry (type, succeeded, retried, discarded, cancelled, indeterminate)
     values (
-        left(new.type, 120), (new.state = 'succeeded')::integer, (new.state = 'retrying')::integer,
-        (new.state = 'discarded')::integer, (new.state = 'cancelled')::integer, (new.state = 'indeterminate')::integer);
-    return null;
+        left(the_type, 120), (state = 'succeeded')::integer, (state = 'retrying')::integer, (state = 'discarded')::integer,
+        (state = 'cancelled')::integer, (state = 'indeterminate')::integer);
 end $$;
-
--- Whoever completes an attempt counts its success. The trigger names no column, since an erasure changes the state in another trigger.
-create or replace trigger job_counted after update on gaia.job
-for each row when (
-    case when old.state = 'running' then new.state = 'retrying' or new.finished_at is not null and new.state <> 'succeeded'
-        when old.state = 'indeterminate' and new.state = 'cancelled' then new.errors -> -1 ->> 'code' is distinct from 'erased'
-        else new.finished_at is not null and (old.finished_at is null or old.state = 'indeterminate' and new.state <> old.state) end)
-execute function gaia.count_outcome();
-create or replace trigger job_counted_new after insert on gaia.job
-for each row when (new.finished_at is not null and new.state <> 'succeeded') execute function gaia.count_outcome();
 
 -- A subsystem keeps its latest 200 releases.
 create or replace function gaia.note_release() returns trigger

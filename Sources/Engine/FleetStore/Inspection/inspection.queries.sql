@@ -4,9 +4,7 @@
 -- All columns of one job. $1 subsystem or null for any, $2 key
 select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, j.worker, w.name as worker_name,
     j.payload, j.reply_to, j.correlation_id, j.subject, j.producer, j.created_at,
-    -- A job that waits for the end of a pause has no such time yet.
-    case when not exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason || '' = 'held')
-        then gaia.known_time(j.not_before, j.steps) end as not_before, j.deadline_at,
+    nullif(j.not_before, 'infinity') as not_before, j.deadline_at,
     case when j.claimed_at is null and j.finished_at is null then j.expires_at end as expires_at,
     j.steps > 0 or exists (select from gaia.signal g where g.key = j.key and g.subsystem = j.subsystem offset 0) as has_steps_or_signals,
     j.queued_at, j.started_at, j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
@@ -14,7 +12,7 @@ select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, 
     j.progress::text as progress, j.crashes, j.backoff, j.traceparent, j.priority, j.group_name, j.group_skips, j.replaced_by,
     j.run, j.details_removed,
     (extract(epoch from j.debounce) * 1000)::int8 as debounce_ms, (extract(epoch from j.debounce_max) * 1000)::int8 as debounce_max_ms,
-    gaia.wait_of(j.subsystem, j.key, j.not_before) as wait
+    gaia.wait_of(j.subsystem, j.key, j.waits_for) as wait
 from (select $1::text as name union all select name from gaia.job_subsystem where $1::text is null) s
 cross join lateral (select * from gaia.job where subsystem = s.name and key = $2 offset 0) j
 left join gaia.worker w on w.id = j.worker
@@ -62,7 +60,7 @@ from (
     limit $3::int8
 ) s
 left join lateral (
-    select type, coalesce(gaia.wait_of(subsystem, key, not_before), state) as state
+    select type, coalesce(gaia.wait_of(subsystem, key, waits_for), state) as state
     from gaia.job where subsystem = s.child_subsystem and key = s.child_key offset 0
 ) c on true
 order by s.number;
@@ -78,10 +76,10 @@ limit $3::int8;
 -- name: explain
 -- What can explain the state of a job: its worker, schedule, locks, pauses and requests to cancel it.
 -- $1 subsystem, $2 key, $3 class of liveness locks
-select j.state, j.attempt, j.attempts_max, gaia.known_time(j.not_before, j.steps) as not_before, j.not_before <= now() as may_run,
-    (extract(epoch from gaia.known_time(j.not_before, j.steps) - now()) * 1000)::int8 as wait_ms,
+select j.state, j.attempt, j.attempts_max, nullif(j.not_before, 'infinity') as not_before,
+    (extract(epoch from nullif(j.not_before, 'infinity') - now()) * 1000)::int8 as wait_ms,
     gaia.step_wait_of(j.subsystem, j.key) as step_wait,
-    j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.retried_at,
+    j.waits_for = 'jobs' as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.retried_at,
     j.deadline_at, j.deadline_at <= coalesce(j.finished_at, now()) as is_late,
     j.replaced_by, j.is_undoing is true as is_undoing, gaia.blocks_group(j) is true as blocks_group,
     j.crashes, j.type, j.repeatable, case when j.message_seen_at <= now() then j.message_seen_at end as message_seen_at,
@@ -90,7 +88,7 @@ select j.state, j.attempt, j.attempts_max, gaia.known_time(j.not_before, j.steps
     coalesce(w.epoch = j.epoch and w.state <> 'gone' and j.subsystem || '/' || j.key = any (w.not_stopping), false) as is_not_stopping,
     coalesce(w.epoch = j.epoch and w.state <> 'gone', false) as is_owned,
     w.has_lock is false or exists (select from gaia.advisory_lock k where k.class = $3::bigint and k.key = w.id % 4294967296) as is_connected,
-    g.reason as scheduled_reason, g.due_at as scheduled_at, g.due_at <= now() as is_due,
+    g.reason as scheduled_reason, g.due_at <= now() as is_due,
     c.reason as cancel_reason, c.requested_at as cancel_requested_at,
     p.scope as pause, p.reason as pause_reason, p.since as paused_at,
     lw.name as lock_awaited, lh.holder as lock_holder, hw.name as lock_worker,

@@ -115,7 +115,7 @@ declare
         else last_time + interval '1 microsecond' end;
     at_hash bigint := case when is_ascending then ~(1::bigint << 63) else 1::bigint << 63 end;
     end_time constant timestamptz := case when is_ascending then last_time else from_time end;
-    fields constant text := 'subsystem, key, type, state, attempt, subject, run, not_before';
+    fields constant text := 'subsystem, key, type, state, attempt, subject, run, waits_for';
     in_order constant text := format(
         'select created_at, %s as hash, %s from gaia.job where %s and %%s %s limit $4', hash, fields, ahead, ordering);
 
@@ -148,7 +148,7 @@ begin
         ('type', '%L in (type, subsystem)'), ('run', 'run = %L'),
         ('subject', case when (filter -> 'isExact')::boolean then 'subject = %L' else 'starts_with(subject, %L)' end),
         ('state', case when filter ->> 'state' in ('waiting', 'blocked', 'sleeping', 'awaiting-signal', 'awaiting-call')
-            then 'not_before is not null and gaia.wait_of(subsystem, key, not_before) = %L'
+            then 'waits_for is not null and gaia.wait_of(subsystem, key, waits_for) = %L'
             -- Only for a bulk cancel.
             when filter ->> 'state' = 'open' then 'state not in (''succeeded'', ''discarded'', ''cancelled'')'
             else 'state = %L' end)
@@ -221,7 +221,7 @@ begin
             select (select count(*) from seen) as size, (select count(*) from seen where matches) as matches, l.created_at, l.hash,
                 (select jsonb_agg(m %s) from (
                     select created_at, gaia.microseconds(created_at) as micros, hash, subsystem, key, type, attempt,
-                        coalesce(case when not_before is not null then gaia.wait_of(subsystem, key, not_before) end, state) as state,
+                        coalesce(gaia.wait_of(subsystem, key, waits_for), state) as state,
                         case when %4$s then subject end as subject
                     from (select * from seen where matches %3$s limit $5) f) m) as page
             from (select) one left join (select created_at, hash from seen order by created_at %5$s, hash %5$s limit 1) l on true',

@@ -27,12 +27,17 @@ package struct ClaimRequest: Sendable {
     package let publishedAt: Int64?
     /// The delay in its message. Only ``FleetStore/store(_:by:)`` applies it, and the job's expiry.
     package let delay: Duration?
+    /// Whether the job has come from the ledger. It only saves a statement: the answer is the same if it is wrong.
+    package let isStored: Bool
+
+    /// Whether `SQL.claimNew` is likely to claim it.
+    fileprivate var isPlain: Bool { !isStored && job.run == nil && job.deadline == nil }
 
     package init(
         job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true, publishedAt: Int64? = nil,
-        delay: Duration? = nil
+        delay: Duration? = nil, isStored: Bool = false
     ) {
-        (self.publishedAt, self.delay) = (publishedAt, delay)
+        (self.publishedAt, self.delay, self.isStored) = (publishedAt, delay, isStored)
         self.job = job
         self.payload = payload
         self.attemptsMax = attemptsMax
@@ -121,12 +126,14 @@ extension FleetStore {
     /// Like ``claim(_:by:)``, but compares only the text of payloads: the same content in another notation is a conflict.
     func claimByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
         if requests.isEmpty { return [] }
-        var answers = try await claim(requests, by: owner, replacing: [])
+        var answers =
+            requests.allSatisfy(\.isPlain) ? try await claimNew(requests, by: owner) : requests.map { _ in nil }
         func answerRest(_ ask: ([ClaimRequest]) async throws -> [ClaimAnswer?]) async throws {
             let open = answers.indices.filter { answers[$0] == nil }
             if open.isEmpty { return }
             for (position, answer) in zip(open, try await ask(open.map { requests[$0] })) { answers[position] = answer }
         }
+        try await answerRest { try await claim($0, by: owner, replacing: []) }
         // An earlier claim may have succeeded without an answer.
         try await answerRest { open in
             let unanswered = try await claims(of: open.map(\.job.identity), by: owner)
@@ -134,6 +141,24 @@ extension FleetStore {
         }
         try await answerRest { try await classifyByPayloadText($0, by: owner) }
         return answers.map { $0 ?? .again }
+    }
+
+    /// Runs `SQL.claimNew` once. A job that was not claimed gets nil.
+    private func claimNew(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer?] {
+        let rows = try await lockingJobs(SQL.claimNew, owner.values + Self.plainColumns(requests))
+        return try Self.answers(to: requests, in: rows) { row, request in
+            if let end = try row.get(3, as: PostgresTimestamp?.self) {
+                let job = request.job
+                return .ended(
+                    JobResult(
+                        identity: job.identity, type: job.type.name, state: .cancelled, attempt: 0,
+                        finishedAt: end.iso8601, output: nil, error: try row.get(4)))
+            }
+            return .claimed(
+                Ownership(
+                    token: try row.get(2), attempt: 1, attemptsMax: request.attemptsMax, remaining: nil,
+                    wait: try row.get(5, as: Int64?.self).map { .microseconds($0) }))
+        }
     }
 
     /// Runs `SQL.claim` once. A job that was not claimed gets nil.
@@ -144,19 +169,26 @@ extension FleetStore {
     {
         let replaced = PostgresValue.textArray(unanswered.map { "\($0.token)/\($0.identity)" })
         let rows = try await lockingJobs(SQL.claim, owner.values + Self.columns(requests) + [replaced])
-        var answers = [ClaimAnswer?](repeating: nil, count: requests.count)
-        let positions = Self.positions(of: requests)
-        for row in rows {
-            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
-            guard let position = positions[identity] else { continue }
-            answers[position] = Self.reading { try Self.claimed(row, requests[position].job) }
-        }
-        return answers
+        return try Self.answers(to: requests, in: rows) { try Self.claimed($0, $1.job) }
     }
 
-    /// A row that cannot be read affects only its own job.
-    private static func reading(_ answer: () throws -> ClaimAnswer) -> ClaimAnswer {
-        do { return try answer() } catch { return .unreadable("\(error)") }
+    /// Reads rows that begin with a subsystem and a key. A row that cannot be read affects only its own job.
+    ///
+    /// - Returns: an answer for each request, or nil if it has no row.
+    private static func answers(
+        to requests: [ClaimRequest], in rows: PostgresRows, read: (PostgresRow, ClaimRequest) throws -> ClaimAnswer
+    ) throws -> [ClaimAnswer?] {
+        var answers = [ClaimAnswer?](repeating: nil, count: requests.count)
+        let positions = positions(of: requests)
+        for row in rows {
+            guard let position = positions[try JobIdentity(subsystem: row.get(0), key: row.get(1))] else { continue }
+            do {
+                answers[position] = try read(row, requests[position])
+            } catch {
+                answers[position] = .unreadable("\(error)")
+            }
+        }
+        return answers
     }
 
     private static func claimed(_ row: PostgresRow, _ job: Job) throws -> ClaimAnswer {
@@ -195,23 +227,15 @@ extension FleetStore {
                 .textArray(requests.map { $0.job.replyTo }), .textArray(requests.map { $0.job.correlationID }),
                 .int64(Self.recheckAfter.milliseconds),
             ])
-        let positions = Self.positions(of: requests)
-        var answers = [ClaimAnswer](repeating: .again, count: requests.count)
-        for row in rows {
-            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
-            guard let position = positions[identity] else { continue }
-            answers[position] = Self.reading {
-                switch try row.get(2, as: String.self) {
-                case "conflict": return .conflict(type: try row.get(3))
-                case "finished": return .finished(try Self.result(row, identity))
-                case "running", "waiting": return .parked
-                case "fenced": return .fenced
-                default: break
-                }
-                return .again
+        return try Self.answers(to: requests, in: rows) { row, request in
+            switch try row.get(2, as: String.self) {
+            case "conflict": .conflict(type: try row.get(3))
+            case "finished": .finished(try Self.result(row, request.job.identity))
+            case "running", "waiting": .parked
+            case "fenced": .fenced
+            default: .again
             }
-        }
-        return answers
+        }.map { $0 ?? .again }
     }
 
     private static func result(_ row: PostgresRow, _ identity: JobIdentity) throws -> JobResult {
@@ -244,17 +268,23 @@ extension FleetStore {
         return positions
     }
 
-    /// One array per column, as `SQL.claim` and `SQL.hold` expect them.
-    package static func columns(_ requests: [ClaimRequest]) -> [PostgresValue] {
+    /// One array per column, as `SQL.claimNew` expects them.
+    private static func plainColumns(_ requests: [ClaimRequest]) -> [PostgresValue] {
         [
             .textArray(requests.map { $0.job.type.subsystem }), .textArray(requests.map { $0.job.key }),
             .textArray(requests.map { $0.job.type.name }), .textArray(requests.map { $0.payload }),
             .textArray(requests.map { $0.job.replyTo }), .textArray(requests.map { $0.job.correlationID }),
             .textArray(requests.map { $0.job.subject }), .textArray(requests.map { $0.job.traceparent }),
             .textArray(requests.map { $0.job.producer }), .int32Array(requests.map { Int32($0.attemptsMax) }),
-            .int64Array(requests.map { $0.job.deadline?.milliseconds }), .boolArray(requests.map { $0.isRepeatable }),
-            .textArray(requests.map { $0.job.backoff?.description }), .textArray(requests.map { $0.job.run }),
+            .boolArray(requests.map { $0.isRepeatable }), .textArray(requests.map { $0.job.backoff?.description }),
             .timestampArray(requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) }),
+        ]
+    }
+
+    /// The same with deadlines and runs, as `SQL.claim`, `SQL.hold` and `SQL.storeJobs` expect them.
+    package static func columns(_ requests: [ClaimRequest]) -> [PostgresValue] {
+        plainColumns(requests) + [
+            .int64Array(requests.map { $0.job.deadline?.milliseconds }), .textArray(requests.map { $0.job.run }),
         ]
     }
 }

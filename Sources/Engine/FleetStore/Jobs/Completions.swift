@@ -93,7 +93,8 @@ extension FleetStore {
 
         let results = try await lockingJobs(
             [
-                (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
+                Self.succeeding(completions, subsystems, keys)
+                    ?? (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
                 (SQL.waiters, [subsystems, keys]),
             ] + statements + Self.suspending(completions) + Self.awaitingLimits(completions))
         var waiters: [JobIdentity: [Waiter]] = [:]
@@ -185,8 +186,23 @@ extension FleetStore {
             ])
     }
 
-    /// A hundred years. `gaia.suspend` then makes the job due when its first wait is over.
-    private static let suspensionMilliseconds: Int64 = 36_525 * 86_400_000
+    /// The short statement for a batch of successes. Nil if any attempt has ended in another way.
+    private static func succeeding(_ completions: [Completion], _ subsystems: PostgresValue, _ keys: PostgresValue)
+        -> (PostgresStatement, [PostgresValue])?
+    {
+        var outputs: [String?] = []
+        for completion in completions {
+            guard case .succeed(let output) = completion.settlement, completion.ifStepsFinished == nil else {
+                return nil
+            }
+            outputs.append(output)
+        }
+        let values: [PostgresValue] = [
+            subsystems, keys, .int64Array(completions.map { $0.token }), .textArray(outputs),
+            .int64Array(completions.map { $0.owner.worker }), .int32Array(completions.map { $0.owner.epoch }),
+        ]
+        return (SQL.succeed, values)
+    }
 
     /// The statement that makes jobs wait in their steps, if any of them does. It must follow the completion, in its transaction.
     private static func suspending(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
@@ -225,9 +241,8 @@ extension FleetStore {
             case .retry(let error, let pause, let spendsAttempt):
                 (failure, delay, spent) = (error, pause.milliseconds, spendsAttempt)
             case .snooze(let pause): (delay, spent) = (pause.milliseconds, false)
-            case .suspend: (delay, spent) = (Self.suspensionMilliseconds, false)
             case .discard(let error), .markIndeterminate(let error), .cancel(let error): failure = error
-            case .handBack, .awaitLimit: spent = false
+            case .suspend, .handBack, .awaitLimit: spent = false
             }
             outputs.append(output)
             errors.append(failure?.document(attempt: completion.attempt, worker: completion.workerName ?? worker))

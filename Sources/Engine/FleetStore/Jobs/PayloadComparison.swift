@@ -18,7 +18,7 @@ struct ExistingJob: Sendable {
 /// But encoders write strings and numbers differently, and PostgreSQL's `jsonb` writes `1e2` as `100`. So if the hashes differ,
 /// the contents are compared. If they are the same, the job is claimed again with the stored text.
 extension FleetStore {
-    /// Claims a batch in one round trip. If some jobs were not claimed, a second one finds out why.
+    /// Claims a batch in one round trip. Further ones deal with the jobs that this has not claimed.
     ///
     /// - Parameter requests: each job once.
     /// - Returns: an answer for each, in the same order.
@@ -107,6 +107,6 @@ extension ClaimRequest {
     fileprivate func withPayload(_ payload: String) -> ClaimRequest {
         ClaimRequest(
             job: job, payload: payload, attemptsMax: attemptsMax, isRepeatable: isRepeatable, publishedAt: publishedAt,
-            delay: delay)
+            delay: delay, isStored: true)
     }
 }

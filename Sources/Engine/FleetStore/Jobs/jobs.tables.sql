@@ -57,13 +57,17 @@ create table gaia.job (
     is_cleanup boolean not null default false,
 
     created_at timestamptz not null default now(),
+    -- What a waiting job waits for, unless that is only a time: see states.functions.sql.
+    waits_for text,
+    -- When a waiting job is due. 'infinity' if only `waits_for` can end its wait.
     not_before timestamptz,
     -- When a delayed job was first due.
     due_at timestamptz,
     -- When the job is discarded unless it runs: its expiry until the first claim, and then its deadline. The leader clears it when that
     -- time has passed.
     expires_at timestamptz,
-    -- How long the job can take in all, and when that time ends: see gaia.start_deadline.
+    -- How long the job can take in all, and when that time ends. It starts with the first claim, so a delay, a pause or an upstream
+    -- job does not use it up. To start it again, clear deadline_at.
     deadline interval,
     deadline_at timestamptz,
     -- When it began to wait for its first attempt, and when that was claimed. A retry starts both again. For a job that came as a
@@ -96,7 +100,7 @@ create table gaia.job (
     waited_token bigint,
     -- It was cancelled while it waited in a step, and runs once more to undo its steps.
     is_undoing boolean not null default false,
-    -- The database may have lost steps of an attempt: see gaia.doubt_steps.
+    -- The database may have lost steps of an attempt: see gaia.job_changed.
     steps_doubted boolean not null default false,
     -- Whether a step of another job has called it, and whether such a call has created it. Then it belongs to its callers.
     is_called boolean not null default false,
@@ -133,7 +137,9 @@ create table gaia.job (
         when 'scheduled' then not_before is not null
         -- Finished. A job from SQL can end before its payload is normalised, and then has no hash.
         else finished_at is not null end
-        and (not details_removed or state in ('succeeded', 'cancelled'))),
+        and (not details_removed or state in ('succeeded', 'cancelled'))
+        and case when waits_for is null then not_before < 'infinity'
+            else waits_for in ('jobs', 'step', 'resume') and state in ('scheduled', 'retrying') end),
     -- These are sent as AMQP short strings.
     constraint job_texts check (
         coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
@@ -163,6 +169,7 @@ create index job_people on gaia.job using gin (people) where people is not null;
 create table gaia.scheduled_job (
     subsystem text not null,
     key text not null,
+    -- 'infinity' if the job waits for something other than a time.
     due_at timestamptz not null,
     -- 'scheduled': a delayed job, or one from SQL. 'retry': the next attempt. 'recheck': stands in for a delivery that was parked
     -- because the job was running. 'answer': the job has ended, and the leader publishes its result. 'held': the type is
@@ -171,14 +178,16 @@ create table gaia.scheduled_job (
     -- Only for 'recheck': the epoch that runs the job. When that epoch ends, the row is due at once.
     worker bigint,
     epoch integer,
+    -- Only for 'held': the job's type. With it, the leader finds the jobs of a resumed type without reading those that stay paused.
+    type text,
     primary key (subsystem, key),
     constraint scheduled_job_owner check ((worker is null) = (epoch is null)),
-    constraint scheduled_job_time check (isfinite(due_at))
+    constraint scheduled_job_time check (due_at > '-infinity')
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index scheduled_job_due on gaia.scheduled_job (due_at);
 create index scheduled_job_worker on gaia.scheduled_job (worker) where worker is not null;
 create index scheduled_job_answer on gaia.scheduled_job (due_at) where reason = 'answer';
-create index scheduled_job_held on gaia.scheduled_job (subsystem) where reason = 'held';
+create index scheduled_job_held on gaia.scheduled_job (type) where reason = 'held';
 
 -- Further queues that get the result of a job: those of repeats that arrived while it ran.
 create table gaia.waiter (

@@ -4,25 +4,24 @@
 -- Writes the normalised payloads of jobs from SQL. A job that cannot run as given is discarded and returned without a payload. A
 -- job that has ended meanwhile, for example because it was cancelled, keeps its state. Locked jobs are left to the next round.
 -- $1 subsystems, $2 keys, $3 normalised payloads, $4 error codes and $5 messages, or null; $6 term
-update gaia.job j
-set payload = coalesce(s.payload, j.payload),
-    payload_hash = sha256(convert_to(coalesce(s.payload, j.payload), 'UTF8')),
-    backoff = case when s.code is null then j.backoff end,
-    state = case when s.code is null or j.finished_at is not null then j.state else 'discarded' end,
-    not_before = case when s.code is null then j.not_before end,
-    finished_at = case when s.code is null then j.finished_at else coalesce(j.finished_at, now()) end,
-    errors = case when s.code is null or j.finished_at is not null then j.errors
-        else gaia.with_error(j.errors, jsonb_build_object('kind', 'permanent', 'code', s.code, 'message', s.flaw,
-            'attempt', 0, 'worker', '', 'at', gaia.time_text(now()))) end
-from (
-    select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[])
-        as u (subsystem, key, payload, code, flaw)
-    cross join lateral (select from gaia.job where subsystem = u.subsystem and key = u.key for no key update skip locked) locked
-) s
-where j.subsystem = s.subsystem and j.key = s.key
-  and (j.payload_hash is null or s.code is not null and j.state in ('scheduled', 'queued', 'retrying'))
-  and exists (select from gaia.leader where term = $6)
-returning j.subsystem, j.key, case when j.state <> 'discarded' then j.payload end as payload;
+with normalised as (
+    update gaia.job
+    set payload = coalesce(given.payload, job.payload),
+        payload_hash = sha256(convert_to(coalesce(given.payload, job.payload), 'UTF8')),
+        backoff = case when code is null then backoff end
+    from (
+        select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[]) as given (subsystem, key, payload, code, flaw)
+        cross join lateral (select from gaia.job where subsystem = given.subsystem and key = given.key for no key update skip locked) locked
+    ) given
+    where job.subsystem = given.subsystem and job.key = given.key
+      and (payload_hash is null or code is not null and state in ('scheduled', 'queued', 'retrying'))
+      and exists (select from gaia.leader where term = $6)
+    returning job.subsystem, job.key, job.payload, state, code, flaw, code is not null and finished_at is null as is_refused
+)
+select subsystem, key, case when state <> 'discarded' and not is_refused then payload end as payload,
+    -- Its scheduled row stays due. So its message is still published, and the worker that gets it publishes the result.
+    case when is_refused then gaia.end_job(subsystem, key, 'discarded', gaia.new_error('permanent', code, flaw), publishes => false)::text end
+from normalised;
 
 -- name: postpone
 -- A queue of this subsystem is full. Makes its due jobs due later, so that they do not hold up the jobs of other subsystems.
@@ -98,7 +97,7 @@ order by a.due_at;
 -- and nothing announces the end of a lock. So it waits for as long as that job has been due, which doubles the pause each time.
 -- $1 whether the leader has just skipped the jobs that are due
 select (extract(epoch from least(
-    (select min(due_at) - now() from gaia.scheduled_job where reason <> 'answer' and due_at > now()),
+    (select min(due_at) - now() from gaia.scheduled_job where reason <> 'answer' and due_at > now() and due_at < 'infinity'),
     (select case when $1 then now() - max(due_at) when max(due_at) is not null then interval '0' end
      from gaia.scheduled_job where reason <> 'answer' and due_at <= now())
 )) * 1000)::int8 as wait_ms;
@@ -120,12 +119,8 @@ with published as materialized (
             or j.not_before <= p.due_at and j.finished_at is null and j.payload_hash is not null)
         for no key update skip locked
     ) j
-), queued as (
-    update gaia.job j
-    set state = case j.state when 'running' then 'running' else 'queued' end, not_before = null, message_seen_at = now(),
-        due_at = coalesce(j.due_at, case when j.claimed_at is null then j.not_before end)
-    from locked p
-    where j.subsystem = p.subsystem and j.key = p.key
+), queued as materialized (
+    select gaia.queue_jobs(array_agg(subsystem), array_agg(key), has_message => true) from locked
 ), obsolete as materialized (
     select p.* from published p
     cross join lateral (
@@ -136,7 +131,7 @@ with published as materialized (
     delete from gaia.scheduled_job a using obsolete p where a.subsystem = p.subsystem and a.key = p.key
     returning 1
 )
-select count(*) as done from done;
+select (select count(*) from done) as done from queued;
 
 -- name: expireJobs
 -- No row: the term has ended.

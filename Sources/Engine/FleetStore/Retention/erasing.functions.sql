@@ -144,16 +144,6 @@ language sql immutable as $$
     select case step_state when 'failed' then (output::jsonb || '{"message": "(erased)"}')::text else 'null' end
 $$;
 
--- Whoever stores the output of a step also updates its job. So this covers later attempts and operators too.
-create or replace function gaia.screen_steps() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
-begin
-    perform gaia.erase_steps(new);
-    return null;
-end $$;
-create or replace trigger job_erased after insert or update on gaia.job
-for each row when (new.erased) execute function gaia.screen_steps();
-
 -- A schedule loses the entries of erased people, and is refused if it is for nobody else.
 create or replace function gaia.screen_schedule() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
@@ -214,14 +204,8 @@ begin
             new.run := null;
         end if;
         if rest is null and new.state <> 'succeeded' then
-            new.state := 'cancelled';
             new.attempt := case when tg_op = 'UPDATE' then new.attempt else 0 end;
-            new.token := new.token + 1;
-            new.not_before := null;
-            new.finished_at := coalesce(new.finished_at, now());
-            new.errors := jsonb_build_array(jsonb_build_object(
-                'kind', 'cancelled', 'code', 'erased', 'message', 'the person that it was for is erased', 'attempt', new.attempt,
-                'worker', '', 'at', gaia.time_text(now())));
+            new := gaia.cancel_erased(new);
         end if;
     end if;
     new.people := null;
@@ -336,6 +320,6 @@ begin
 end $$;
 
 revoke execute on function
-    gaia.erased_among, gaia.without_erased, gaia.is_erased, gaia.screen_attempt, gaia.erase_steps, gaia.screen_steps,
-    gaia.screen_schedule, gaia.screen_job, gaia.watch_people, gaia.declare_people, gaia.erase_jobs, gaia.erase_from_backlog
+    gaia.erased_among, gaia.without_erased, gaia.is_erased, gaia.screen_attempt, gaia.erase_steps, gaia.screen_schedule,
+    gaia.screen_job, gaia.watch_people, gaia.declare_people, gaia.erase_jobs, gaia.erase_from_backlog
 from public;

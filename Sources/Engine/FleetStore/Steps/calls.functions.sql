@@ -65,22 +65,17 @@ begin
 end $$;
 
 -- A job has ended. Its callers go on. Its children stop if it was cancelled or has passed its deadline.
-create or replace function gaia.wake_relatives() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+create or replace function gaia.wake_relatives(job gaia.job) returns void
+language plpgsql as $$
 begin
     perform gaia.wake_later(subsystem, key) from gaia.step
-    where new.is_called and child_key = new.key and child_subsystem = new.subsystem and (state || '' = 'waiting' or is_stopping);
-    if new.state = 'cancelled' or new.state = 'discarded' and new.errors -> -1 ->> 'code' = 'deadline' then
+    where job.is_called and child_key = job.key and child_subsystem = job.subsystem and (state || '' = 'waiting' or is_stopping);
+    if job.state = 'cancelled' or job.state = 'discarded' and job.errors -> -1 ->> 'code' = 'deadline' then
         update gaia.step set is_stopping = true
-        where key = new.key and subsystem = new.subsystem and kind = 'call' and state in ('waiting', 'again');
-        perform gaia.wake_later(new.subsystem, new.key) where found;
+        where key = job.key and subsystem = job.subsystem and kind = 'call' and state in ('waiting', 'again');
+        perform gaia.wake_later(job.subsystem, job.key) where found;
     end if;
-    return null;
 end $$;
--- Not "update of state": an erasure cancels a job in another trigger.
-create or replace trigger job_called after update on gaia.job
-for each row when ((new.is_called or new.steps > 0 and new.state <> 'succeeded') and new.state <> old.state and new.finished_at is not null)
-execute function gaia.wake_relatives();
 
 -- Enqueues the child of a call, unless it exists. Returns its name, or why it is refused. `child` is a job document. Its key is optional.
 -- With `is_again`, an operator has retried the caller, so a child that has failed runs again, with the payload of this call.
@@ -117,7 +112,7 @@ begin
     )
     select max(c.depth) as depth,
         bool_or((c.subsystem, c.key) = (start_child.child_subsystem, start_child.child_key)
-            or gaia.waits_for(array[start_child.child_subsystem], array[start_child.child_key], c.subsystem, c.key)) as is_cycle,
+            or gaia.depends_on(array[start_child.child_subsystem], array[start_child.child_key], c.subsystem, c.key)) as is_cycle,
         bool_or(c.subsystem = start_child.child_subsystem and child_group = (
             select group_name from gaia.job where subsystem = c.subsystem and key = c.key)) as shares_group
     into callers
@@ -161,7 +156,7 @@ begin
     elsif has_steps then
         -- The child may have made calls itself. Such calls are checked one at a time, or two of them could close a cycle together.
         perform pg_advisory_xact_lock(1195460935, 0);
-        if gaia.waits_for(array[child_subsystem], array[child_key], j.subsystem, j.key) then
+        if gaia.depends_on(array[child_subsystem], array[child_key], j.subsystem, j.key) then
             flaw := cycle_flaw;
             return;
         end if;

@@ -19,18 +19,6 @@ $$;
 create or replace function gaia.is_too_deep(value jsonb) returns boolean
 language sql immutable as $$ select value @? 'strict $.**{100} ? (@.type() == "array" || @.type() == "object")' $$;
 
--- An attempt from before a failover or a restore may have run at-most-once steps whose intents were lost. If its job runs again, an
--- operator decides about each such step that it reaches, until the answer is that one has not run.
-create or replace function gaia.doubt_steps() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
-begin
-    new.steps_doubted := old.steps_doubted or gaia.may_have_ended(old.token);
-    return new;
-end $$;
-create or replace trigger job_doubted before update of state on gaia.job
-for each row when (old.state = 'running' and (new.token <> old.token or new.state not in ('running', 'succeeded')))
-execute function gaia.doubt_steps();
-
 -- A step of a running job has ended, so its attempts and its age start again.
 create or replace function gaia.start_afresh(j gaia.job) returns void
 language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subsystem = j.subsystem and key = j.key $$;
@@ -50,7 +38,7 @@ language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subs
 -- `answer` is the state of the step, with its `result`. Otherwise nothing was written, and `answer` is
 -- - 'forgotten', after 'forget';
 -- - 'repeated': this attempt has recorded another output, which is in `result`;
--- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.doubt_steps;
+-- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.job_changed;
 -- - 'busy': with `is_shared`, another transaction has locked the job. Calls cannot share a transaction, because they lock their child;
 -- - 'invalid': `result` says why.
 create or replace function gaia.write_step(
@@ -172,12 +160,8 @@ begin
             attempt = case verb when 'record' then 1 else attempt end, aged_from = case verb when 'record' then now() else aged_from end
         where subsystem = the_subsystem and key = the_key;
         if verb = 'start' and j.steps_doubted then
-            update gaia.job
-            set state = 'indeterminate', token = token + 1, finished_at = now(), errors = gaia.with_error(
-                errors, gaia.error_of(subsystem, key, 'step', attempt, null) || jsonb_build_object('message', format(
-                    'the step ''%s'' may have run before a failover or a restore, and must not be repeated', the_name)))
-            where subsystem = the_subsystem and key = the_key;
-            perform gaia.publish_now(the_subsystem, the_key);
+            perform gaia.end_job(the_subsystem, the_key, 'indeterminate', gaia.new_error('unsafe', 'step.indeterminate', format(
+                'the step ''%s'' may have run before a failover or a restore, and must not be repeated', the_name)));
             answer := 'stale';
         end if;
     elsif verb = 'record' then
@@ -250,15 +234,4 @@ begin
     where subsystem = the_subsystem and key = the_key;
 end $$;
 
-create or replace function gaia.delete_steps() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
-begin
-    delete from gaia.step where key = old.key and subsystem = old.subsystem;
-    return null;
-end $$;
-create or replace trigger job_steps after delete on gaia.job
-for each row when (old.steps > 0) execute function gaia.delete_steps();
-
-revoke execute on function
-    gaia.doubt_steps, gaia.start_afresh, gaia.write_step, gaia.record_step, gaia.count_steps, gaia.delete_steps
-from public;
+revoke execute on function gaia.start_afresh, gaia.write_step, gaia.record_step, gaia.count_steps from public;

@@ -1,8 +1,8 @@
 -- The waits that end an attempt: sleeps, signals and calls.
 --
--- A job that waits is an ordinary 'scheduled' job. It is due when its first wait runs out, or else in a hundred years. Whatever can end
--- a wait earlier adds a row to gaia.wake in its own transaction, and the leader then makes the job due. So the sender of a signal and
--- the end of a child lock no other job, and no wake-up is lost.
+-- Such a job is 'scheduled' with waits_for = 'step'. It is due when the first time limit of its waits runs out. Whatever can end a wait
+-- earlier adds a row to gaia.wake in its own transaction, and the leader then makes the job due. So the sender of a signal and the end
+-- of a child lock no other job, and no wake-up is lost.
 
 -- The steps that a job waits in, the one that runs out first at the top. None if the job is due or held.
 create or replace function gaia.awaited_steps(the_subsystem text, the_key text) returns setof gaia.step
@@ -10,10 +10,9 @@ language plpgsql stable as $$
 declare
     the_token constant bigint := (
         select token from gaia.job
-        where subsystem = the_subsystem and key = the_key and steps > 0 and state = 'scheduled' and not_before > now());
+        where subsystem = the_subsystem and key = the_key and waits_for = 'step' and not_before > now());
 begin
-    if the_token is not null and not exists (
-        select from gaia.scheduled_job where subsystem = the_subsystem and key = the_key and reason || '' = 'held') then
+    if the_token is not null then
         return query select * from gaia.step
         where key = the_key and subsystem = the_subsystem and awaited_by = the_token and state = 'waiting'
         order by until, number;
@@ -171,14 +170,12 @@ begin
         end if;
     end if;
     perform gaia.end_waits(j);
-    if j.state <> 'scheduled' then
+    if j.waits_for is distinct from 'step' then
         return;
     end if;
     select min(case state when 'waiting' then until else now() end) into due
     from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = j.token and not is_told;
-    -- A held job runs as soon as it is resumed. Its last attempt may have been interrupted beside a wait.
-    if due < j.not_before and not exists (
-        select from gaia.scheduled_job where subsystem = the_subsystem and key = the_key and reason || '' = 'held') then
+    if due < j.not_before then
         perform gaia.make_due(the_subsystem, the_key, due);
         -- It had waited for a child that needed an operator.
         perform gaia.wake_dependents(the_subsystem, the_key) where exists (
@@ -187,19 +184,7 @@ begin
     end if;
 end $$;
 
-create or replace function gaia.make_due(the_subsystem text, the_key text, due timestamptz) returns void
-language plpgsql as $$
-begin
-    update gaia.job set not_before = due, due_at = due where subsystem = the_subsystem and key = the_key;
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, due, 'retry')
-    on conflict (subsystem, key) do update set due_at = due, reason = 'retry', worker = null, epoch = null;
-    -- The leader finds later times by itself.
-    if due > now() and due < now() + interval '1 minute' then
-        perform pg_notify('gaia_scheduled_job', '');
-    end if;
-end $$;
-
--- Follows `SQL.complete` in its transaction, for an attempt that has ended to wait. That has scheduled the job a hundred years ahead.
+-- Follows `SQL.complete` in its transaction, for an attempt that has ended to wait. That has left the job without a due time.
 create or replace function gaia.suspend(the_subsystem text, the_key text, the_token bigint) returns void
 language plpgsql as $$
 declare
@@ -284,5 +269,5 @@ begin
 end $$;
 
 revoke execute on function
-    gaia.wake_later, gaia.end_waits, gaia.begin_undo, gaia.wake_job, gaia.make_due, gaia.suspend, gaia.can_wake, gaia.follow_wakes
+    gaia.wake_later, gaia.end_waits, gaia.begin_undo, gaia.wake_job, gaia.suspend, gaia.can_wake, gaia.follow_wakes
 from public;

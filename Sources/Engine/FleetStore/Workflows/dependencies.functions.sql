@@ -1,23 +1,15 @@
 -- Workflows: jobs that wait for other jobs. See docs/how-to/workflows.md.
 --
--- A waiting job is a 'scheduled' job whose not_before is gaia.never(), so no worker can claim it. The leader compares its
--- dependencies with the ledger, and releases it when all are met: then it is an ordinary scheduled job. See releasing.functions.sql.
+-- Such a job is 'scheduled' with waits_for = 'jobs', so no worker can claim it. The leader compares its dependencies with the ledger,
+-- and makes it due when all are met. See releasing.functions.sql.
 --
 -- Whoever changes the dependencies of a job locks that job's row first. So a job cannot get a dependency while it is released.
-
--- The not_before of a job that waits for other jobs. It is finite because a parked repeat copies it to gaia.scheduled_job.
-create or replace function gaia.never() returns timestamptz
-language sql immutable as $$ select timestamptz '9000-01-01 00:00Z' $$;
-
--- A not_before if it is the end of a delay. Null for that of a job that is held, or waits for other jobs.
-create or replace function gaia.delay_end(not_before timestamptz) returns timestamptz
-language sql stable as $$ select case when not_before < now() + interval '50 years' then not_before end $$;
 
 -- The dependencies that keep a job waiting now. The condition does not match dependency_open, or the planner could read all of it.
 create or replace view gaia.open_dependency as
 select d.* from gaia.dependency d
 where d.state not in ('met', 'closed')
-  and (select j.not_before = gaia.never() from gaia.job j where j.subsystem = d.subsystem and j.key = d.key);
+  and (select j.waits_for = 'jobs' from gaia.job j where j.subsystem = d.subsystem and j.key = d.key);
 
 -- The entries of a valid list such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, the stricter entry
 -- counts. `is_mixed`: only some of them have on_failure.
@@ -37,7 +29,7 @@ $$;
 -- Whether one of the first jobs is the last job, or comes after it, directly or through others. Cancelled jobs count, because a
 -- clean-up job waits through them. It searches from both ends, in turns and ever further. So it costs only as much as the smaller
 -- side, and a chain is cheap to build from either end.
-create or replace function gaia.waits_for(subsystems text[], keys text[], the_subsystem text, the_key text) returns boolean
+create or replace function gaia.depends_on(subsystems text[], keys text[], the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 declare
     budget bigint := 16;
@@ -102,7 +94,7 @@ begin
         raise exception '''after'' names a job of the subsystem ''%'', which does not exist', unknown
             using errcode = 'invalid_parameter_value', hint = 'write SUBSYSTEM/KEY, also if the key contains a slash';
     end if;
-    if gaia.waits_for(subsystems, keys, the_subsystem, the_key) then
+    if gaia.depends_on(subsystems, keys, the_subsystem, the_key) then
         return false;
     end if;
     insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure)
@@ -132,20 +124,6 @@ language sql stable as $$
                 where subsystem = the_subsystem and key = the_key and queued_at < created_at and gaia.may_have_lost(queued_at))
 $$;
 
--- Makes a locked job wait for its dependencies. Until its release, due_at keeps the end of its delay. A message that is under way will
--- be parked.
-create or replace function gaia.hold_back(the_subsystem text, the_key text) returns void
-language plpgsql as $$
-begin
-    update gaia.job
-    set state = 'scheduled', not_before = gaia.never(), message_seen_at = null, due_at = coalesce(gaia.delay_end(not_before), due_at)
-    where subsystem = the_subsystem and key = the_key and finished_at is null;
-    -- The job of an erased person has ended already.
-    if found then
-        delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
-    end if;
-end $$;
-
 -- Turns a job that this transaction has just scheduled into a waiting job.
 -- Returns false, and deletes the job, if it would close a cycle.
 create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
@@ -158,11 +136,11 @@ begin
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
         return false;
     end if;
-    update gaia.job
-    set not_before = gaia.never(), due_at = not_before, is_cleanup = is_cleanup or (select bool_and(always) from gaia.upstreams(after))
-    where subsystem = the_subsystem and key = the_key and finished_at is null;
+    perform gaia.hold_back(the_subsystem, the_key);
+    update gaia.job set is_cleanup = true
+    where subsystem = the_subsystem and key = the_key and finished_at is null and (select bool_and(always) from gaia.upstreams(after));
     -- The job of an erased person has ended already.
-    if not found then
+    if not gaia.is_unfinished(the_subsystem, the_key) then
         perform gaia.publish_now(the_subsystem, the_key);
     end if;
     return true;
@@ -256,7 +234,7 @@ declare
 begin
     if next_key is not null then
         -- Before the token is checked: however long this transaction takes from here, `next` is not released without its jobs.
-        select not_before = gaia.never() into is_next_waiting from gaia.job where subsystem = next_subsystem and key = next_key for share;
+        select waits_for = 'jobs' into is_next_waiting from gaia.job where subsystem = next_subsystem and key = next_key for share;
         if not found then
             return 'absent';
         end if;
@@ -271,7 +249,7 @@ begin
     end if;
     if next_key is not null and (
         is_next_waiting is not true
-        or not gaia.waits_for(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
+        or not gaia.depends_on(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
         -- An earlier attempt may have done all this.
         return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
     end if;
@@ -320,4 +298,4 @@ begin
     return 'enqueued';
 end $$;
 
-revoke execute on function gaia.add_dependencies, gaia.hold_back, gaia.make_wait, gaia.enqueue_after, gaia.fan_out from public;
+revoke execute on function gaia.add_dependencies, gaia.make_wait, gaia.enqueue_after, gaia.fan_out from public;

@@ -138,7 +138,7 @@ with related as (
         to_json((array_agg(r.key))[1:$4::int4])::text as examples
     from related r
     left join lateral (
-        select type, coalesce(gaia.wait_of(subsystem, key, not_before), state) as state
+        select type, coalesce(gaia.wait_of(subsystem, key, waits_for), state) as state
         from gaia.job where subsystem = r.subsystem and key = r.key offset 0
     ) j on true
     left join lateral (

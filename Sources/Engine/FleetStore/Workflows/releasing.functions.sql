@@ -26,25 +26,25 @@ begin
     select the_subsystem, the_key, * from unnest(subsystems[:1000], keys[:1000]);
 end $$;
 
-create or replace function gaia.wake_workflow() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
-declare
-    the_subsystem constant text := coalesce(new.subsystem, old.subsystem);
-    the_key constant text := coalesce(new.key, old.key);
+-- A job has ended, or runs again. Has the leader judge the dependencies on it, and its own.
+create or replace function gaia.wake_workflow(the_subsystem text, the_key text) returns void
+language plpgsql as $$
 begin
     perform gaia.wake_dependents(the_subsystem, the_key);
     perform gaia.wake_dependencies(the_subsystem, the_key, array_agg(upstream_subsystem), array_agg(upstream_key))
     from (
         select * from gaia.dependency where subsystem || '/' || key = the_subsystem || '/' || the_key and progress <> 'done' limit 1000) d
     having count(*) > 0;
+end $$;
+
+create or replace function gaia.dead_letter_changed() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform gaia.wake_workflow(coalesce(new.subsystem, old.subsystem), coalesce(new.key, old.key));
     return null;
 end $$;
--- A job has ended, or runs again. A completion keeps the token, and `SQL.complete` does this more cheaply itself.
-create or replace trigger job_workflow after update on gaia.job
-for each row when ((old.finished_at is null) <> (new.finished_at is null) and (old.state <> 'running' or new.token <> old.token))
-execute function gaia.wake_workflow();
-create or replace trigger dead_letter_workflow after insert or update or delete on gaia.dead_letter
-for each row execute function gaia.wake_workflow();
+create or replace trigger dead_letter_changed after insert or update or delete on gaia.dead_letter
+for each row execute function gaia.dead_letter_changed();
 
 create or replace function gaia.is_blocked(the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
@@ -65,10 +65,10 @@ declare
     one gaia.step;
     head gaia.job;
 begin
-    select state, not_before, finished_at, steps, group_name into j from gaia.job where subsystem = the_subsystem and key = the_key;
+    select state, waits_for, finished_at, steps, group_name into j from gaia.job where subsystem = the_subsystem and key = the_key;
     if not found or j.finished_at is not null or j.state = 'running' or depth > (gaia.step_limits()).call_depth then
         return j.state is not distinct from 'indeterminate';
-    elsif j.not_before = gaia.never() then
+    elsif j.waits_for = 'jobs' then
         return gaia.is_blocked(the_subsystem, the_key);
     end if;
     for one in select * from gaia.awaited_steps(the_subsystem, the_key) where j.steps > 0 loop
@@ -151,12 +151,12 @@ language sql stable as $$
     from (select) one
     left join lateral (
         -- A job that has not started can wait again.
-        select not_before = gaia.never() as is_waiting,
-            not_before = gaia.never() or not gaia.has_begun(j) and finished_at is null as can_wait
+        select waits_for = 'jobs' as is_waiting,
+            waits_for = 'jobs' or not gaia.has_begun(j) and finished_at is null as can_wait
         from gaia.job j where subsystem = d.subsystem and key = d.key offset 0
     ) j on true
     left join lateral (
-        select state, not_before = gaia.never() as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed,
+        select state, waits_for = 'jobs' as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed,
             waited_token >= d.plan_token as has_planned
         from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
     ) u on true
@@ -236,7 +236,6 @@ create or replace function gaia.end_wait(the_subsystem text, the_key text, rows_
 language plpgsql as $$
 declare
     the_job constant text := the_subsystem || '/' || the_key;
-    release_at timestamptz;
 begin
     if exists (select from gaia.dependency where subsystem || '/' || key = the_job and progress <> 'done' and always) then
         if not gaia.is_all_stopped(the_subsystem, the_key, rows_max) then
@@ -252,11 +251,7 @@ begin
             return gaia.cancel_at_once(the_subsystem, the_key, 'it runs only on failure, and nothing has failed', 'not-needed');
         end if;
     end if;
-    update gaia.job set not_before = greatest(now(), due_at), due_at = null where subsystem = the_subsystem and key = the_key
-    returning not_before into release_at;
-    -- A parked repeat may have added the row.
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, release_at, 'scheduled')
-    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = 'scheduled', worker = null, epoch = null;
+    perform gaia.make_due(subsystem, key, greatest(now(), due_at)) from gaia.job where subsystem = the_subsystem and key = the_key;
     return true;
 end $$;
 
@@ -275,12 +270,12 @@ declare
     blocker text;
     has_changed boolean := false;
 begin
-    select type, not_before, steps into job from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
+    select type, waits_for, steps into job from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
     is_absent := not found;
     if is_absent and exists (select from gaia.job where subsystem = the_subsystem and key = the_key) then
         return false;
     end if;
-    is_waiting := job.not_before is not distinct from gaia.never();
+    is_waiting := job.waits_for is not distinct from 'jobs';
     was_blocked := gaia.is_blocked(the_subsystem, the_key);
     old_progress := gaia.progress_of(the_subsystem, the_key);
 
@@ -330,8 +325,8 @@ begin
             blocker := case when was_blocked and exists (
                 select from gaia.dependency b
                 where b.subsystem = the_subsystem and b.key = the_key and b.state = 'blocked' and (
-                    select not_before from gaia.job where subsystem = b.upstream_subsystem and key = b.upstream_key
-                ) is distinct from gaia.never()) then '' else edge.upstream end;
+                    select waits_for from gaia.job where subsystem = b.upstream_subsystem and key = b.upstream_key
+                ) is distinct from 'jobs') then '' else edge.upstream end;
         end if;
         -- The week of an absent job starts again when its message is published again.
         update gaia.dependency
@@ -384,12 +379,12 @@ declare
     is_waiting boolean;
     is_cycle boolean;
 begin
-    select not_before = gaia.never() into is_waiting from gaia.job
+    select waits_for = 'jobs' into is_waiting from gaia.job
     where subsystem = the_subsystem and key = the_key for no key update skip locked;
     if not found then
         return;
     end if;
-    is_cycle := gaia.waits_for(array[its_subsystem], array[its_key], the_subsystem, the_key);
+    is_cycle := gaia.depends_on(array[its_subsystem], array[its_key], the_subsystem, the_key);
     if is_cycle and is_waiting then
         if not gaia.cancel_at_once(
             the_subsystem, the_key, format('it waited for %s/%s, which waits for it: a cycle', its_subsystem, its_key)) then
@@ -404,5 +399,5 @@ end $$;
 
 revoke execute on function
     gaia.wake_dependents, gaia.wake_dependencies, gaia.wake_workflow, gaia.is_all_stopped, gaia.end_wait, gaia.settle_dependencies,
-    gaia.break_cycle
+    gaia.break_cycle, gaia.dead_letter_changed
 from public;

@@ -22,10 +22,9 @@ language sql stable as $$
     select case
         when j.state = 'cancelled' and j.errors -> -1 ->> 'code' = 'not-needed' then 'skipped'
         when j.is_child and j.state in ('discarded', 'cancelled') and not gaia.is_wanted(j, false) then 'caught'
-        when j.not_before = gaia.never() then gaia.wait_of(j.subsystem, j.key, j.not_before)
+        when j.waits_for = 'jobs' then gaia.wait_of(j.subsystem, j.key, j.waits_for)
         when j.finished_at is null and (j.steps > 0 or j.group_name is not null) and gaia.needs_operator(j.subsystem, j.key) then 'blocked'
-        when j.state = 'scheduled' and j.steps > 0 then coalesce(gaia.wait_of(j.subsystem, j.key, j.not_before), j.state)
-        else j.state end
+        else coalesce(gaia.wait_of(j.subsystem, j.key, j.waits_for), j.state) end
 $$;
 
 -- Whether retention must still keep a job of this run. That is most likely the newest one.
@@ -48,18 +47,6 @@ begin
     perform gaia.cancel_at_once(j.subsystem, j.key, reason);
     return true;
 end $$;
-
--- The job is not cancelled here, because its transaction may yet make it a clean-up job.
-create or replace function gaia.notice_cancelled_run() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off as $$
-begin
-    if gaia.run_cancel_reason(new.run, false) is not null then
-        perform gaia.wake_later(new.subsystem, new.key);
-    end if;
-    return null;
-end $$;
-create or replace trigger job_run after insert on gaia.job
-for each row when (new.run is not null and new.finished_at is null) execute function gaia.notice_cancelled_run();
 
 -- Cancels the next stored jobs for a request that the caller has locked. It waits for no job's row. Only if `is_patient`, it waits for an
 -- open transaction that has asked to cancel one of these jobs before that job existed.
@@ -138,4 +125,4 @@ begin
     is_known := exists (select from gaia.job j where j.run = run);
 end $$;
 
-revoke execute on function gaia.cancel_with_run, gaia.notice_cancelled_run, gaia.sweep_run, gaia.cancel_run from public;
+revoke execute on function gaia.cancel_with_run, gaia.sweep_run, gaia.cancel_run from public;

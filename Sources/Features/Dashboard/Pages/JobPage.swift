@@ -150,7 +150,7 @@ extension DashboardPages {
         if job.state.isFinal { return skip }
         let waits =
             job.stepWait == nil
-            ? job.wait ?? .zero > .zero && job.scheduledReason != "held"
+            ? job.wait ?? .zero > .zero
             : record.summary.steps.contains { $0.isAwaited && $0.kind == .sleep }
         return "\(button("Cancel job", "cancel", id))\(if: waits, button("Run now", "run now", id, isPrimary: true))"
     }

@@ -251,19 +251,18 @@ begin
         update gaia.pull_worker set resent = resent || jsonb_build_object(the_request, more - 1) where worker = the_worker;
         return;
     end if;
-    with withdrawn as (
-        update gaia.job j
-        set state = 'queued', attempt = j.attempt - 1, worker = null, epoch = null, alone = false,
-            -- If this claim started the deadline, the next one starts it again.
-            deadline_at = nullif(j.deadline_at, j.claimed_at + j.deadline)
-        from (
-            select subsystem, key, token, taken_at from gaia.pull_claim
-            where worker = the_worker and epoch = the_epoch and request = the_request order by subsystem, key offset 0
-        ) c
-        where j.subsystem = c.subsystem and j.key = c.key and j.token = c.token and j.state = 'running'
-        returning c.*
+    with claimed as materialized (
+        select subsystem, key, token, taken_at from gaia.pull_claim where worker = the_worker and epoch = the_epoch and request = the_request
+    ), unclaimed as materialized (
+        select job.* from (select array_agg(subsystem), array_agg(key), array_agg(token) from claimed) given (subsystems, keys, tokens),
+            gaia.unclaim_jobs(given.subsystems, given.keys, given.tokens) job
     )
-    select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(taken_at) as taken_ats into freed from withdrawn;
+    select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(taken_at) as taken_ats into freed
+    from unclaimed join claimed using (subsystem, key);
+    -- The worker has never seen these jobs.
+    update gaia.job set worker = null, epoch = null, alone = false
+    from unnest(freed.subsystems, freed.keys) as unseen (subsystem, key)
+    where job.subsystem = unseen.subsystem and job.key = unseen.key;
     perform gaia.settle_pulled(freed.subsystems, freed.keys, freed.taken_ats, null, null);
 end $$;
 

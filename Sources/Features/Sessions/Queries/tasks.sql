@@ -66,7 +66,8 @@ with stuck as materialized (
       and not exists (select from gaia.backlog where key = s.key and subsystem = 'session' offset 0)
     union all
     select 'later', key from gaia.scheduled_job s
-    where subsystem = 'session' and due_at + '0' > now() + interval '1 hour' and due_at + '0' < gaia.never()
+    where subsystem = 'session' and due_at + '0' > now() + interval '1 hour'
+      and (select waits_for from gaia.job where subsystem = 'session' and key = s.key) is distinct from 'jobs'
       and not exists (select from gaia.backlog where key = s.key and subsystem = 'session' offset 0)
     union all
     select 'waiting', key

@@ -184,12 +184,8 @@ end $$;
 create or replace function gaia.refuse_task(the_key text, code text, message text) returns void
 language plpgsql as $$
 begin
-    update gaia.job
-    set state = 'discarded', token = token + 1, not_before = null, finished_at = now(),
-        errors = gaia.with_error(errors, jsonb_build_object(
-            'kind', 'permanent', 'code', code, 'message', message, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
-    where subsystem = 'session' and key = the_key and finished_at is null and state <> 'running';
-    perform gaia.publish_now('session', the_key);
+    perform gaia.end_job(subsystem, key, 'discarded', gaia.new_error('permanent', code, message))
+    from gaia.job where subsystem = 'session' and key = the_key and finished_at is null and state <> 'running';
 end $$;
 
 -- Follows a row of the backlog. It runs under the lock of the backlog, except for a row that is 'new'.

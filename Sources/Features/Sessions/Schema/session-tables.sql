@@ -23,7 +23,8 @@ create table gaia.preference (
     lesson text not null,
     starts time,
     ends time,
-    zone text
+    zone text,
+    id bigint generated always as identity primary key
 );
 create index preference_lesson on gaia.preference (lesson);
 create index preference_worker on gaia.preference (worker);
@@ -80,7 +81,8 @@ create index ready_task_bucket on gaia.ready_task (bucket, since, turn);
 -- The paths of the tasks that are 'taken' in the backlog.
 create table gaia.used_path (
     path text collate "C" not null,
-    key text not null
+    key text not null,
+    id bigint generated always as identity primary key
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index used_path_path on gaia.used_path (path);
 create index used_path_key on gaia.used_path (key);
@@ -92,6 +94,7 @@ create table gaia.task_cursor (
     since timestamptz not null,
     turn bigint not null,
     paths text[] not null,
-    created_at timestamptz not null default now()
+    created_at timestamptz not null default now(),
+    id bigint generated always as identity primary key
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index task_cursor_bucket on gaia.task_cursor (bucket, since, turn);

@@ -67,5 +67,5 @@ create table gaia.revoked_user (
 );
 
 -- One row, which changes with each change of tokens, secrets and revoked users. A counter could repeat a value after a restore.
-create table gaia.access_version (version text not null);
+create table gaia.access_version (version text not null, only_row boolean primary key default true check (only_row));
 insert into gaia.access_version values (gen_random_uuid());

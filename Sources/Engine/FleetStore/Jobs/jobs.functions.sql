@@ -1,32 +1,5 @@
 -- The rules that all statements about jobs share.
 
--- A cancelled job keeps the time of its end, even if an update clears it. A job that ends without success keeps its position in its group.
-create or replace function gaia.keep_end() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
-begin
-    new.finished_at := coalesce(new.finished_at, old.finished_at, now());
-    if new.group_name is not null then
-        new.group_position := coalesce((select position from gaia.backlog where key = new.key and subsystem = new.subsystem), new.group_position);
-    end if;
-    return new;
-end $$;
-create or replace trigger job_end before update on gaia.job
-for each row when (new.state in ('cancelled', 'discarded', 'indeterminate') and (new.finished_at is null or new.group_name is not null))
-execute function gaia.keep_end();
-
--- A deadline starts when a worker first claims the job. So a delay, a pause, a backlog or an upstream job does not use it up. To
--- start it again, as a retry does, clear deadline_at.
-create or replace function gaia.start_deadline() returns trigger
-language plpgsql as $$
-begin
-    new.deadline_at := now() + new.deadline;
-    new.expires_at := new.deadline_at;
-    return new;
-end $$;
-create or replace trigger job_deadline before insert or update on gaia.job
-for each row when (new.deadline is not null and new.deadline_at is null and new.state = 'running')
-execute function gaia.start_deadline();
-
 -- Adds an error to a job's errors. Of more than 50 it keeps the first 49 and the last: some jobs fail without end, such as one
 -- that is throttled every minute, and each update copies them all.
 create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb
@@ -43,6 +16,12 @@ language plpgsql stable strict as $$
 begin
     return (select reason from gaia.run_cancellation where hash = gaia.run_hash(the_run) and (includes_cleanup or not is_cleanup));
 end $$;
+
+-- An error that no attempt has reported. gaia.end_job and gaia.restart_jobs add the attempt.
+create or replace function gaia.new_error(kind text, code text, message text) returns jsonb
+language sql stable as $$
+    select jsonb_build_object('kind', kind, 'code', code, 'message', message, 'worker', '', 'at', gaia.time_text(now()))
+$$;
 
 -- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', 'expired', 'step' (a step
 -- that must not be repeated has begun), or the job's next state.
@@ -106,31 +85,4 @@ begin
     on conflict (subsystem, key) do update set due_at = now(), reason = excluded.reason, worker = null, epoch = null;
 end $$;
 
--- Discards the jobs whose expiry or deadline has passed, whatever they wait for. Jobs that another transaction has locked
--- are left to the next call. Returns how many jobs it has looked at.
-create or replace function gaia.expire_jobs(jobs_max integer) returns integer
-language plpgsql as $$
-declare
-    due constant tid[] := array(
-        select ctid from gaia.job where expires_at <= now() order by expires_at limit jobs_max for no key update skip locked);
-    subsystems text[];
-    keys text[];
-begin
-    with expired as (
-        update gaia.job j
-        set state = 'discarded', token = token + 1, not_before = null, expires_at = null, finished_at = now(),
-            errors = gaia.with_error(
-                errors, gaia.error_of(subsystem, key, case when claimed_at is null then 'expired' else 'deadline' end, attempt, null))
-        -- A worker ends the job that it runs.
-        where ctid = any (due) and finished_at is null and (claimed_at is null or deadline_at <= now() and state <> 'running')
-        returning subsystem, key
-    )
-    select array_agg(subsystem), array_agg(key) into subsystems, keys from expired;
-    -- The others have started or ended in time, and leave the index. But an attempt that runs past its deadline may just be ending to wait.
-    update gaia.job set expires_at = case when state = 'running' and deadline_at <= now() then now() + interval '10 seconds' end
-    where ctid = any (due);
-    perform gaia.publish_now(subsystem, key) from unnest(subsystems, keys) as n (subsystem, key) order by subsystem, key;
-    return cardinality(due);
-end $$;
-
-revoke execute on function gaia.keep_end, gaia.start_deadline, gaia.publish_now, gaia.expire_jobs from public;
+revoke execute on function gaia.publish_now from public;

@@ -103,7 +103,8 @@ create or replace function gaia.claim_of(
 returns table (
     state text, attempt integer, attempts_max integer, token bigint, worker bigint, epoch integer, claimed_at timestamptz,
     due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
-    finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz, aged_from timestamptz)
+    finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz, aged_from timestamptz, deadline_at timestamptz,
+    expires_at timestamptz)
 language sql stable as $$
     select case when has_ended then (free).state when cause = 'cancelled' then cause when cause in ('deadline', 'expired') then 'discarded'
             when cause = 'step' then 'indeterminate' else 'running' end,
@@ -116,9 +117,11 @@ language sql stable as $$
             else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null, j.run)) end,
         case when has_started or j.retried_at is null and j.queued_at is not null then j.queued_at
             else least(greatest(j.created_at, j.retried_at, coalesce(j.due_at, j.not_before)), now()) end,
-        case when has_started then j.started_at else now() end, coalesce(j.aged_from, now())
+        case when has_started then j.started_at else now() end, coalesce(j.aged_from, now()),
+        coalesce(j.deadline_at, new_deadline), coalesce(new_deadline, j.expires_at)
     from (
-        select *, (free).finished_at is not null as has_ended, j.started_at >= coalesce(j.retried_at, '-infinity') as has_started
+        select *, (free).finished_at is not null as has_ended, j.started_at >= coalesce(j.retried_at, '-infinity') as has_started,
+            case when j.deadline_at is null and (free).finished_at is null and cause is null then now() + j.deadline end as new_deadline
         from (
             select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
                 case when j.steps_started > 0 then 'step'
@@ -170,9 +173,9 @@ begin
     ), claimed as (
         update gaia.job j
         set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-            finished_at, errors, queued_at, started_at, aged_from) = (
+            finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
                 select * from gaia.claim_of(j, l.worker, l.epoch, l.is_cancelled, lowest_token, l.attempts_max, l.repeatable)),
-            alone = l.priority = 2000
+            alone = l.priority = 2000, waits_for = null
         from locked l
         where j.ctid = l.row_id and not l.is_own
         returning l.number, j.key, j.state
