@@ -1,4 +1,4 @@
--- History: how many jobs have ended in which way, and how long they took. The rows outlive the jobs.
+-- History: counts of jobs by outcome, and how long they took. The rows stay after the jobs are deleted.
 --
 -- For example, a chart of the last hour reads 60 rows of gaia.history, one for each minute.
 

@@ -8,7 +8,7 @@ create table gaia.step (
     subsystem text not null,
     key text not null,
     name text not null,
-    -- The order in which the steps of the job were first written.
+    -- The step's position in its job. A step that runs again keeps it, unless a retry has deleted the step.
     number integer not null,
     kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
     -- 'started': it must not be repeated, and has begun. 'failed': its child has, or its body threw an error that the handler caught.

@@ -1,8 +1,8 @@
 -- What else happens when a job is stored, changes its state, or is deleted. These are triggers, so that no statement can forget them.
 -- They run with the owner's rights, because a role that can enqueue or cancel need not write the other tables.
 --
--- None of them runs for a job that is claimed and succeeds. But PostgreSQL prepares the condition of each trigger again for every
--- statement. So there is one trigger for each event, and its condition is short.
+-- None of them runs for a plain job: one that has no run and no caller, and succeeds. But PostgreSQL prepares the condition of each
+-- trigger again for every statement. So there is one trigger for each event, and its condition is short.
 
 create or replace function gaia.job_stored() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
@@ -26,15 +26,15 @@ create or replace function gaia.job_changed() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 declare
     has_ended constant boolean := new.finished_at is not null;
-    -- Only a completion leaves the state 'running' with the same token.
+    -- When a running job ends, only a completion keeps its token.
     is_completion constant boolean := old.state = 'running' and new.token = old.token;
 begin
     -- Whoever stores the output of a step also updates its job. So this erases what later attempts and operators write, too.
     if new.erased then
         perform gaia.erase_steps(new);
     end if;
-    -- An attempt from before a failover or a restore is over. It may have run at-most-once steps whose intents were lost. If the job runs
-    -- again, an operator must decide about each such step that it reaches, until the answer is that one has not run.
+    -- An attempt from before a failover or a restore is over. It may have run at-most-once steps that the database has forgotten. So
+    -- if the job runs again, it stops at each such step for an operator. That ends when the operator says that a step did not run.
     if old.state = 'running' and (new.token <> old.token or new.state not in ('running', 'succeeded')) and gaia.may_have_ended(old.token) then
         update gaia.job set steps_doubted = true where subsystem = new.subsystem and key = new.key;
     end if;
@@ -50,7 +50,7 @@ begin
     if has_ended and (new.is_called or new.steps > 0 and new.state <> 'succeeded') then
         perform gaia.wake_relatives(new);
     end if;
-    -- `SQL.complete` wakes the dependent jobs itself, which is cheaper.
+    -- A completion wakes the dependent jobs in its own statement, which is cheaper.
     if has_ended <> (old.finished_at is not null) and not is_completion then
         perform gaia.wake_workflow(new.subsystem, new.key);
     end if;

@@ -93,7 +93,7 @@ language sql as $$
 $$;
 
 -- Ends a job without a completion. The new token fences off any attempt that still runs. `error` comes from gaia.new_error or
--- gaia.error_of, and can be null for a success. With `publishes` false, the caller must see to it that the result is published.
+-- gaia.error_of, and can be null for a success. With `publishes` false, the caller must publish the result.
 create or replace function gaia.end_job(
     the_subsystem text, the_key text, new_state text, error jsonb, the_output text default null, publishes boolean default true)
 returns void
@@ -153,7 +153,7 @@ begin
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
 end $$;
 
--- The row of a job after the only person that it was for has been erased. gaia.screen_job writes it.
+-- Cancels a job whose only person was erased. It returns the new row, and gaia.screen_job writes it.
 create or replace function gaia.cancel_erased(job gaia.job) returns gaia.job
 language plpgsql stable as $$
 begin

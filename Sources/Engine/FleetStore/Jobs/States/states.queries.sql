@@ -108,7 +108,7 @@ select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms,
 from taken;
 
 -- name: succeed
--- The short form of `SQL.complete`, for a batch in which all attempts have succeeded.
+-- A cheaper `SQL.complete` for a batch that has only successes.
 -- One array per column: $1 subsystem, $2 key, $3 token, $4 output, $5 worker, $6 epoch
 update gaia.job
 set state = 'succeeded', output = attempt.output, finished_at = now()
