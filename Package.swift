@@ -161,7 +161,7 @@ let featureTargets: [Target] = [
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDoctor"], hasTexts: true),
-    features.tests("DashboardTests", ["FleetChaos", "FleetModel", "FleetStore", "WebTestKit"]),
+    features.tests("DashboardTests", ["FleetChaos", "FleetLab", "FleetModel", "FleetStore", "WebTestKit"]),
 
     features.library(
         "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics],
@@ -446,10 +446,10 @@ let package = Package(
         api.library(
             "GAIAFleetSubsystems",
             [
-                "GAIAFleet", coreMetrics, "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem",
-                "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
-                "Outbound", "RootedFiles",
-            ]),
+                "GAIAFleet", coreMetrics, "FleetConfiguration", "FleetModel", "FleetStore", "FleetWorker",
+                "APISubsystem", "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem",
+                "BrowserPool", "Outbound", "RootedFiles",
+            ], hasTexts: true),
 
         api.tests(
             "GAIAFleetTests",

@@ -53,7 +53,7 @@ worker:
   slow_ms: 10000
   # Your name for the program that the worker runs, such as a version or a commit. gaia status and the history show it.
   # release: 1.4.0
-  # How long a job that only another release can run waits for such a worker. With 0 it is dead-lettered at once.
+  # How long a payload that only another release accepts waits for such a worker. With 0, no job waits for another release.
   park_s: 900
 
 # What the fleet can do besides running jobs (docs/reference/features.md).

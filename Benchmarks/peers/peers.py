@@ -1,6 +1,6 @@
 """Measures how many no-op jobs a second another job queue does on this machine.
 
-    peers.py PEER --jobs N --processes 2 --directory DIR [--tuned] [--amqp-url URL] [--database-url URL]
+    peers.py PEER --jobs N --processes 2 --directory DIR [--tuned] [--amqp-url URL] [--database-url URL] [--database-pid PID]
 
 A peer is set so that no job is lost when a worker ends in order, and otherwise as it
 comes: its own kind of workers, its own prefetch. --tuned sets it as it was found to be
@@ -13,8 +13,9 @@ done to the moment when all are done, so the time that the workers need to boot
 is left out, and "jobs_per_second" is 0.95 × N / seconds. A job is done when its
 handler has run: the last few may still wait for their acknowledgement, so N
 should be far larger than what the workers prefetch (20,000 or more).
-"processor_microseconds" is the time of the whole machine for one job. "wal_bytes" is
-what PostgreSQL logs for one job while the workers run, so without storing the job.
+"processor_microseconds" is the time of the whole machine for one job.
+"database_microseconds" is PostgreSQL's part of it, if --database-pid names its main process.
+"wal_bytes" is what PostgreSQL logs for one job while the workers run, so without storing the job.
 
 One line of JSON goes to stdout, all else to stderr. Exit status: 0 when all jobs
 were done, 69 when the peer is not installed, 70 for another failure,
@@ -30,6 +31,7 @@ import shutil
 import signal
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 sys.dont_write_bytecode = True  # Nothing but sources in the directory of this program.
@@ -53,6 +55,7 @@ def main():
     parser.add_argument("--tuned", action="store_true")
     parser.add_argument("--amqp-url", default="")
     parser.add_argument("--database-url", default="")
+    parser.add_argument("--database-pid", type=int, default=0)
     options = parser.parse_args()
     url = "database_url" if options.peer in ON_POSTGRES else "amqp_url"
     if options.peer != "sidekiq" and not getattr(options, url):
@@ -96,7 +99,8 @@ def measure(options, run, directory):
         wal_before = wal_bytes(options.peer)
         for command in peer.worker_commands(options.processes):
             workers.start(command, HERE, log)
-        seconds, busy = wait_until_done(options.jobs, directory / "counters", workers, log)
+        database_pid = options.database_pid if options.peer in ON_POSTGRES else 0
+        seconds, busy, database = wait_until_done(options.jobs, directory / "counters", workers, log, database_pid)
         workers.stop()
         wal = wal_bytes(options.peer) - wal_before
     finally:
@@ -110,6 +114,7 @@ def measure(options, run, directory):
         "seconds": round(seconds, 3),
         "jobs_per_second": round(0.95 * options.jobs / seconds, 1),
         "processor_microseconds": round(1e6 * busy / (0.95 * options.jobs), 1),
+        "database_microseconds": round(1e6 * database / (0.95 * options.jobs), 1),
         "wal_bytes": round(wal / options.jobs),
         "publish_per_second": round(options.jobs / publish_seconds, 1),
     }
@@ -125,8 +130,19 @@ def busy_seconds():
     return (user + nice + system + hard + soft) / os.sysconf("SC_CLK_TCK")
 
 
-def wait_until_done(jobs, counters, workers, log):
-    """The seconds from 5 % done to all done, and the processor time in between."""
+def server_seconds(pid):
+    """The processor time of a process and its children, including those that have ended. It is 0 without a process."""
+    ticks = 0
+    for file in Path("/proc").glob("[0-9]*/stat") if pid else []:
+        with suppress(OSError):  # A process can end at any time.
+            fields = file.read_bytes().rpartition(b")")[2].split()
+            if fields and pid in (int(file.parent.name), int(fields[1])):
+                ticks += sum(map(int, fields[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def wait_until_done(jobs, counters, workers, log, database_pid):
+    """The seconds from 5 % done to all done, and the processor time in between: of the machine, and of the database."""
     done, start, now, last_progress = 0, None, None, time.monotonic()
     while done < jobs:
         time.sleep(POLL_SECONDS)
@@ -134,7 +150,7 @@ def wait_until_done(jobs, counters, workers, log):
         if done > before:
             last_progress = now
         if start is None and done >= 0.05 * jobs:
-            start, busy_at_start = now, busy_seconds()
+            start, busy_at_start, database_at_start = now, busy_seconds(), server_seconds(database_pid)
         stuck = now - last_progress > PATIENCE_SECONDS or not workers.all_running()
         if stuck and done < jobs:
             last_words = "\n".join(log.read_text(errors="replace").splitlines()[-20:])
@@ -142,7 +158,7 @@ def wait_until_done(jobs, counters, workers, log):
             give_up(70, f"{cause}. The end of {log}:\n{last_words}")
     if now == start:
         give_up(70, f"{jobs} jobs are too few to measure, give more --jobs")
-    return now - start, busy_seconds() - busy_at_start
+    return now - start, busy_seconds() - busy_at_start, server_seconds(database_pid) - database_at_start
 
 
 def interrupt(number, _frame):

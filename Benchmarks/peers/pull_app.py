@@ -1,4 +1,4 @@
-"""The worker of clients/python as a peer. gaia-bench publishes the jobs and checks that all results arrive."""
+"""The worker of clients/python as a peer. gaia-bench publishes the jobs and checks that all succeed."""
 
 import os
 import sys

@@ -161,7 +161,7 @@ def kubernetes(system: Kubernetes, jobs: int) -> None:
 
 
 def check_parking(system: Compose) -> None:
-    """Sends a job of a type that the fleet knows, but that no worker has. So it is parked until worker.park_s is over."""
+    """Sends a job of a type that the fleet knows, but that no worker has. So it waits in the backlog."""
     system.sql("postgres", """
         insert into gaia.job_type
         select (jsonb_populate_record(t, '{"name": "gaia.later.v1"}')).* from gaia.job_type t where name = 'gaia.noop.v1'""")
@@ -169,9 +169,7 @@ def check_parking(system: Compose) -> None:
         channel = connection.channel()
         channel.confirm_delivery()
         channel.basic_publish("gaia.jobs", "gaia.later.v1", "{}", pika.BasicProperties(message_id="later"), mandatory=True)
-    wait_until("the end of the parking", lambda: messages(system, "gaia.dead") == 1)
-    with contextlib.closing(connect(system, "gaia-operator", system.ports[0])) as connection:
-        headers = connection.channel().basic_get("gaia.dead", auto_ack=True)[1].headers
-    if "no worker of another release took it within 5 s" not in headers["x-gaia-error"]:
-        raise Failure(f"the job was not parked: {headers}")
-    say("a job for another release was parked and came back until worker.park_s was over")
+    waiting = "select count(*) from gaia.backlog where key = 'later'"
+    wait_until("the job to be parked", lambda: system.sql("postgres", waiting) == [["1"]])
+    system.sql("postgres", "select gaia.cancel('gaia', 'later')")
+    say("a job for another release was parked in the backlog")

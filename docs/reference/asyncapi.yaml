@@ -6,7 +6,7 @@ info:
     so you publish what it receives, and you consume what it sends. The address of a channel is the routing key. `x-amqp-properties`
     is the schema of a message's AMQP properties. `x-queues` lists the fleet's queues, each with its exchanges and binding keys. Lengths
     count bytes of UTF-8. Ignore members and headers that you do not know.
-  x-internal-exchanges: [gaia.parked, gaia.unroutable]
+  x-internal-exchanges: [gaia.unroutable]
   version: 0.1.0
 servers:
   broker: {host: 'localhost:5672', protocol: amqp, protocolVersion: 0.9.1, description: The RabbitMQ in the setting `amqp.url`.}
@@ -555,7 +555,6 @@ components:
       type: object
       description: The fleet sets these on messages to itself. Do not send them.
       properties:
-        x-gaia-parked-at: {type: integer, description: When the job began to wait for a worker of another release.}
         x-gaia-rerouted: {type: integer, description: How often a job without a queue was published again.}
         x-gaia-flaw: {type: string, description: Why a job from the ledger does not fit into a message.}
         x-gaia-stored: {type: boolean, description: The leader has published the job from the ledger.}
@@ -2127,57 +2126,30 @@ x-queues:
   gaia.jobs.api:
     type: quorum
     bindings: [gaia.jobs api.#]
-  gaia.parked.api:
-    type: quorum
-    bindings: [gaia.parked api.#]
   gaia.jobs.browser:
     type: quorum
     bindings: [gaia.jobs browser.#]
-  gaia.parked.browser:
-    type: quorum
-    bindings: [gaia.parked browser.#]
   gaia.jobs.file:
     type: quorum
     bindings: [gaia.jobs file.#]
-  gaia.parked.file:
-    type: quorum
-    bindings: [gaia.parked file.#]
   gaia.jobs.gaia:
     type: quorum
     bindings: [gaia.jobs gaia.#]
-  gaia.parked.gaia:
-    type: quorum
-    bindings: [gaia.parked gaia.#]
   gaia.jobs.memory:
     type: quorum
     bindings: [gaia.jobs memory.#]
-  gaia.parked.memory:
-    type: quorum
-    bindings: [gaia.parked memory.#]
   gaia.jobs.network:
     type: quorum
     bindings: [gaia.jobs network.#]
-  gaia.parked.network:
-    type: quorum
-    bindings: [gaia.parked network.#]
   gaia.jobs.process:
     type: quorum
     bindings: [gaia.jobs process.#]
-  gaia.parked.process:
-    type: quorum
-    bindings: [gaia.parked process.#]
   gaia.jobs.session:
     type: quorum
     bindings: [gaia.jobs session.#]
-  gaia.parked.session:
-    type: quorum
-    bindings: [gaia.parked session.#]
   gaia.jobs.usability:
     type: quorum
     bindings: [gaia.jobs usability.#]
-  gaia.parked.usability:
-    type: quorum
-    bindings: [gaia.parked usability.#]
   gaia.live:
     type: stream
     bindings: ['gaia.events #']

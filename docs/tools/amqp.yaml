@@ -51,7 +51,7 @@ info:
     publish what it receives, and you consume what it sends. The address of a channel is the routing key. `x-amqp-properties` is
     the schema of a message's AMQP properties. `x-queues` lists the fleet's queues, each with its exchanges and binding keys. Lengths count
     bytes of UTF-8. Ignore members and headers that you do not know.
-  x-internal-exchanges: [gaia.parked, gaia.unroutable]
+  x-internal-exchanges: [gaia.unroutable]
 servers:
   broker: {host: "localhost:5672", protocol: amqp, protocolVersion: 0.9.1, description: The RabbitMQ in the setting `amqp.url`.}
 defaultContentType: application/json
@@ -356,7 +356,6 @@ components:
       type: object
       description: The fleet sets these on messages to itself. Do not send them.
       properties:
-        x-gaia-parked-at: {type: integer, description: When the job began to wait for a worker of another release.}
         x-gaia-rerouted: {type: integer, description: How often a job without a queue was published again.}
         x-gaia-flaw: {type: string, description: Why a job from the ledger does not fit into a message.}
         x-gaia-stored: {type: boolean, description: The leader has published the job from the ledger.}

@@ -13,6 +13,8 @@ struct GaiaBench: Program {
         discussion: FleetCommands.exitStatuses, version: FleetModel.version,
         subcommands: [
             ThroughputBench.self,
+            ScaleBench.self,
+            LedgerBench.self,
             CompareBench.self,
             BacklogBench.self,
             LatencyBench.self,

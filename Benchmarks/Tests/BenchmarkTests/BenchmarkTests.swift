@@ -37,6 +37,14 @@ struct BenchmarkTests {
             ["1 workers, 20 types, 0 finished", "2 workers, 20 types, 4,000 finished"]
         ),
         (
+            "scale --workers 1 2 --seconds 2",
+            ["1 workers", "2 workers: share of the ideal rate", "2 workers: PostgreSQL", "2 workers: busy cores"]
+        ),
+        (
+            "ledger --jobs 40 --batches 1 4 --rounds 2",
+            ["batches of 1, ledger", "batches of 4, ledger / batches of 4, bare table"]
+        ),
+        (
             "compare --jobs 500 --rounds 2 --batch 100",
             [
                 "publish 300 bytes, confirmed", "consume, acknowledged", "claim and complete, ledger",
@@ -149,6 +157,7 @@ struct BenchmarkTests {
             ("latency --rate 0", "counts"), ("latency --plot /nowhere/picture.png", "/nowhere"),
             ("enqueue --batch 2000", "--batch"), ("sessions --sessions 4", "--sessions"),
             ("backlog --waiting 1", "--waiting"), ("steps --scripts /nowhere", "/nowhere"),
+            ("scale --workers 0", "--workers"), ("ledger --jobs 10 --batches 11", "--batches"),
         ])
     func refuses(_ command: String, _ reason: String) async throws {
         let (status, program) = try await run(command)

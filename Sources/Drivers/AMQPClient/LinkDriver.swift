@@ -144,9 +144,9 @@ final class LinkDriver<Role: LinkRole> {
                 link.noteMayRead()
                 continue
             }
-            let ready = Poll.wait(
+            let isReadable = Poll.wait(
                 socket: link.connection.descriptor, forWriting: !link.outbound.isEmpty, wakeup: wakeup, until: deadline)
-            if ready.socketReadable { link.noteReadable() }
+            if isReadable { link.noteReadable() }
         }
     }
 

@@ -3,16 +3,11 @@ import SystemThreads
 
 /// Waits for a socket and a wakeup.
 enum Poll {
-    struct Readiness {
-        var socketReadable = false
-        var socketWritable = false
-        var woken = false
-    }
-
     /// - Parameters:
     ///   - socket: negative to wait only for the wakeup.
     ///   - deadline: ``Instant/never`` to wait forever.
-    static func wait(socket: Int32, forWriting: Bool, wakeup: Wakeup, until deadline: Instant) -> Readiness {
+    /// - Returns: whether the socket is readable.
+    static func wait(socket: Int32, forWriting: Bool, wakeup: Wakeup, until deadline: Instant) -> Bool {
         var descriptors = (
             pollfd(fd: wakeup.descriptor, events: Int16(POLLIN), revents: 0),
             pollfd(fd: socket, events: Int16(forWriting ? POLLIN | POLLOUT : POLLIN), revents: 0)
@@ -20,17 +15,11 @@ enum Poll {
         let ready = withUnsafeMutablePointer(to: &descriptors) { pointer in
             pointer.withMemoryRebound(to: pollfd.self, capacity: 2) { poll($0, 2, milliseconds(until: deadline)) }
         }
-        var readiness = Readiness()
         // Interrupted or timed out: the caller checks its deadlines and calls again.
-        guard ready > 0 else { return readiness }
-        if descriptors.0.revents != 0 {
-            wakeup.clear()
-            readiness.woken = true
-        }
+        guard ready > 0 else { return false }
+        if descriptors.0.revents != 0 { wakeup.clear() }
         // Errors and hang-ups count as readable; the read reports them.
-        readiness.socketReadable = Int32(descriptors.1.revents) & ~POLLOUT != 0
-        readiness.socketWritable = Int32(descriptors.1.revents) & POLLOUT != 0
-        return readiness
+        return Int32(descriptors.1.revents) & ~POLLOUT != 0
     }
 
     /// Rounded up, so that a deadline less than a millisecond away does not cause a busy loop.

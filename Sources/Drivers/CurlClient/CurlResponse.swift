@@ -11,7 +11,8 @@ package struct CurlResponse: Sendable {
     package var body: [UInt8]
     /// The URL of this response. After redirects it is the last URL.
     package var finalURL: String
-    package var timing: CurlTiming
+    /// From `perform` to the end, with the time in the queue and all hops.
+    package var duration: Duration
     /// Whether the last hop reused a connection.
     package var connectionReused: Bool
     /// Number of followed redirects.
@@ -19,14 +20,13 @@ package struct CurlResponse: Sendable {
 
     package init(
         status: Int, headers: [(String, String)] = [], body: [UInt8] = [], finalURL: String = "",
-        timing: CurlTiming = CurlTiming(),
-        connectionReused: Bool = false, redirects: Int = 0
+        duration: Duration = .zero, connectionReused: Bool = false, redirects: Int = 0
     ) {
         self.status = status
         self.headers = headers
         self.body = body
         self.finalURL = finalURL
-        self.timing = timing
+        self.duration = duration
         self.connectionReused = connectionReused
         self.redirects = redirects
     }
@@ -75,18 +75,4 @@ package struct CurlResponse: Sendable {
         let seconds = curl_getdate(text, nil)
         return seconds < 0 ? nil : Int64(seconds)
     }
-}
-
-/// The durations of one request. All but `queued` and `total` are for the last hop, measured from its start. So `firstByte - tls`
-/// is the server's processing time. A phase that did not happen is zero, for example on a reused connection.
-package struct CurlTiming: Sendable, Hashable {
-    /// From `perform` to the start of the first hop: the time in the queue.
-    package var queued: Duration = .zero
-    package var connect: Duration = .zero
-    package var tls: Duration = .zero
-    package var firstByte: Duration = .zero
-    /// From `perform` to the end, with all hops.
-    package var total: Duration = .zero
-
-    package init() {}
 }

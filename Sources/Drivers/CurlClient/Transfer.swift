@@ -22,7 +22,6 @@ final class Transfer {
     private var isPaused = false
     private(set) var hop: Hop
     private let acceptedAt: Nanoseconds
-    private var firstStart: Nanoseconds?
     private var phase = Phase.waiting
     /// Whether the receiver has the head.
     private var isHandedOver = false
@@ -43,7 +42,6 @@ final class Transfer {
     func started(on easy: Easy, _ now: Nanoseconds) {
         phase = .running(easy)
         lastActivityAt = now
-        if firstStart == nil { firstStart = now }
     }
 
     /// Stops the current hop. Returns its handle, if it was running.
@@ -104,16 +102,10 @@ final class Transfer {
     }
 
     func response(from easy: Easy, now: Nanoseconds) -> CurlResponse {
-        var timing = CurlTiming()
-        timing.queued = .nanoseconds((firstStart ?? now) - acceptedAt)
-        timing.connect = easy.handle.microseconds(CURLINFO_CONNECT_TIME_T)
-        timing.tls = easy.handle.microseconds(CURLINFO_APPCONNECT_TIME_T)
-        timing.firstByte = easy.handle.microseconds(CURLINFO_STARTTRANSFER_TIME_T)
-        timing.total = .nanoseconds(now - acceptedAt)
-        return CurlResponse(
+        CurlResponse(
             status: easy.sink.status, headers: easy.sink.headers, body: answer.stream == nil ? easy.takeBody() : [],
             finalURL: hop.url.text,
-            timing: timing,
+            duration: .nanoseconds(now - acceptedAt),
             connectionReused: easy.handle.long(CURLINFO_NUM_CONNECTS) == 0,
             redirects: hop.redirects)
     }

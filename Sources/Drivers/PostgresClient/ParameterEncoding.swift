@@ -81,14 +81,12 @@ extension PostgresValue {
         switch self {
         case .null: 0
         case .bool: TypeID.bool
-        case .int16: TypeID.int2
         case .int32: TypeID.int4
         case .int64: TypeID.int8
         case .double: TypeID.float8
         case .text: TypeID.text
         case .bytes: TypeID.bytea
         case .timestamp: TypeID.timestamptz
-        case .uuid: TypeID.uuid
         case .textArray: TypeID.textArray
         case .int32Array: TypeID.int4Array
         case .int64Array: TypeID.int8Array
@@ -96,7 +94,6 @@ extension PostgresValue {
         case .bytesArray: TypeID.byteaArray
         case .timestampArray: TypeID.timestamptzArray
         case .doubleArray: TypeID.float8Array
-        case .uuidArray: TypeID.uuidArray
         }
     }
 
@@ -105,10 +102,8 @@ extension PostgresValue {
         switch self {
         case .null: -1
         case .bool: 1
-        case .int16: 2
         case .int32: 4
         case .int64, .double, .timestamp: 8
-        case .uuid: 16
         case .text(let text): text.utf8.count
         case .bytes(let bytes): bytes.count
         case .textArray(let array): Self.arrayBytes(array) { $0.utf8.count }
@@ -118,7 +113,6 @@ extension PostgresValue {
         case .boolArray(let array): Self.arrayBytes(array) { _ in 1 }
         case .timestampArray(let array): Self.arrayBytes(array) { _ in 8 }
         case .doubleArray(let array): Self.arrayBytes(array) { _ in 8 }
-        case .uuidArray(let array): Self.arrayBytes(array) { _ in 16 }
         }
     }
 
@@ -126,16 +120,12 @@ extension PostgresValue {
         switch self {
         case .null: break
         case .bool(let value): writer.put(UInt8(value ? 1 : 0))
-        case .int16(let value): writer.put(value)
         case .int32(let value): writer.put(value)
         case .int64(let value): writer.put(value)
         case .double(let value): writer.put(value.bitPattern)
         case .text(let value): writer.put(value)
         case .bytes(let value): writer.put(value)
         case .timestamp(let value): writer.put(value.wireValue)
-        case .uuid(let value):
-            writer.put(value.high)
-            writer.put(value.low)
         case .textArray(let array):
             Self.encodeArray(array, of: TypeID.text, into: &writer, size: { $0.utf8.count }) { $0.put($1) }
         case .bytesArray(let array):
@@ -150,11 +140,6 @@ extension PostgresValue {
             Self.encodeArray(array, of: TypeID.timestamptz, into: &writer, size: { _ in 8 }) { $0.put($1.wireValue) }
         case .doubleArray(let array):
             Self.encodeArray(array, of: TypeID.float8, into: &writer, size: { _ in 8 }) { $0.put($1.bitPattern) }
-        case .uuidArray(let array):
-            Self.encodeArray(array, of: TypeID.uuid, into: &writer, size: { _ in 16 }) {
-                $0.put($1.high)
-                $0.put($1.low)
-            }
         }
     }
 

@@ -127,7 +127,7 @@ package struct PostgresCell {
 
     /// The array types that can be read.
     private static let arrayTypes: Set<UInt32> = [
-        199, 1000, 1001, 1002, 1003, 1005, 1007, 1009, 1014, 1015, 1016, 1021, 1022, 1028, 1115, 1185, 1231, 2951, 3807,
+        199, 1000, 1001, 1002, 1003, 1005, 1007, 1009, 1014, 1015, 1016, 1021, 1022, 1028, 1115, 1185, 1231, 3807,
     ]
 }
 
@@ -187,11 +187,10 @@ extension Double: PostgresDecodable {
 }
 
 extension String: PostgresDecodable {
-    /// Reads all text types, enums, `json` and `jsonb`, and formats `numeric` and `uuid` as PostgreSQL does.
+    /// Reads all text types, enums, `json` and `jsonb`, and formats `numeric` as PostgreSQL does.
     package static func decode(_ cell: PostgresCell) throws(PostgresError) -> String {
         defer { withExtendedLifetime(cell.storage) {} }
         if cell.type == TypeID.numeric, let text = cell.numericText() { return text }
-        if cell.type == TypeID.uuid { return try PostgresUUID.decode(cell).description }
         // Most texts are ASCII, which is much faster to check.
         if let bytes = cell.textBytes(), bytes.allSatisfy({ $0 < 0x80 }) {
             return String(decoding: bytes, as: UTF8.self)
@@ -210,16 +209,6 @@ extension PostgresTimestamp: PostgresDecodable {
             throw cell.mismatch("PostgresTimestamp")
         }
         return PostgresTimestamp(wireValue: value)
-    }
-}
-
-extension PostgresUUID: PostgresDecodable {
-    package static func decode(_ cell: PostgresCell) throws(PostgresError) -> PostgresUUID {
-        guard cell.type == TypeID.uuid, let high = cell.number(UInt64.self), let low = cell.number(UInt64.self, at: 8)
-        else {
-            throw cell.mismatch("PostgresUUID")
-        }
-        return PostgresUUID(high: high, low: low)
     }
 }
 

@@ -12,38 +12,11 @@ package struct PostgresStatement: Sendable, Hashable {
     }
 }
 
-/// A `uuid` in two halves, the most significant first.
-package struct PostgresUUID: Sendable, Hashable, CustomStringConvertible {
-    package var high: UInt64
-    package var low: UInt64
-
-    package init(high: UInt64, low: UInt64) {
-        self.high = high
-        self.low = low
-    }
-
-    /// Lower case, with hyphens.
-    package var description: String {
-        let digits = Array("0123456789abcdef".utf8)
-        var text: [UInt8] = []
-        text.reserveCapacity(36)
-        for index in 0..<16 {
-            if index == 4 || index == 6 || index == 8 || index == 10 { text.append(UInt8(ascii: "-")) }
-            let half = index < 8 ? high : low
-            let byte = UInt8(truncatingIfNeeded: half >> UInt64((7 - index % 8) * 8))
-            text.append(digits[Int(byte >> 4)])
-            text.append(digits[Int(byte & 15)])
-        }
-        return String(decoding: text, as: UTF8.self)
-    }
-}
-
 /// A parameter. It is sent in binary format with the type named here. To get another type, cast it in SQL (`$1::jsonb`).
 package enum PostgresValue: Sendable, Hashable {
     /// Null of any type.
     case null
     case bool(Bool)
-    case int16(Int16)
     case int32(Int32)
     case int64(Int64)
     case double(Double)
@@ -53,7 +26,6 @@ package enum PostgresValue: Sendable, Hashable {
     case bytes([UInt8])
     /// `timestamptz`.
     case timestamp(PostgresTimestamp)
-    case uuid(PostgresUUID)
     case textArray([String?])
     case int32Array([Int32?])
     case int64Array([Int64?])
@@ -61,7 +33,6 @@ package enum PostgresValue: Sendable, Hashable {
     case bytesArray([[UInt8]?])
     case timestampArray([PostgresTimestamp?])
     case doubleArray([Double?])
-    case uuidArray([PostgresUUID?])
 }
 
 /// Object identifiers of built-in types, from PostgreSQL's `pg_type.dat`.
@@ -93,7 +64,6 @@ enum TypeID {
     static let timestamptzArray: UInt32 = 1185
     static let numeric: UInt32 = 1700
     static let uuid: UInt32 = 2950
-    static let uuidArray: UInt32 = 2951
     static let jsonb: UInt32 = 3802
     /// User-defined types start here. They include enums, whose binary format is their label.
     static let firstOfUsers: UInt32 = 16384

@@ -39,7 +39,7 @@ package struct BrokerDefinitions: Sendable {
         /// The exchanges that the role can publish to. Results reach a `reply_to` queue through `amq.default`.
         package var write: String {
             switch self {
-            case .worker: "^(amq[.]default|gaia[.](results|events|dead|parked))$"
+            case .worker: "^(amq[.]default|gaia[.](results|events|dead))$"
             case .dispatcher: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
             case .web: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
             case .producer: "^gaia[.](jobs|enqueue)$"
@@ -166,7 +166,7 @@ package struct BrokerDefinitions: Sendable {
     private static let limits: [Limit] = [
         // Without this limit, a backlog could grow until the broker's disk alarm blocks all publishers, including workers.
         Limit(
-            name: "gaia-intake", pattern: "^gaia[.]((jobs|parked)[.].+|enqueue|ordered)$",
+            name: "gaia-intake", pattern: "^gaia[.](jobs[.].+|enqueue|ordered)$",
             definition: ["max-length-bytes": .number(Double(8 << 30)), "overflow": .string("reject-publish")]),
         Limit(
             name: "gaia-dead-letters", pattern: "^gaia[.](dead|unroutable)$",

@@ -12,7 +12,6 @@ import FleetModel
 ///                                                                               ├─▶ gaia.results  <type>.<state>
 ///  dispatcher ◀── gaia.enqueue ◀── requests (delay, batch)                      ├─▶ reply_to
 ///                                                                               ├─▶ gaia.events   job.*
-///                                                                               ├─▶ gaia.parked   back to gaia.jobs after a pause
 ///                                                                               └─▶ gaia.dead     rejected messages
 /// ```
 package enum FleetBroker {
@@ -23,8 +22,6 @@ package enum FleetBroker {
     /// Dead letters: messages that no worker can run. Their headers have the reason.
     package static let deadExchange = "gaia.dead"
     package static let deadQueue = "gaia.dead"
-    /// Jobs that a worker of another release may be able to run. The broker returns each to ``jobsExchange`` after a pause.
-    package static let parkedExchange = "gaia.parked"
     /// Jobs of types for which there is no queue.
     package static let unroutableExchange = "gaia.unroutable"
     package static let unroutableQueue = "gaia.unroutable"
@@ -44,9 +41,6 @@ package enum FleetBroker {
 
     /// The queue of a subsystem's jobs.
     package static func jobsQueue(_ subsystem: String) -> String { "gaia.jobs.\(subsystem)" }
-
-    /// The queue of a subsystem's parked jobs. The broker stops returning them while its job queue is full, so each subsystem has its own.
-    package static func parkedQueue(_ subsystem: String) -> String { "gaia.parked.\(subsystem)" }
 
     /// The subsystem that a job queue belongs to.
     package static func subsystem(ofQueue queue: String) -> String {

@@ -25,8 +25,6 @@ package enum JobHeader {
     package static let error = "x-gaia-error"
     package static let queue = "x-gaia-queue"
     package static let worker = "x-gaia-worker"
-    /// When a worker first parked the message, in milliseconds since 1970.
-    package static let parkedAt = "x-gaia-parked-at"
     /// What was removed from a dead letter because it did not fit into a frame.
     package static let shortened = "x-gaia-shortened"
     /// Why a job from the ledger cannot be sent. The message has no payload and only reports this.
@@ -86,7 +84,7 @@ extension AMQPDelivery {
     /// Whether the fleet has added this header. An operator can move a dead letter back with all its headers.
     private func isNoteOfFleet(_ name: String) -> Bool {
         switch name {
-        case JobHeader.parkedAt, JobHeader.rerouted, JobHeader.stored, JobHeader.shortened, JobHeader.reason: true
+        case JobHeader.rerouted, JobHeader.stored, JobHeader.shortened, JobHeader.reason: true
         case JobHeader.error, JobHeader.queue, JobHeader.worker: properties.headers[JobHeader.reason] != nil
         default: false
         }

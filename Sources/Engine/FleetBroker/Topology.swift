@@ -13,7 +13,6 @@ extension FleetBroker {
             AMQPExchange(name: enqueueExchange, kind: "fanout"),
             AMQPExchange(name: deadExchange, kind: "fanout"),
             AMQPExchange(name: unroutableExchange, kind: "fanout"),
-            AMQPExchange(name: parkedExchange, kind: "topic"),
         ]
         topology.queues = [
             AMQPQueue(name: deadQueue, arguments: quorumWithHighLimit),
@@ -32,15 +31,9 @@ extension FleetBroker {
             AMQPBinding(queue: unroutableQueue, exchange: unroutableExchange, routingKey: ""),
         ]
         for subsystem in Set(subsystems).sorted() {
-            let (jobs, parked, types) = (jobsQueue(subsystem), parkedQueue(subsystem), "\(subsystem).#")
-            topology.queues += [
-                AMQPQueue(name: jobs, arguments: quorumWithDeadLetters),
-                AMQPQueue(name: parked, arguments: returningToJobs),
-            ]
-            topology.bindings += [
-                AMQPBinding(queue: jobs, exchange: jobsExchange, routingKey: types),
-                AMQPBinding(queue: parked, exchange: parkedExchange, routingKey: types),
-            ]
+            let queue = jobsQueue(subsystem)
+            topology.queues.append(AMQPQueue(name: queue, arguments: quorumWithDeadLetters))
+            topology.bindings.append(AMQPBinding(queue: queue, exchange: jobsExchange, routingKey: "\(subsystem).#"))
         }
         return topology
     }
@@ -65,11 +58,6 @@ extension FleetBroker {
     /// later jobs of their groups would overtake them. Without a limit, RabbitMQ 3 returns messages to the end of the queue.
     private static let quorumInOrder: [String: AMQPValue] = quorumWithDeadLetters.merging([
         "x-delivery-limit": .int(deadLetterDeliveryLimit), "x-single-active-consumer": .bool(true),
-    ]) { $1 }
-
-    /// The queue has no consumer. When a message expires, the broker publishes it to `gaia.jobs` with its routing key.
-    private static let returningToJobs: [String: AMQPValue] = quorumWithDeadLetters.merging([
-        "x-dead-letter-exchange": .string(jobsExchange)
     ]) { $1 }
 }
 

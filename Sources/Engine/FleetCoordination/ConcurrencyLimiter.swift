@@ -155,7 +155,7 @@ package struct ConcurrencyLimiter: Limiter {
         hasChanged = false
         askedAt = now
         pending = (taken.count, kept, queue.lastID)
-        return PermitsRequest(name: name, rule: rule.name, used: taken.count, wanted: kept)
+        return PermitsRequest(name: name, used: taken.count, wanted: kept)
     }
 
     package mutating func handleAnswer(_ answer: PermitsAnswer, _ now: ContinuousClock.Instant) -> [LimitOutcome] {
@@ -169,8 +169,7 @@ package struct ConcurrencyLimiter: Limiter {
             isRefused = permits < pending.wanted
             isContended = isRefused
             let served = advance(now)
-            let out = queue.remove { id, waiter in waiter.isImpatient && id <= pending.last }
-            return served + out.map { .failed($0.id, .busy(name: name, retryAfter: Self.tick)) }
+            return served + queue.failImpatient(upTo: pending.last, with: .busy(name: name, retryAfter: Self.tick))
         case .unlimited:
             (share, held) = (0, 0)
             taken = []
@@ -193,7 +192,6 @@ package struct ConcurrencyLimiter: Limiter {
         share = min(share, pending.used)
         retryAt = now + pause
         hasChanged = true
-        let out = queue.remove { id, waiter in waiter.isImpatient && id <= pending.last }
-        return out.map { .failed($0.id, .unavailable(name: name, reason: reason)) }
+        return queue.failImpatient(upTo: pending.last, with: .unavailable(name: name, reason: reason))
     }
 }

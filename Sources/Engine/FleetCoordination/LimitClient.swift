@@ -316,8 +316,7 @@ package final class LimitClient: JobLimits {
             await readSignal.wait(atMost: isUsed ? poll : max(poll, Self.idleInterval))
             if Task.isCancelled { return }
             do {
-                let found = try await store.limitRules()
-                act { $0.read(found, now: .now) }
+                try await prepare()
                 clockSignal.notify()
             } catch {
                 // The known limits apply meanwhile. The pool logs an outage.

@@ -222,7 +222,7 @@ package struct RateLimiter: Limiter {
         let left = left
         let surplus = left - queue.units
         let reserve = pace * Self.reserveSeconds >= 1 ? min(pace, rate) * Self.reserveSeconds : 0
-        var asked = UnitsRequest(name: name, rule: rule.name, first: 0, wait: .zero, more: 0, unused: 0)
+        var asked = UnitsRequest(name: name, first: 0, wait: .zero, more: 0, unused: 0)
         var askedFor: Int64?
         if surplus < -Self.tolerance, !isFar {
             var covered = left
@@ -258,11 +258,12 @@ package struct RateLimiter: Limiter {
             if units > 0 { grants.append(Grant(at: now, ahead: ahead, rate: rate, units: units)) }
             // No unit is available without waiting, so do not request a reserve again at once.
             if units <= 0 { retryAt = now + Self.tick / 2 }
-            return advance(now) + refuse { id, waiter in waiter.isImpatient && id <= pending.last ? .zero : nil }
+            let served = advance(now)
+            return served + queue.failImpatient(upTo: pending.last, with: .busy(name: name, retryAfter: .zero))
         case .busy(let pause):
             // Jobs behind the one that was refused would have to wait even longer.
-            return refuse { id, waiter in
-                id == pending.for || id > pending.for ?? 0 && waiter.deadline < now + pause ? pause : nil
+            return queue.fail(with: .busy(name: name, retryAfter: pause)) { id, waiter in
+                id == pending.for || id > pending.for ?? 0 && waiter.deadline < now + pause
             }
         case .closed(let pause): return clear(.closed(name: name, reopens: pause))
         case .unlimited: return clear()
@@ -270,16 +271,6 @@ package struct RateLimiter: Limiter {
             retryAt = now + Self.tick
             return []
         }
-    }
-
-    private mutating func refuse(_ pause: (Int64, LimitWaiter) -> Duration?) -> [LimitOutcome] {
-        var outcomes: [LimitOutcome] = []
-        for (id, waiter) in Array(queue.all) {
-            guard let pause = pause(id, waiter) else { continue }
-            queue.remove(id)
-            outcomes.append(.failed(id, .busy(name: name, retryAfter: pause)))
-        }
-        return outcomes
     }
 
     /// The database did not answer.
@@ -290,7 +281,6 @@ package struct RateLimiter: Limiter {
         self.pending = nil
         lastError = reason
         retryAt = now + pause
-        let out = queue.remove { id, waiter in waiter.isImpatient && id <= pending.last }
-        return out.map { .failed($0.id, .unavailable(name: name, reason: reason)) }
+        return queue.failImpatient(upTo: pending.last, with: .unavailable(name: name, reason: reason))
     }
 }

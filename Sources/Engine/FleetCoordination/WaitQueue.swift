@@ -73,6 +73,18 @@ struct WaitQueue {
         for (id, _) in out { remove(id) }
         return out
     }
+
+    /// Ends the waits for which `isOut` returns true.
+    mutating func fail(with error: LimitError, where isOut: (Int64, Waiter) -> Bool) -> [LimitOutcome] {
+        remove(where: isOut).map { LimitOutcome.failed($0.id, error) }
+    }
+
+    /// Ends the impatient waits that a request to the database has not served.
+    ///
+    /// - Parameter last: the last waiter in the queue when that request was sent.
+    mutating func failImpatient(upTo last: Int64, with error: LimitError) -> [LimitOutcome] {
+        fail(with: error) { id, waiter in waiter.isImpatient && id <= last }
+    }
 }
 
 /// The result for a waiter: the number of its permit, or 0 for units of a rate.

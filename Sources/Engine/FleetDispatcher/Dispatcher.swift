@@ -146,7 +146,6 @@ package final class Dispatcher: Service {
         let duties = [
             Duty("stage", wakeUp: jobsDue, stage.round),
             Duty("cron", CronDuty(store: store, poll: poll, jobsDue: jobsDue, record: record, logger: logger).round),
-            Duty("release") { try await context.releaseHeldJobs(term: $0, poll: poll, jobsDue: jobsDue) },
             Duty("retain", RetainDuty(context, retention: configuration.retention).round),
             Duty("compare", CompareDuty(comparison, link: publishing, record: record, logger: logger).round),
             Duty("rescue", rescue.round),

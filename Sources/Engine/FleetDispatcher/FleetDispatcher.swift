@@ -14,7 +14,6 @@
 ///                                ├─ sweep     row of the backlog that no worker settles ──▶ ready again, or removed
 ///                                ├─ compare   job without a message ──▶ due
 ///                                ├─ cron      a schedule's tick ──▶ a scheduled job
-///                                ├─ release   job of a paused type ──▶ due when the type is resumed
 ///                                ├─ cancel    paused job that was cancelled ──▶ ended
 ///                                ├─ results   result that no worker publishes ──▶ gaia.results, reply_to, gaia.events
 ///                                ├─ wake      job whose signal, child or upstream job has come ──▶ due

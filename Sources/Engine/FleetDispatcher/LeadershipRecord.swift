@@ -9,7 +9,7 @@ package final class LeadershipRecord: Sendable {
     /// increase when a counter first appears with the value 1.
     package enum JobAction: String, CaseIterable {
         case republished
-        case released, removed, rescued, scheduled, staged
+        case removed, rescued, scheduled, staged
         case workersEnded = "workers-ended"
         /// Counted apart, because remote workers often end without leaving. That must not raise an alert.
         case remoteWorkersEnded = "remote-workers-ended"
@@ -182,7 +182,7 @@ package final class LeadershipRecord: Sendable {
             ),
             ("overdue_jobs", "Scheduled jobs that are due.", Double(fleet.overdue)),
             ("overdue_seconds", "How long the oldest due job has been waiting to be published.", fleet.overdueSeconds),
-            ("held_jobs", "Jobs that are held because their type is paused.", Double(fleet.held)),
+            ("held_jobs", "Paused jobs in the backlogs, up to 10,000.", Double(fleet.held)),
             ("waiting_jobs", "Jobs that wait for other jobs, including blocked jobs.", Double(fleet.waitingJobs)),
             ("blocked_jobs", "Jobs that are blocked because an upstream job has failed.", Double(fleet.blockedJobs)),
             (

@@ -47,21 +47,11 @@ struct ReadDuty: Sendable {
         let queues = try await store.unreadQueues()
         if queues.isEmpty { return nil }
         var waits: [(subsystem: String, text: String)] = []
-        var parked: [String] = []
         var unserved: [String] = []
         for queue in queues {
             let subsystem = queue.subsystem
             let isOrdered = subsystem == JobType.orderedLane
             let name = isOrdered ? FleetBroker.orderedQueue : FleetBroker.jobsQueue(subsystem)
-            // Parked messages return to the queue behind the marker.
-            if !isOrdered, let count = try await session.queueStatus(FleetBroker.parkedQueue(subsystem))?.messages,
-                count > 0
-            {
-                parked.append(subsystem)
-                waits.append(
-                    (subsystem, "Waiting for a worker that can run \(counted(count, "parked job")) of \(subsystem)."))
-                continue
-            }
             var count = 0
             if !queue.isPassed { count = try await mark(name, of: subsystem, session) }
             if count > 0 {
@@ -72,7 +62,7 @@ struct ReadDuty: Sendable {
             }
         }
         try await store.confirmMarkers()
-        try await store.noteReading(waits, restarting: parked)
+        try await store.noteReading(waits)
         try await Task.sleep(for: Self.stepPause)
         return unserved
     }

@@ -38,7 +38,7 @@ actor RescueDuty {
             do {
                 let renewal = isSilent ? worker.renewedAt : nil
                 guard try await store.endEpoch(of: worker.owner, since: renewal, term: term) else { continue }
-            } catch  where DatabaseFault.isData(error) {
+            } catch  where DatabaseFault.isLocal(error) {
                 // The jobs of other workers must not wait for this one.
                 logger.error("the epoch of worker \(worker.name) cannot be ended: \(error)")
                 continue
@@ -54,6 +54,7 @@ actor RescueDuty {
             logger.notice("\(orphans) parked jobs of dead workers will be published")
             jobsDue.notify()
         }
+        try await store.postponeRechecks(term: term)
         return poll
     }
 }

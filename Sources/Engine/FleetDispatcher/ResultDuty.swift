@@ -20,10 +20,10 @@ struct ResultDuty {
     static let patience: Duration = .seconds(30)
 
     func round(term: Int64) async throws -> Duration {
-        let due = try await store.dueResults(atMost: Self.batchMax, term: term)
-        if due.isEmpty { return Self.poll }
+        let found = try await store.dueResults(atMost: Self.batchMax, term: term)
         // First, so that their groups do not wait for the broker.
-        try await store.settleEnded(due.filter(\.isInBacklog).map(\.identity), term: term)
+        let due = try await settle(found, term: term)
+        if due.isEmpty { return found.count == Self.batchMax ? .zero : Self.poll }
         let messages = due.map(Self.messages)
         var outcomes = await publisher.publish(Array(messages.joined()))[...]
         let isOpen = publisher.isOpen
@@ -61,7 +61,25 @@ struct ResultDuty {
             )
         }
         if let lost { throw Unconfirmed(what: "results", outcome: lost) }
-        return due.count == Self.batchMax && done + refused.count > 0 ? .zero : Self.poll
+        return found.count == Self.batchMax && done + refused.count > 0 ? .zero : Self.poll
+    }
+
+    /// Removes the jobs from the backlog. If that fails for a subsystem, its results are postponed, so that the others go on.
+    ///
+    /// - Returns: the results that can be published now.
+    private func settle(_ found: [DueResult], term: Int64) async throws -> [DueResult] {
+        var failed: Set<String> = []
+        for (subsystem, rows) in Dictionary(grouping: found.filter(\.isInBacklog), by: \.identity.subsystem) {
+            do {
+                try await store.settleEnded(rows.map(\.identity), term: term)
+            } catch  where DatabaseFault.isLocal(error) {
+                logger.error("results: ended jobs of \(subsystem) cannot leave the backlog; trying again: \(error)")
+                let postponed: [(due: DueResult, pause: Duration?)] = rows.map { ($0, Self.pauses.lowerBound) }
+                try await store.published(postponed, term: term)
+                failed.insert(subsystem)
+            }
+        }
+        return found.filter { !$0.isInBacklog || !failed.contains($0.identity.subsystem) }
     }
 
     /// The result comes first.

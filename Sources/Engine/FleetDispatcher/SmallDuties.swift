@@ -34,20 +34,6 @@ extension DutyContext {
         return .seconds(10)
     }
 
-    /// Publishes the held jobs of a paused type when the type is resumed.
-    ///
-    /// - Parameter jobsDue: wakes `StageDuty`.
-    func releaseHeldJobs(term: Int64, poll: Duration, jobsDue: AsyncSignal) async throws -> Duration {
-        let batchMax = 1_000
-        let count = try await store.releaseHeld(term: term, atMost: batchMax)
-        record.count(.released, count)
-        if count > 0 {
-            logger.info("\(count) jobs of resumed types will be published")
-            jobsDue.notify()
-        }
-        return count == batchMax ? .zero : poll
-    }
-
     /// Publishes the events in `gaia.outbox`. A mandatory one is deleted only after a queue or stream has taken its message.
     func publishOutbox(term: Int64) async throws -> Duration {
         // It polls only in case a notification is lost.
@@ -84,7 +70,7 @@ extension DutyContext {
                     logger.notice("sweep: took back \(counted(count, "job")) of \(subsystem) that no worker settled")
                 }
                 hasMore = hasMore || count == batchMax
-            } catch  where DatabaseFault.isData(error) || DatabaseFault.isLock(error) {
+            } catch  where DatabaseFault.isLocal(error) {
                 // The other subsystems must not wait for this one.
                 failure = error
             }

@@ -79,13 +79,20 @@ struct StageDuty {
     /// - Returns: how many of the jobs could start.
     private func stageInBacklog(_ due: [DueDelivery], term: Int64) async throws -> Int {
         var admitted = 0
-        for jobs in Dictionary(grouping: due, by: \.job.type.subsystem).values {
-            let answers = try await DatabaseFault.isolating(jobs) { part in
-                admitted += try await store.stageInBacklog(part, term: term)
-                return part
-            }
-            for case (let delivery, .failure(let error)) in zip(jobs, answers) {
-                try await postpone(delivery, after: error, term: term)
+        for (subsystem, jobs) in Dictionary(grouping: due, by: \.job.type.subsystem) {
+            do {
+                let answers = try await DatabaseFault.isolating(jobs) { part in
+                    admitted += try await store.stageInBacklog(part, term: term)
+                    return part
+                }
+                for case (let delivery, .failure(let error)) in zip(jobs, answers) {
+                    try await postpone(delivery, after: error, term: term)
+                }
+            } catch  where DatabaseFault.isLocal(error) {
+                logger.error("stage: the jobs of \(subsystem) cannot enter the backlog; trying again: \(error)")
+                // A lock ends by itself. Any other failure can last, and then these jobs would fill every batch.
+                if DatabaseFault.isLock(error) { continue }
+                try await store.postpone(subsystem, by: RefusingQueues.pauseMin, term: term)
             }
         }
         record.count(.staged, admitted)

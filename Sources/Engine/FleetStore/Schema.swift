@@ -31,7 +31,8 @@ package struct Schema: Sendable {
         ]
         // A view, a trigger or a function in the language SQL must come after the functions that it calls.
         let functions = [
-            Text.values_functions_sql, Text.notifying_functions_sql, Text.timeline_functions_sql,
+            Text.lookups_functions_sql, Text.values_functions_sql, Text.notifying_functions_sql,
+            Text.timeline_functions_sql,
             Text.leases_functions_sql, Text.types_functions_sql, Text.jobs_functions_sql, Text.states_functions_sql,
             Text.effects_functions_sql, Text.claims_functions_sql,
             Text.causes_functions_sql, Text.locks_functions_sql, Text.limits_functions_sql,
@@ -40,8 +41,8 @@ package struct Schema: Sendable {
             Text.erasing_functions_sql, Text.limited_functions_sql, Text.backlog_functions_sql,
             Text.groups_functions_sql, Text.picking_functions_sql, Text.staging_functions_sql,
             Text.demand_functions_sql, Text.enqueueing_functions_sql, Text.decisions_functions_sql,
-            Text.retry_functions_sql, Text.inspection_functions_sql, Text.runs_functions_sql, Text.search_functions_sql,
-            Text.bulk_functions_sql, Text.requests_functions_sql, Text.history_functions_sql,
+            Text.retry_functions_sql, Text.plans_functions_sql, Text.inspection_functions_sql, Text.runs_functions_sql,
+            Text.search_functions_sql, Text.bulk_functions_sql, Text.requests_functions_sql, Text.history_functions_sql,
             Text.retention_functions_sql,
         ]
         return Schema(name: "engine", tables: tables.joined(separator: "\n"), functions: functions)

@@ -43,6 +43,8 @@ package final class Arrival: Sendable {
     /// The time in its message, in milliseconds since 1970.
     let publishedAt: Int64?
     let delay: Duration?
+    /// Whether this worker cannot run the job, and only stores it in the backlog.
+    let isForOtherRelease: Bool
 
     /// Parses a delivery. Nothing has been claimed yet, so an invalid message does not use up its key. You can send a corrected
     /// message with the same key.
@@ -50,8 +52,10 @@ package final class Arrival: Sendable {
     /// - Parameter definitions: the handlers of this worker, by type name. One under the name of a subsystem takes all its types.
     /// - Throws: why no handler can run the message.
     package init(
-        _ delivery: AMQPDelivery, definitions: [String: JobDefinition], metrics: JobMetrics, payloadBytesMax: Int
+        _ delivery: AMQPDelivery, definitions: [String: JobDefinition], metrics: JobMetrics, payloadBytesMax: Int,
+        isForOtherRelease: Bool = false
     ) throws(Rejection) {
+        self.isForOtherRelease = isForOtherRelease
         var handler: JobDefinition?
         var job = try Job(delivery, payloadBytesMax: payloadBytesMax) { name in
             handler = definitions[name]
@@ -99,7 +103,7 @@ package final class Arrival: Sendable {
         run = try Self.prepare(job, definition)
         payload = String(decoding: job.payload, as: UTF8.self)
         job.payload = []
-        (publishedAt, delay, queued) = (nil, nil, taken.isNew ? taken.age : nil)
+        (publishedAt, delay, queued, isForOtherRelease) = (nil, nil, taken.isNew ? taken.age : nil, false)
         self.job = job
         identity = job.identity
         self.definition = definition

@@ -19,7 +19,7 @@
 ///
 /// **Acknowledge last.** The completion is committed, then the result is confirmed, then the delivery is acknowledged. Until then
 /// the unacknowledged delivery serves as the outbox. After a crash at any point the message is redelivered, and the ledger says
-/// what is left to do.
+/// what is left to do. For a job that runs long, a row in the ledger takes the place of the delivery: see `HandOver`.
 ///
 /// Start reading with `Core/WorkerCore.swift`, which makes all decisions.
 enum FleetWorkerOverview {}

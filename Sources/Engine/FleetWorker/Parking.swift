@@ -1,4 +1,5 @@
 import AMQPClient
+import CoreMetrics
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -6,43 +7,40 @@ import Logging
 import Synchronization
 
 /// During a rolling deploy, workers of two releases share a queue, and the broker gives each job to either. A worker parks the jobs
-/// that only the other release can run. It does not claim them, so they use no attempt.
+/// that only the other release can run: they wait in the backlog. It does not claim them, so they use no attempt.
 ///
 /// ```
-///  gaia.jobs.NAME ──▶ worker ──▶ another release may run it ──▶ gaia.parked.NAME ── 1 to 10 s ──▶ gaia.jobs.NAME
-///                            └─▶ none can, or worker.park_s is over ──▶ refused
+///  message ─▶ no release can run it ─▶ refused
+///     └─▶ backlog ─▶ a new type:    only workers with its handler pick it
+///             └────▶ a new payload: an old worker that picks it puts it back for 1 to 10 s, until worker.park_s is over
 /// ```
 ///
 /// Returning the message to its queue would not do. It would come back at once, and reach the broker's delivery limit.
 extension Worker {
-    func parkOrRefuse(_ refusal: RejectedDelivery) async throws -> Publication {
-        if let taken = refusal.tag.backlog { return try await parkOrDiscard(refusal, taken) }
-        let (delivery, rejection) = (refusal.delivery, refusal.rejection)
+    /// A parked job does not count in the metrics of any type here.
+    private static let unreported = JobMetrics(NOOPMetricsHandler.instance)
+
+    func parkOrRefuse(_ refusal: RejectedDelivery) async throws -> WorkerCore.Response {
+        if let taken = refusal.tag.backlog { return .refused(try await parkOrDiscard(refusal, taken)) }
+        let (delivery, reason) = (refusal.delivery, refusal.rejection.reason)
+        let subsystem = FleetBroker.subsystem(ofQueue: delivery.queue)
         guard configuration.mode == .push, configuration.park > .zero,
-            rejection.reason == .unknownType || rejection.reason == .invalidParameters,
-            let parked = ParkedMessage(delivery, now: WallClock.milliseconds),
-            let limit = try await parkingLimit(of: parked.type, payload: delivery.body)
-        else { return try await refuse(refusal) }
-        if parked.age >= limit, try await !Pauses(store.pauses().map(\.scope)).isPaused(type: parked.type) {
-            let why = "no worker of another release took it within \(limit.components.seconds) s: \(rejection)"
-            return try await refuse(RejectedDelivery(delivery, Rejection(rejection.reason, why)))
-        }
-        // Three times the longest pause. If the parked message is lost, the leader looks for it only after this time.
-        try await store.noteMessages(of: [DeadLetter(delivery).identity].compactMap(\.self), for: .seconds(30))
+            reason == .unknownType || reason == .invalidParameters,
+            // A message that has another flaw too, or is in the queue of another subsystem, is for no release.
+            let arrival = try? Arrival(
+                delivery, definitions: [subsystem: .anyPayload(of: subsystem)], metrics: Self.unreported,
+                payloadBytesMax: configuration.payloadBytesMax, isForOtherRelease: true),
+            try await parkingLimit(of: arrival.job.type, payload: delivery.body) != nil
+        else { return .refused(try await refuse(refusal)) }
         counters.count { $0.parked += 1 }
-        if parked.age == .zero, let leftOut = parkingLines.withLock({ $0.take(at: .now) }) {
+        if let leftOut = parkingLines.withLock({ $0.take(at: .now) }) {
             if leftOut > 0 { logger.info("parked: \(leftOut) more jobs, not logged individually") }
-            let key = delivery.properties.messageID ?? ""
-            logger.info("parked (\(rejection.reason.rawValue)): \(parked.type) \(key), for a worker of another release")
+            logger.info("parked (\(reason.rawValue)): \(arrival.identity), for a worker of another release")
         }
-        var publication = Publication()
-        publication.required = [parked.message(frameMax: publisher.frameMax)]
-        publication.acknowledge = delivery.tag
-        publication.isDeadLetter = true
-        return publication
+        return .forOtherRelease(arrival)
     }
 
-    /// A picked job has no message to move. It is parked in the backlog, or discarded in the ledger.
+    /// Puts a picked job back for a while, or discards it.
     private func parkOrDiscard(_ refusal: RejectedDelivery, _ taken: BacklogDelivery) async throws -> Publication {
         var (refusal, pause) = (refusal, Picking.parkingPauseMax)
         var publication = Publication()
@@ -79,14 +77,14 @@ extension Worker {
         }
     }
 
-    /// How long a job can be parked. Nil if the ledger shows that no release can run it.
+    /// How long a job with a new payload can be parked. Nil if the ledger shows that no release can run it.
     private func parkingLimit(of type: JobType, payload: [UInt8]) async throws -> Duration? {
         let own = definitions[type.name]
         let others = try await store.otherHandlers(of: type, than: own, release: configuration.release)
         if others.isEmpty { return nil }
         // A live worker that can run the job will get it, but it may be busy, or be one among many.
         let untilTaken = max(configuration.park, configuration.retryAgeMax)
-        guard let own else { return others.contains { $0.isLive } ? untilTaken : configuration.park }
+        guard let own else { return untilTaken }
         // What cannot be read here proves nothing, so the other release decides.
         guard let value = try? RawJSON(payload) else { return configuration.park }
         func admits(_ schema: String) -> Bool { PayloadSchema(schema).flaw(in: value) == nil }

@@ -237,6 +237,7 @@ public final class Worker: Service {
         }
         settings.fixed = Set(configuration.slotLimits.keys)
         settings.lendsSlots = configuration.lendsSlots
+        settings.handOver = configuration.handOver
         settings.retryAgeMax = configuration.retryAgeMax
         let core = WorkerCore(settings, owner: owner, askedAt: asked, now: .now, seed: .random(in: 0 ... .max))
         state.withLock { $0.core = core }

@@ -36,6 +36,9 @@ package struct WorkerConfiguration: ProcessConfiguration {
     package var intake: BacklogIntake?
     var mode: WorkerMode { intake == nil ? .push : .intake }
 
+    /// How long a job runs before the ledger takes the place of its message.
+    package var handOver = WorkerCore.Settings.handOverDefault
+
     /// Where this process kills itself, for tests.
     package var fault: FaultPoint?
 
@@ -88,7 +91,7 @@ package struct WorkerSettings: SettingGroup {
     package var retryAgeMax: Duration = RetryPolicy.ageDefault
     /// Your name for the program that the worker runs, such as a version or a commit.
     package var release: String?
-    /// How long a job that this worker cannot run waits for a worker of another release.
+    /// How long a payload that this worker does not accept waits for a worker of another release.
     package var park: Duration = .seconds(900)
 
     package init() {}
@@ -118,7 +121,7 @@ package struct WorkerSettings: SettingGroup {
         ),
         .duration(
             "worker.park_s", \.park, 0...86_400,
-            "How long a job that only another release can run waits for such a worker. With 0 it is dead-lettered at once."
+            "How long a payload that only another release accepts waits for such a worker. With 0, no job waits for another release."
         ),
     ]
 }

@@ -44,10 +44,12 @@ extension Worker {
             let answers = try await batchStore.classify(batch.map(\.claim), by: owner)
             note(answers, batch)
             return .claims(batch, answers, owner, isRepeat: true)
+        case .handOver(let batch, let owner):
+            return .handedOver(batch, try await handOver(batch, by: owner))
         case .store(let batch, let owner):
-            // An intake does not know how many attempts a type has. With 0, the first claim decides.
+            // A worker without the handler does not know how many attempts a type has. With 0, the first claim decides.
             let requests = batch.map {
-                configuration.mode == .intake
+                configuration.mode == .intake || $0.isForOtherRelease
                     ? ClaimRequest(
                         job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0,
                         publishedAt: $0.publishedAt, delay: $0.delay) : $0.claim
@@ -60,10 +62,6 @@ extension Worker {
             }
             return .stored(batch, answers, owner)
         case .backlog(let request): return try await settleAndPick(request)
-        case .hold(let batch):
-            let held = try await batchStore.hold(batch.map(\.claim))
-            counters.count { $0.parked += held.count }
-            return .held(batch, held)
         case .runAlone(let suspect):
             return .alone(
                 suspect, try await store.runAlone(suspect.arrival.identity, token: suspect.ownership.token))
@@ -77,7 +75,7 @@ extension Worker {
                     "the waiters for \(finished.count) finished jobs cannot be read, and get no reply now: \(error)")
                 return .finished(Publication.answers(to: finished, []))
             }
-        case .refuse(let refusal): return .refused(try await parkOrRefuse(refusal))
+        case .refuse(let refusal): return try await parkOrRefuse(refusal)
         case .complete(let settledRuns): return .completed(try await complete(settledRuns))
         case .renew(let owner, let asked):
             let (load, isDraining) = (load, state.withLock { $0.core?.isDraining ?? false })
@@ -120,6 +118,22 @@ extension Worker {
     }
 
     // MARK: Claims
+
+    private func handOver(_ batch: [Arrival], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
+        do {
+            return try await batchStore.classify(batch.map(\.claim), by: owner)
+        } catch  where batch.count > 1 && DatabaseFault.isLock(error) {
+            // An application keeps the row of one job locked. The messages of the others must not wait for it.
+            databaseErrors.withLock { $0.lockedAt = .now }
+            var answers: [ClaimAnswer] = []
+            for arrival in batch {
+                do {
+                    answers += try await batchStore.classify([arrival.claim], by: owner)
+                } catch  where DatabaseFault.isLock(error) { answers.append(.again) }
+            }
+            return answers
+        }
+    }
 
     private func note(_ answers: [ClaimAnswer], _ batch: [Arrival]) {
         for (arrival, answer) in zip(batch, answers) {
@@ -206,6 +220,7 @@ extension Worker {
         if !logging.isEmpty { await writeLogs(of: Array(logging), haveEnded: true) }
         var completions = settledRuns.map(\.completion)
         let answers = try await batchStore.complete(deciding: &completions, worker: configuration.name)
+        try await storeAgain(zip(settledRuns, answers).filter { $1 == .fenced }.map(\.0))
         let written = zip(settledRuns, completions).map {
             $0.ifStepsFinished == nil ? $0 : SettledRun(run: $0.run, ended: $0.ended, settlement: $1.settlement)
         }
@@ -239,6 +254,15 @@ extension Worker {
                 worker: configuration.name, slow: configuration.slow)
             publication.setTraceparent(trace(run)?.sending ?? run.arrival.job.traceparent)
             return CompletionResult(run, .publish(publication))
+        }
+    }
+
+    /// An outcome is also rejected if a failover or a restore has lost the job. A long job has no message that could bring it back, so
+    /// this stores it again. If the ledger still has the job, it counts as a repeat.
+    private func storeAgain(_ fenced: [SettledRun]) async throws {
+        for settled in fenced where settled.run.arrival.tag.message != nil {
+            guard settled.ended - settled.run.arrival.delivered >= configuration.handOver else { continue }
+            _ = try await batchStore.store([settled.run.arrival.claim], by: settled.run.owner)
         }
     }
 
@@ -297,7 +321,7 @@ struct DatabaseErrors: Sendable {
 extension WorkerCore.Request {
     fileprivate var isClaim: Bool {
         switch self {
-        case .claim, .classify, .hold, .store, .backlog: true
+        case .claim, .classify, .store, .backlog: true
         default: false
         }
     }

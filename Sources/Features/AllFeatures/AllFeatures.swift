@@ -22,5 +22,6 @@ extension Features {
             DashboardFeature(),
             MemoryFeature(),
             UsabilityFeature(),
-        ], subsystems: SubsystemFactory.builtIn, settings: SubsystemFactory.builtInSettings)
+        ], subsystems: SubsystemFactory.builtIn, settings: SubsystemFactory.builtInSettings,
+        schemas: [SubsystemFactory.builtInSchema])
 }

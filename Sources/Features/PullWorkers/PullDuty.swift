@@ -52,7 +52,7 @@ actor PullDuty {
                 events += settlement.events(
                     attempt.job, attempt: attempt.ownership.attempt, worker: attempt.worker,
                     took: attempt.ownership.age, slow: .zero)
-            } catch  where DatabaseFault.isData(error) || DatabaseFault.isLock(error) {
+            } catch  where DatabaseFault.isLocal(error) {
                 // The other claims must not wait for this one. The next round tries it again.
                 logger.warning("the expired claim of \(claim.id.identity) cannot be ended: \(error)")
             }

@@ -31,13 +31,13 @@ extension FleetStore {
 }
 
 extension DutyContext {
-    /// Measures for how long tasks have been stuck, and deletes old rows of `gaia.task_cursor`.
+    /// Measures for how long tasks have been stuck, and deletes the cursors and preferences that are out of date.
     func watchTasks(term _: Int64) async throws -> Duration {
         let oldest = try await store.stuckTasks().map(\.oldest).max() ?? .zero
         record.measured(
             by: "tasks",
             [("stuck_offer_seconds", "Age of the oldest task that no live session can take.", oldest / .seconds(1))])
-        try await store.pool.execute(SQL.taskCursorsExpire)
+        try await store.pool.execute(SQL.sessionsTidy)
         return .seconds(10)
     }
 }

@@ -17,10 +17,14 @@ package struct Features: Sendable {
     package private(set) var on: [any Feature]
     let builtIn: [SubsystemFactory]
     private let builtInSettings: [any SettingGroup.Type]
+    private let builtInSchemas: [Schema]
 
-    /// - Parameter subsystems: those that the program has without any feature, with their `settings`.
-    package init(_ all: [any Feature], subsystems: [SubsystemFactory] = [], settings: [any SettingGroup.Type] = []) {
-        (self.all, on, builtIn, builtInSettings) = (all, all, subsystems, settings)
+    /// - Parameter subsystems: those that the program has without any feature, with their `settings` and `schemas`.
+    package init(
+        _ all: [any Feature], subsystems: [SubsystemFactory] = [], settings: [any SettingGroup.Type] = [],
+        schemas: [Schema] = []
+    ) {
+        (self.all, on, builtIn, builtInSettings, builtInSchemas) = (all, all, subsystems, settings, schemas)
     }
 
     /// The features of this program. Commands are created by the argument parser, so they cannot be given them.
@@ -135,7 +139,7 @@ package struct Features: Sendable {
     // MARK: What the features that are on add
 
     /// What `gaia migrate` applies, in this order.
-    package var schemas: [Schema] { [.engine, .web] + on.compactMap(\.schema) }
+    package var schemas: [Schema] { [Schema.engine, Schema.web] + builtInSchemas + on.compactMap(\.schema) }
 
     package var grants: GrantKinds { GrantKinds(on.flatMap(\.grants)) }
 

@@ -88,6 +88,7 @@ package struct ChaosRun: Sendable {
         let running = Task { try await pool.run() }
         return try await withCleanup {
             _ = try await FleetStore(pool: pool).migrate(Features.standard.schemas)
+            try await pool.script(LedgerAssertions.sql)
             try await observer.install()
             try await FleetBroker.awaitReady(amqp, Observer.topology, limit: ChaosOptions.patience, logger: logger)
             if let cluster = stack.cluster {
@@ -448,8 +449,8 @@ package struct ChaosRun: Sendable {
         try await AMQPPublisher.publishInsisting(messages, observer.amqp, logger: logger)
     }
 
-    /// The messages that stay in the queues, and the rows in the backlog. One count is not enough: a repeat of a job that has ended can still be on its way,
-    /// and a message that is parked again and again is in no queue for a moment.
+    /// The messages that stay in the queues, and the rows in the backlog. One count is not enough: a repeat of a job that has ended can
+    /// still be on its way.
     private func stuckInQueues(_ observer: Observer) async throws -> Int {
         let deadline = ContinuousClock.now + ChaosOptions.patience
         var emptyCounts = 0
@@ -464,7 +465,7 @@ package struct ChaosRun: Sendable {
 
     private func leftInQueues(_ observer: Observer) async throws -> Int {
         var left = try await observer.backlogRows()
-        for queue in Observer.jobQueues + Observer.subsystems.map(FleetBroker.parkedQueue) {
+        for queue in Observer.jobQueues {
             left += try await observer.waiting(in: queue) ?? 0
         }
         return left

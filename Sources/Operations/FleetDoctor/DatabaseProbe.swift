@@ -59,8 +59,6 @@ struct DatabaseProbe: Sendable {
             var fleet = try await LedgerSnapshot(reading: store, parts)
             fleet.workers.removeAll { $0.state != "live" || $0.leaseMilliseconds <= 0 }
             state.fleet = fleet
-            state.longestRuns = Dictionary(
-                try await store.jobTypes().map { ($0.type.subsystem, $0.timeout) }, uniquingKeysWith: max)
         }
         return state
     }

@@ -12,8 +12,6 @@ struct DatabaseState: Sendable {
     var standbys: [Standby] = []
     /// Nil without a current schema, and on a standby.
     var fleet: LedgerSnapshot?
-    /// The longest timeout of an attempt, by subsystem, for types that workers have registered.
-    var longestRuns: [String: Duration] = [:]
 
     struct Server: Sendable {
         /// The value of `server_version_num`: 150008 is 15.8.

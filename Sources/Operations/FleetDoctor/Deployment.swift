@@ -28,7 +28,7 @@ struct Deployment: Sendable {
     /// The warnings about what only production needs.
     static let productionFaults: Set<Fault> = [
         .userShared, .permissionWide, .tagWide, .guestPassword, .databaseRoleShared, .databaseRoleWide, .queueUnlimited,
-        .consumerTimeoutTight, .databaseWithoutTLS, .keepaliveSlow, .programUserShared,
+        .databaseWithoutTLS, .keepaliveSlow, .programUserShared,
     ]
 
     /// The faults that are not reported.
@@ -78,22 +78,18 @@ struct Needs: Sendable {
     /// The subsystems that `gaia web` serves in every fleet.
     let webSubsystems: [String]
     let featureQueues: [String]
-    /// The longest timeout of an attempt, by subsystem.
-    var longestRuns: [String: Duration]
     var thresholds: Thresholds
     /// See ``DoctorConfiguration/required``.
     var required: Set<Fault> = []
 
     init(
         subsystems: Set<String>, hasWeb: Bool = false, parts: StatusParts = StatusParts(),
-        longestRuns: [String: Duration] = [:],
         thresholds: Thresholds = Thresholds()
     ) {
         // Only gaia web uses what the features add, and it declares that itself.
         topology = FleetBroker.topology(subsystems: subsystems).adding(hasWeb ? parts.topology : AMQPTopology())
         webSubsystems = parts.all.flatMap(\.webSubsystems)
         featureQueues = parts.topology.queues.map(\.name)
-        self.longestRuns = longestRuns
         self.thresholds = thresholds
     }
 }

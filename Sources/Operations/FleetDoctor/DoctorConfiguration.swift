@@ -10,8 +10,6 @@ package struct DoctorConfiguration: Sendable {
     package var management: ManagementAddress?
     /// Subsystems whose queues must exist, in addition to those that the ledger knows.
     package var subsystems: [String]
-    /// The longest timeout of an attempt, by subsystem.
-    package var longestRuns: [String: Duration]
     package var parts: StatusParts
     package var thresholds = Thresholds()
     /// Faults that are reported even in a development fleet.
@@ -19,13 +17,12 @@ package struct DoctorConfiguration: Sendable {
 
     package init(
         amqp: AMQPConfiguration, database: PostgresConfiguration, management: ManagementAddress? = nil,
-        subsystems: [String], longestRuns: [String: Duration] = [:], parts: StatusParts = StatusParts()
+        subsystems: [String], parts: StatusParts = StatusParts()
     ) {
         self.amqp = amqp
         self.database = database
         self.management = management
         self.subsystems = subsystems
-        self.longestRuns = longestRuns
         self.parts = parts
     }
 }

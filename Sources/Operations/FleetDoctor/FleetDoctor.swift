@@ -47,7 +47,6 @@ package struct FleetDoctor: Sendable {
             subsystems: Set(configuration.subsystems).union(database?.fleet?.subsystems ?? []),
             hasWeb: database?.fleet?.workers.contains(where: \.isRelay) == true,
             parts: configuration.parts,
-            longestRuns: configuration.longestRuns.merging(database?.longestRuns ?? [:], uniquingKeysWith: max),
             thresholds: configuration.thresholds)
         needs.required = configuration.required
 

@@ -63,36 +63,19 @@ extension Checks {
 
     // MARK: Consumer timeout
 
-    /// Compares the consumer timeout of each subsystem's queue with the longest run of its jobs. The timeout starts when the
-    /// delivery arrives in the worker. The job can then wait for a slot until another job has finished,
-    /// so it needs up to twice the time.
+    /// A worker can hold a message for over a minute before the ledger takes its place: see `HandOver`.
     private func timeouts(_ server: BrokerState.Server) {
-        var reported: Set<Fault> = []
-        // Report each fault once, for the longest job.
-        for (subsystem, longest) in needs.longestRuns.sorted(by: { $0.value > $1.value }) where isServed(subsystem) {
-            guard case .after(let limit)? = timeout(subsystem, server), limit < longest * 2 else { continue }
-            let fault: Fault = limit < longest ? .consumerTimeoutShort : .consumerTimeoutTight
-            guard reported.insert(fault).inserted else { continue }
-            let needed = Int((longest * 2).inSeconds.rounded(.up)) * 1_000
+        let needed = needs.thresholds.consumerTimeoutMin
+        for queue in needs.topology.queues.map(\.name) where queue.hasPrefix("gaia.jobs.") {
+            // Since RabbitMQ 3.12, a queue can have its own timeout.
+            let own = deployment.broker?.queues[queue]?.traits?.least("consumer-timeout")
+            let timeout: ConsumerTimeout? = own.map { .after(.milliseconds(Int($0))) } ?? server.consumerTimeout
+            guard case .after(let limit)? = timeout, limit < needed else { continue }
             add(
-                fault, "broker", "The consumer timeout is \(limit), but a job of \(subsystem) can run for \(longest).",
-                remedy: "set consumer_timeout = \(needed) or more in rabbitmq.conf")
+                .consumerTimeoutShort, "broker", "The consumer timeout of \(queue) is \(limit).",
+                remedy: "set consumer_timeout = \(Int(needed.inSeconds) * 1_000) or more in rabbitmq.conf")
+            return
         }
-    }
-
-    /// Only subsystems with a worker matter. Without data from the ledger, all subsystems are checked.
-    private func isServed(_ subsystem: String) -> Bool {
-        // gaia web acknowledges a message at once.
-        guard let fleet = deployment.database?.fleet else { return !needs.webSubsystems.contains(subsystem) }
-        if fleet.isRemote(subsystem) { return false }
-        let workers = fleet.workers.filter(\.isDirect)
-        return workers.isEmpty || workers.contains { $0.subsystems.contains(subsystem) }
-    }
-
-    private func timeout(_ subsystem: String, _ server: BrokerState.Server) -> ConsumerTimeout? {
-        // Since RabbitMQ 3.12, a queue can have its own timeout.
-        let own = deployment.broker?.queues["gaia.jobs.\(subsystem)"]?.traits?.least("consumer-timeout")
-        return own.map { .after(.milliseconds(Int($0))) } ?? server.consumerTimeout
     }
 
     private func megabytes(_ bytes: Double) -> String { "\(Int((bytes / 1e6).rounded())) MB" }

@@ -107,7 +107,6 @@ extension JobExplainer {
             return ("needs-idle-worker", "Two workers died with it, so it waits for a worker that has no other jobs.")
         }
         let start = "It is ready in the backlog, and waits for a slot."
-        if place.hasOwnChoice { return ("ready", start) }
         if place.hasHigher { return ("lower-priority", "\(start) Jobs with a higher priority start first.") }
         let line = place.ahead > 0 ? " It has \(Self.jobs(place.ahead)) of its subject and type ahead of it." : ""
         guard place.hasOthers else { return ("ready", start + line) }

@@ -25,7 +25,7 @@ extension Fault {
         .exchangeMissing, .exchangeKind, .alternateExchangeMissing, .queueMissing, .queueKind, .bindingMissing,
         .deliveryLimitMissing, .deliveryLimitLow, .deadLetterExchange, .deadLetterStrategy, .overflowDrops,
         .queueUnlimited, .userShared, .permissionMissing, .permissionWide, .tagWide, .guestPassword, .brokerVersion,
-        .featureFlag, .consumerTimeoutShort, .consumerTimeoutTight, .memoryAlarm, .memoryHigh, .diskAlarm, .diskLow,
+        .featureFlag, .consumerTimeoutShort, .memoryAlarm, .memoryHigh, .diskAlarm, .diskLow,
         .nodeDown, .clusterPartition, .queueSingleMember, .queueMembersFew, .brokerWithoutTLS, .managementWithoutTLS,
         .databaseWithoutTLS, .clockApart, .workerAbsent, .leaderAbsent, .consumerMissing, .claimsStalled,
         .queueUnserved, .webAbsent, .deadMany, .unroutableMany, .scheduledOverdue, .programUserShared, .schemaBehind,
@@ -87,11 +87,8 @@ extension Fault {
         "feature-flag", .warning, "A stable feature flag is disabled: the next version of RabbitMQ may not start.")
     package static let consumerTimeoutShort = Fault(
         "consumer-timeout-short", .error,
-        "The consumer timeout is shorter than the longest job: the broker redelivers it and closes the worker's channel."
+        "The consumer timeout is below two minutes: the broker can take back a message and close the worker's channel."
     )
-    package static let consumerTimeoutTight = Fault(
-        "consumer-timeout-tight", .warning,
-        "The consumer timeout is too short for a job that first waits for a long job and then runs as long.")
     package static let memoryAlarm = Fault(
         "memory-alarm", .error, "A node is out of memory: all publishers are blocked.", hasAlarm: true)
     package static let memoryHigh = Fault("memory-high", .warning, "A node is close to its memory limit.")

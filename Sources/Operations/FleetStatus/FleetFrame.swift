@@ -68,8 +68,8 @@ package struct FleetFrame: Sendable {
             let reported = ledger == nil ? nil : loads.reduce(0) { $0 + $1.busy + $1.waiting }
             let backlog = ledger?.backlog(of: name)
             let remote = backlog?.subsystem.isRemote == true ? backlog : nil
-            // What workers report includes the jobs that they have picked.
-            let unsettled = queue?.unacknowledged.map { $0 + (backlog?.running ?? 0) }
+            // The broker does not know of picked jobs, nor of long ones. What workers report includes both, but can be seconds old.
+            let unsettled = queue?.unacknowledged.map { max($0 + (backlog?.running ?? 0), reported ?? 0) }
             return SubsystemRow(
                 name: name, ready: queue?.ready.map { $0 + (backlog?.waiting ?? 0) } ?? backlog?.waiting,
                 consumers: remote?.workers ?? queue?.consumers,

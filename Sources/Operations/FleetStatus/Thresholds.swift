@@ -30,5 +30,8 @@ package struct Thresholds: Sendable {
     /// The longest time that the database keeps the session of a machine that has disappeared.
     package var vanishedSessionMax: Duration = .seconds(60)
 
+    /// The shortest consumer timeout of the broker that lets workers hand their messages over to the ledger.
+    package var consumerTimeoutMin: Duration = .seconds(120)
+
     package init() {}
 }

@@ -5,7 +5,6 @@ import FleetHost
 import FleetModel
 import FleetStatus
 import Foundation
-import ProcessSubsystem
 
 extension Fault: ExpressibleByArgument {
     /// Includes the faults of features that are off, so that a script works with any settings.
@@ -62,17 +61,10 @@ struct DoctorCommand: AsyncParsableCommand {
 
     private func configuration(_ loaded: FleetConfiguration) async throws -> DoctorConfiguration {
         let amqp = try loaded.amqp("gaia doctor")
-        // Only the timeouts are needed. The directories and programs in the settings may not exist on this machine.
-        let process = try loaded.settings(ProcessSettings.self)
-        let described = try FleetConfiguration(
-            environment: ["GAIA_PROCESS_TIMEOUT_MS": "\(process.timeoutMax.milliseconds)"],
-            groups: loaded.features.settings)
-        let definitions = try await loaded.features.definitions(described)
-        let runs = Dictionary(definitions.map { ($0.type.subsystem, $0.timeout) }, uniquingKeysWith: max)
         var configuration = DoctorConfiguration(
             amqp: amqp, database: try loaded.database("gaia doctor"),
             management: try loaded.management(fallback: amqp),
-            subsystems: loaded.features.subsystems + subsystems.others, longestRuns: runs,
+            subsystems: loaded.features.subsystems + subsystems.others,
             parts: try loaded.statusParts())
         configuration.required = Set(production ? Fault.all : only)
         return configuration

@@ -261,17 +261,16 @@ struct SubsystemCommand: AsyncParsableCommand {
                 )
             case nil: break
             }
-            let queues = [FleetBroker.jobsQueue(name), FleetBroker.parkedQueue(name)]
+            let queue = FleetBroker.jobsQueue(name)
             try await AMQPSession.withConnection(amqp) { session in
-                for queue in queues {
-                    guard let jobs = try await session.queueStatus(queue)?.messages else { continue }
-                    // The count is also 0 if the queue answers late. The message returns to it when the session ends.
-                    if jobs == 0, try await session.get(queue) == nil { continue }
+                guard let jobs = try await session.queueStatus(queue)?.messages else { return }
+                // The count is also 0 if the queue answers late. The message returns to it when the session ends.
+                guard jobs == 0, try await session.get(queue) == nil else {
                     throw refused(
                         "\(queue) has \(jobs > 0 ? "\(jobs) " : "")jobs; start a worker to run them, or delete them: \(shell: "rabbitmqctl purge_queue \(queue)")"
                     )
                 }
-                for queue in queues { try await session.deleteQueue(queue) }
+                try await session.deleteQueue(queue)
             }
         }
     }

@@ -213,7 +213,7 @@ struct APICaller: Sendable {
             if case .file(let file) = content { metrics.wroteFile(file.bytes) }
             response.headers = mask(response.headers)
             response.redirects = trail.redirects
-            response.timing.total += spent
+            response.duration += spent
             return .answer(RequestOutput(response, content))
         } catch {
             await body.abandon()

@@ -42,6 +42,6 @@ package struct RequestOutput: Codable, Sendable {
             bytes = Int(reference.bytes)
         }
         finalURL = response.redirects > 0 ? response.finalURL : nil
-        durationMilliseconds = response.timing.total.milliseconds
+        durationMilliseconds = response.duration.milliseconds
     }
 }

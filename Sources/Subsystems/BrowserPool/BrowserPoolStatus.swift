@@ -18,8 +18,6 @@ package struct BrowserPoolStatus: Sendable, Hashable {
     package var instanceCrashes = 0
     /// Browsers that were replaced because of their leases, memory or age.
     package var recycles = 0
-    /// Connections of pages that the address policy refused.
-    package var refusedConnections = 0
     /// Memory of all browsers in bytes, at the last check.
     package var memoryBytes = 0
     /// Processes of all browsers, at the last check.

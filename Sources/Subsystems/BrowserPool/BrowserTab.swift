@@ -8,12 +8,10 @@ import Synchronization
 /// closes pop-ups, and counts both here. The page connects to the network only through the tab's own listener.
 package final class BrowserTab: Sendable {
     private struct State {
-        var isCrashed = false
         var dialogAnswer = TabOptions.Dialogs.accept
         var dialogCount = 0
         var dialogs: [TabDialog] = []
         var popupCount = 0
-        var blockedCount = 0
         var observers: [EventSubscription] = []
     }
 
@@ -57,9 +55,6 @@ package final class BrowserTab: Sendable {
     /// The browser's session, for download events. Other jobs use the same browser, so send only commands for this tab's context.
     package var browser: DevToolsSession { session.connection.browser }
 
-    /// Whether the page crashed. Commands then fail with `crashed`.
-    package var isCrashed: Bool { state.withLock { $0.isCrashed } }
-
     /// The tab's connections, including failed ones.
     package var egress: EgressReport { listener.report }
 
@@ -70,9 +65,6 @@ package final class BrowserTab: Sendable {
 
     /// Pop-ups that this page opened, and that the pool closed.
     package var popupCount: Int { state.withLock { $0.popupCount } }
-
-    /// Requests to local schemes, which the browser refused.
-    package var blockedCount: Int { state.withLock { $0.blockedCount } }
 
     /// Navigates to a URL with the scheme `http`, `https` or `data`, or to `about:blank`.
     ///
@@ -104,10 +96,7 @@ package final class BrowserTab: Sendable {
         let observers = [
             session.observe([Page.JavaScriptDialogOpening.method]) { [weak self] in self?.answerDialog($0) },
             session.observe([Fetch.RequestPaused.method]) { [weak self] in self?.block($0) },
-            session.observe([Inspector.TargetCrashed.method]) { [weak self] _ in
-                self?.state.withLock { $0.isCrashed = true }
-                onCrash()
-            },
+            session.observe([Inspector.TargetCrashed.method]) { _ in onCrash() },
         ]
         state.withLock { $0.observers = observers }
         async let page = session.send(Page.Enable())
@@ -160,7 +149,6 @@ package final class BrowserTab: Sendable {
     private func block(_ event: DevToolsEventMessage) {
         guard let paused = try? event.decode(Fetch.RequestPaused.self) else { return }
         // `try?`: if the event cannot be decoded, the request stays paused, and so blocked.
-        state.withLock { $0.blockedCount += 1 }
         metrics.blockedNavigation()
         session.post(Fetch.FailRequest(requestId: paused.requestId))
     }

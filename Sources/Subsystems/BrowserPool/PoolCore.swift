@@ -72,9 +72,6 @@ final class PoolCore: Sendable {
     }
 
     func release(_ tab: BrowserTab) {
-        if tab.egress.refusedCount > 0 {
-            inner.withLock { $0.counts.refusedConnections += tab.egress.refusedCount }
-        }
         apply { $0.release(tab.number) }
     }
 

@@ -63,8 +63,6 @@ final class ConnectionCore: Sendable {
         }
     }
 
-    var closedBecause: DevToolsError? { state.withLock { $0.closed } }
-
     // MARK: Sending
 
     func send(_ id: Int, _ call: PendingCall, _ bytes: [UInt8]) {

@@ -19,9 +19,6 @@ package final class DevToolsConnection: Sendable {
 
     package var statistics: DevToolsStatistics { core.statistics }
 
-    /// The reason why it was closed; nil while it is open.
-    package var closedBecause: DevToolsError? { core.closedBecause }
-
     /// Fails all commands and ends all events immediately. The browser exits when its socket closes.
     ///
     /// - Parameter reason: the text for the errors of open commands.

@@ -18,8 +18,6 @@ package struct JSONSlice: Sendable {
     /// Used for messages without this part.
     static let emptyObject = JSONSlice("{}")
 
-    package var byteCount: Int { range.count }
-
     /// The JSON as text, to pass on unchanged.
     package var text: String { String(decoding: bytes[range], as: UTF8.self) }
 

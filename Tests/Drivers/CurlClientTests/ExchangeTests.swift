@@ -119,15 +119,12 @@ extension ServerTests {
             }
         }
 
-        @Test("The reported timing is correct")
-        func timing() async throws {
+        @Test("The duration includes the wait for the response")
+        func duration() async throws {
             try await TestServer.with { server async throws in
                 try await withClient { client async throws in
-                    let timing = try await client.perform(CurlRequest(url: server.url("/delay?ms=60"))).timing
-                    #expect(timing.firstByte >= .milliseconds(59))
-                    #expect(timing.total >= timing.firstByte)
-                    #expect(timing.connect > .zero && timing.connect <= timing.firstByte)
-                    #expect(timing.tls == .zero)
+                    let response = try await client.perform(CurlRequest(url: server.url("/delay?ms=60")))
+                    #expect(response.duration >= .milliseconds(59))
                 }
             }
         }

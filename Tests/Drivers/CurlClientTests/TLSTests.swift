@@ -15,7 +15,6 @@ extension ServerTests {
                         let response = try await client.perform(
                             CurlRequest(url: url, tls: CurlTLSOptions(caFile: mine.certificate)))
                         #expect(response.status == 200)
-                        #expect(response.timing.tls > .zero)
                         // The trusted connection is in the pool now. Requests with other CAs must not use it.
                         for (options, kind) in [
                             (CurlTLSOptions(caFile: other.certificate), CurlError.Kind.tls), (CurlTLSOptions(), .tls),

@@ -14,7 +14,9 @@ struct TypesTests {
     func scalars() async throws {
         try await withPool(try sharedServerURL()) { pool in
             for value in [true, false] { #expect(try await echo(pool, .bool(value), "bool") == value) }
-            for value in [Int16.min, -1, 0, .max] { #expect(try await echo(pool, .int16(value), "int2") == value) }
+            for value in [Int16.min, -1, 0, .max] {
+                #expect(try await echo(pool, .int32(Int32(value)), "int2") == value)
+            }
             for value in [Int32.min, -1, 0, .max] { #expect(try await echo(pool, .int32(value), "int4") == value) }
             for value in [Int64.min, -1, 0, .max] { #expect(try await echo(pool, .int64(value), "int8") == value) }
             for value in [0.0, -1.5, .infinity, .leastNonzeroMagnitude, .greatestFiniteMagnitude] {
@@ -30,10 +32,6 @@ struct TypesTests {
                 let back: [UInt8] = try await echo(pool, .bytes(value), "bytea")
                 #expect(back == value)
             }
-            let uuid = PostgresUUID(high: 0x0123_4567_89ab_cdef, low: 0xfedc_ba98_7654_3210)
-            #expect(try await echo(pool, .uuid(uuid), "uuid") == uuid)
-            #expect(try await echo(pool, .uuid(uuid), "text") == "01234567-89ab-cdef-fedc-ba9876543210")
-            #expect(uuid.description == "01234567-89ab-cdef-fedc-ba9876543210")
         }
     }
 
@@ -101,8 +99,6 @@ struct TypesTests {
             }
             let times: [PostgresTimestamp?] = [nil, PostgresTimestamp(microsecondsSinceUnixEpoch: -1), .distantFuture]
             #expect(try await echo(pool, .timestampArray(times), "timestamptz[]") == times)
-            let uuids: [PostgresUUID?] = [nil, PostgresUUID(high: 1, low: 2)]
-            #expect(try await echo(pool, .uuidArray(uuids), "uuid[]") == uuids)
             #expect(try await echo(pool, .int64Array([1, 2]), "int8[]") == [1, 2] as [Int])
             let error = try await failure { let _: [Int32] = try await echo(pool, .int32Array([1, nil]), "int4[]") }
             #expect(error.kind == .decoding)
@@ -163,7 +159,7 @@ struct TypesTests {
                 problem("one", Bool.self),
                 problem("list", Int.self), problem("word", [String].self), problem("list", [String].self),
                 problem("absent", Int.self),
-                problem("one", Double.self), problem("one", PostgresTimestamp.self), problem("word", PostgresUUID.self),
+                problem("one", Double.self), problem("one", PostgresTimestamp.self),
             ] {
                 #expect(error?.kind == .decoding)
                 #expect(error?.statement == "mixed")

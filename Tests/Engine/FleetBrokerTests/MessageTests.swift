@@ -447,14 +447,14 @@ struct TopologyTests {
         #expect(
             topology.exchanges.map(\.name).sorted()
                 == [
-                    "gaia.dead", "gaia.enqueue", "gaia.events", "gaia.jobs", "gaia.parked", "gaia.results",
+                    "gaia.dead", "gaia.enqueue", "gaia.events", "gaia.jobs", "gaia.results",
                     "gaia.unroutable",
                 ])
         #expect(
             topology.queues.map(\.name).sorted()
                 == [
                     "gaia.dead", "gaia.enqueue", "gaia.jobs.api", "gaia.jobs.gaia",
-                    "gaia.ordered", "gaia.parked.api", "gaia.parked.gaia", "gaia.unroutable",
+                    "gaia.ordered", "gaia.unroutable",
                 ])
         #expect(topology.queues.allSatisfy { $0.durable && !$0.autoDelete && !$0.exclusive })
         #expect(
@@ -468,7 +468,7 @@ struct TopologyTests {
         #expect(
             topology.bindings.contains(
                 AMQPBinding(queue: "gaia.ordered", exchange: "gaia.jobs", routingKey: "ordered.#")))
-        #expect(topology.bindings.count == 8)
+        #expect(topology.bindings.count == 6)
     }
 
     @Test("While the topology is declared, a job with a group cannot get into gaia.unroutable and lose its place")
@@ -484,24 +484,6 @@ struct TopologyTests {
         #expect(jobs.arguments == ["alternate-exchange": .string("gaia.unroutable")])
         for name in ["gaia.dead", "gaia.enqueue", "gaia.unroutable"] {
             #expect(topology.exchanges.first { $0.name == name }?.kind == "fanout")
-        }
-    }
-
-    @Test("Parked jobs return without loss, after a pause that grows from 1 to 10 s")
-    func parked() throws {
-        let arguments = try queue("gaia.parked.api").arguments
-        #expect(arguments["x-dead-letter-exchange"] == .string("gaia.jobs"))
-        #expect(arguments["x-dead-letter-strategy"] == .string("at-least-once"))
-        let now: Int64 = 1_000_000
-        let rows: [(since: Int64, pause: String)] = [
-            (now, "1000"), (now - 50_000, "5000"), (Int64.min, "10000"), (Int64.max, "1000"),
-        ]
-        for row in rows {
-            var message = Job(type: "api.request.v1", key: "k", payload: []).message()
-            message.properties.headers[JobHeader.parkedAt] = .int(row.since)
-            let parked = try #require(ParkedMessage(delivery(message), now: now)).message(frameMax: 131_072)
-            #expect(parked.properties.expiration == row.pause)
-            #expect(parked.properties.headers[JobHeader.parkedAt] == .int(max(0, min(row.since, now))))
         }
     }
 

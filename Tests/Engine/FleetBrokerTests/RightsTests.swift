@@ -127,7 +127,7 @@ struct RightsTests {
                 .declare("gaia.wait.other"), .deleteExchange("gaia.jobs"),
                 .bind("gaia.enqueue", "gaia.jobs"), .delete("gaia.jobs.gaia"), .get("gaia.dead"),
                 .purge("gaia.dead"),
-            ], ["gaia.parked", "gaia.unroutable"]
+            ], ["gaia.unroutable"]
         ),
         .web: (
             [
@@ -246,7 +246,7 @@ struct RightsTests {
             try await guarded.importing(guarded.definitions.topology)
             let wanted = [
                 "gaia.jobs.gaia": "gaia-intake", "gaia.jobs.api": "gaia-intake", "gaia.enqueue": "gaia-intake",
-                "gaia.parked.api": "gaia-intake", "gaia.dead": "gaia-dead-letters",
+                "gaia.dead": "gaia-dead-letters",
                 "gaia.unroutable": "gaia-dead-letters", "gaia.ordered": "gaia-intake",
             ]
             for (name, policy) in wanted {

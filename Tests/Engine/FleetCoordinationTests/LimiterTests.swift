@@ -157,7 +157,7 @@ struct ConcurrencyLimiterTests {
         var line = line(time)
         #expect(line.enter(1) == false)
         for id in 2...5 as ClosedRange<Int64> { #expect(line.wait(id, within: .seconds(5), now: time(0)) == nil) }
-        #expect(line.nextRequest(time(0)) == PermitsRequest(name: "n", rule: "n", used: 0, wanted: 4))
+        #expect(line.nextRequest(time(0)) == PermitsRequest(name: "n", used: 0, wanted: 4))
         #expect(line.handleAnswer(.share(2), time(1)).done == [2, 3])
         #expect(line.leave(2) == true)
         #expect(line.advance(time(2)).done == [4])
@@ -197,7 +197,7 @@ struct ConcurrencyLimiterTests {
         #expect(line.enter(2) == true)
         _ = line.leave(2)
         for moment in stride(from: 100, through: 300, by: 100) { _ = line.advance(time(moment)) }
-        #expect(line.nextRequest(time(301)) == PermitsRequest(name: "n", rule: "n", used: 0, wanted: 0))
+        #expect(line.nextRequest(time(301)) == PermitsRequest(name: "n", used: 0, wanted: 0))
         _ = line.handleAnswer(.share(0), time(302))
         #expect(line.isIdle(time(400)))
 
@@ -206,7 +206,7 @@ struct ConcurrencyLimiterTests {
         _ = line.handleAnswer(.share(1), time(303))
         _ = line.leave(3)
         line.hint()
-        #expect(line.nextRequest(time(304)) == PermitsRequest(name: "n", rule: "n", used: 0, wanted: 0))
+        #expect(line.nextRequest(time(304)) == PermitsRequest(name: "n", used: 0, wanted: 0))
     }
 
     @Test("A worker with more than its share returns permits that become free")
@@ -220,7 +220,7 @@ struct ConcurrencyLimiterTests {
         #expect(line.handleAnswer(.share(0), time(201)).isEmpty)
         #expect(line.leave(1) == true)
         #expect(line.advance(time(202)).done.isEmpty)
-        #expect(line.nextRequest(time(202)) == PermitsRequest(name: "n", rule: "n", used: 1, wanted: 2))
+        #expect(line.nextRequest(time(202)) == PermitsRequest(name: "n", used: 1, wanted: 2))
     }
 
     @Test("All permits are lost with the epoch, and leaving one of them afterwards changes nothing")

@@ -98,7 +98,7 @@ struct HandlerLockTests {
             let late =
                 isLock
                 ? "gaia.lock_enter(id, epoch, '{one}', '{1}', '{test/k}', '{0}')"
-                : "gaia.limit_share(id, epoch, 1, '{one}', '{one}', '{0}', '{1}')"
+                : "gaia.limit_share(id, epoch, 1, '{one}', '{0}', '{1}')"
             try await pool.script("select \(late) from gaia.worker")
             try await eventually("the worker to give it back", isFree)
         }

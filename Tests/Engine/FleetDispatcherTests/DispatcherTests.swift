@@ -35,15 +35,14 @@ struct DispatcherTests {
                     try await session.script(
                         """
                         select gaia.enqueue('test.work.v1', '{"text": "a"}', 'long-' || n) from generate_series(1, 600) n;
-                        -- As older versions of the schema took it.
-                        alter table gaia.job drop constraint job_texts;
+                        alter domain gaia.short_string drop constraint short_string_check;
                         update gaia.job set reply_to = repeat('é', 200);
                         select gaia.enqueue('test.work.v1', '{"text": "a"}', 'right');
                         """)
                 }
             }
             #expect(try await fleet.mailbox.result(of: "right").outcome == "succeeded")
-            try await eventually("nothing to be due") { try await fleet.store.leader()?.scheduledJobs == 0 }
+            try await eventually("nothing to be due") { try await fleet.store.fleetState().scheduledJobs == 0 }
         }
     }
 

@@ -59,7 +59,7 @@ struct StoredResultTests {
         }
     }
 
-    @Test("A cancellation that commits after its job was held ends the job too")
+    @Test("A cancellation that commits after its job was stored ends the job too")
     func late() async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             _ = try await fleet.store.pause(Work.type.name, reason: "")
@@ -67,7 +67,7 @@ struct StoredResultTests {
             try await fleet.store.pool.withTransaction { session in
                 try await session.script("select gaia.cancel('test', 'k')")
                 try await fleet.enqueue(Work("a"), key: "k")
-                try await eventually("the job to be held") { try await fleet.job("k") != nil }
+                try await eventually("the job to be stored") { try await fleet.job("k") != nil }
             }
             #expect(try await fleet.mailbox.reply("k").outcome == "cancelled")
         }

@@ -8,10 +8,10 @@ import Testing
 struct SchemaRuleTests {
     private static let states = "Engine/FleetStore/Jobs/States/"
 
-    /// The statements of all files, without comments. The lab and the benchmarks can do what they like.
+    /// The statements of all files, without comments. The lab can do what it likes.
     private func statements() throws -> [(path: String, sql: String)] {
         try FileManager.default.subpathsOfDirectory(atPath: "\(packageRoot)/Sources")
-            .filter { $0.hasSuffix(".sql") && !$0.hasPrefix("Lab/") && !$0.hasSuffix("/measuring.queries.sql") }
+            .filter { $0.hasSuffix(".sql") && !$0.hasPrefix("Lab/") }
             .flatMap { path in
                 let lines = try String(contentsOfFile: "\(packageRoot)/Sources/\(path)", encoding: .utf8)
                     .components(separatedBy: "\n").map { $0.trimmingCharacters(in: .whitespaces) }

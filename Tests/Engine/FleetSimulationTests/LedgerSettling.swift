@@ -42,6 +42,9 @@ extension LedgerModel {
             let settled = settled(row, completion.settlement)
             jobs[completion.key] = settled
             scheduleRetry(completion.key, settled)
+            if settled.state == .queued, scheduledJobs[completion.key]?.reason == .recheck {
+                scheduledJobs[completion.key]?.dueAt = now
+            }
             let isFinal = settled.state.isFinal
             if isFinal { forgetRecheck(completion.key) }
             answers.append(
@@ -106,6 +109,7 @@ extension LedgerModel {
 
     /// `SQL.answered`
     mutating func answered(_ key: Int, _ replyTo: Int) {
+        if jobs[key]?.state.isFinal == false { return }
         waiters[key].remove(replyTo)
         if scheduledJobs[key]?.reason == .recheck { scheduledJobs[key] = nil }
     }

@@ -102,10 +102,8 @@ final class SimulatedDispatcher: Process {
                 rescue(begun)
                 stage(begun)
                 results(begun)
-                if world.plan.hasOrder {
-                    sweep(begun)
-                    review(begun)
-                }
+                sweep(begun)
+                if world.plan.hasOrder { review(begun) }
             })
     }
 

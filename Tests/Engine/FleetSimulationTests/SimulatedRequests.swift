@@ -14,9 +14,16 @@ extension SimulatedWorker {
         switch request {
         case .claim(let batch, let owner): claim(batch, owner, reply)
         case .classify(let batch, let owner): classify(batch, owner, isRepeat: true, batch.map { _ in nil }, reply)
+        case .handOver(let batch, let owner):
+            classify(batch, owner, isRepeat: true, batch.map { _ in nil }) { response in
+                reply(
+                    response.map {
+                        guard case .claims(_, let answers, _, _) = $0 else { return $0 }
+                        return .handedOver(batch, answers)
+                    })
+            }
         case .store(let batch, let owner): store(batch, owner, reply)
         case .backlog(let request): settleAndPick(request, reply)
-        case .hold: preconditionFailure("nothing is paused in the simulation")
         case .runAlone(let suspect):
             let (key, token) = (suspect.arrival.identity.number, suspect.ownership.token)
             database.ask(self, .other, { $0.runAlone(key, token: token) }) { reply($0.map { .alone(suspect, $0) }) }

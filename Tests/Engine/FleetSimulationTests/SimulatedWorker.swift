@@ -59,6 +59,8 @@ final class SimulatedWorker: Process {
                     drain: .milliseconds(Timing.drain))
                 settings.types = ["test": [SimulatedJob.type]]
                 settings.flush = .milliseconds(Timing.flush)
+                // So short that many jobs count as long.
+                settings.handOver = .milliseconds(Timing.lease / 10)
                 core = WorkerCore(
                     settings, owner: owner, askedAt: asked, now: clock, seed: UInt64(bitPattern: world.draw(0 ... .max))
                 )
@@ -66,10 +68,8 @@ final class SimulatedWorker: Process {
                 connect()
                 tick()
                 pollCancellations()
-                if world.plan.hasOrder {
-                    pollBacklog()
-                    compareClaims()
-                }
+                pollBacklog()
+                if world.plan.hasOrder { compareClaims() }
             }
         }
     }

@@ -82,6 +82,8 @@ struct CauseTests {
             try await discard(ledger, "code", 1, code: "mail", "no")
             try await ledger.pool.script(
                 "update gaia.discarded_job set at = at - interval '150 minutes' where key = 'key-1'")
+            #expect(try await store.discardedGroups(subgroupsMax: 3).map(\.subgroups.count) == [0, 0, 0])
+            try await ledger.pool.script("select gaia.assign_subgroups()")
             let groups = try await store.discardedGroups(subgroupsMax: 3)
             #expect(groups.map { "\($0.host) \($0.count)" } == ["a.example 7", "b.example:8080 4", " 1"])
             #expect(groups[0].subgroups.map(\.count) == [5, 2] && groups[0].trend.suffix(3) == [1, 0, 6])

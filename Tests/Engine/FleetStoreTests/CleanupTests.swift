@@ -76,18 +76,20 @@ struct CleanupTests {
         }
     }
 
-    @Test("A clean-up job that a pause holds, and that waits again after a retry, is due when it is released")
-    func heldAfterRelease() async throws {
+    @Test("A clean-up job that is paused in the backlog, and waits again after a retry, is due when it is released")
+    func pausedAfterRelease() async throws {
         try await Ledger.with { ledger in
             try await ledger.send("tidy", after: [Upstream("test/a", always: true)])
             try await ledger.run("a", to: Self.failure)
             #expect(try await ledger.woken("tidy") == ["scheduled"])
-            #expect(try await ledger.store.hold([Ledger.request("tidy")]).count == 1)
+            let worker = try await ledger.worker("tidying")
+            #expect(try await ledger.store.store([Ledger.request("tidy")], by: worker).map(\.word) == ["parked"])
             _ = try await ledger.store.retry(Ledger.identity("a"))
             #expect(try await ledger.woken("tidy") == ["waiting"])
             try await ledger.run("a", to: Self.success)
             #expect(try await ledger.woken("tidy") == ["scheduled"])
-            try await ledger.own("tidy", by: ledger.worker())
+            _ = try await ledger.store.pick(Pick(subsystem: "test", types: nil, owner: worker, id: "p", wanted: 1))
+            try await ledger.own("tidy", by: worker)
         }
     }
 

@@ -11,12 +11,13 @@ struct DeadlineTests {
     func pause() async throws {
         try await Ledger.with { ledger in
             let (store, worker) = (ledger.store, try await ledger.worker())
-            #expect(try await store.hold([Ledger.request("k", deadline: Self.length)]).count == 1)
-            #expect(try await store.releaseHeld(term: store.beginTerm(name: "d"), atMost: 10) == 1)
+            _ = try await store.store([Ledger.request("k", deadline: Self.length)], by: worker)
+            let picked = try await store.pick(Pick(subsystem: "test", types: nil, owner: worker, id: "p", wanted: 1))
             for _ in 0..<3 {
                 let owned = try await ledger.own("k", by: worker)
                 #expect(owned.remaining == Self.length)
                 _ = try await ledger.complete("k", owned, .discard(JobFailure(.permanent, code: "no", message: "")))
+                try await store.settle(picked.jobs.map(\.delivery), isPublished: true)
                 _ = try await store.retry(Ledger.identity("k"))
             }
         }

@@ -147,7 +147,11 @@ struct DependencyTests {
                 #expect(try await ledger.scheduledJob("0-\(cause)")?.reason == "answer")
             }
             #expect(try await ledger.reviewed("callback") == "due")
-            #expect(try await !ledger.store.hasOpenDependencies())
+            let unsettled = try await ledger.pool.execute(
+                PostgresStatement(
+                    name: "test-open-dependencies",
+                    sql: "select from gaia.dependency where state in ('waiting', 'blocked') or progress = 'busy'"))
+            #expect(unsettled.isEmpty)
         }
     }
 

@@ -67,12 +67,12 @@ struct ErasingTests {
                 ScheduleRequest(job: Self.request(key, for: subject, "{}").job, payload: "{}", delay: .seconds(3_600))
             }
             #expect(try await ledger.store.schedule(delayed) == [.scheduled, .scheduled])
-            try await ledger.pool.script("select gaia.cancel('test', 'held', 'zoe has left')")
-            _ = try await ledger.store.hold([Self.request("held", for: "zoe")])
+            try await ledger.pool.script("select gaia.cancel('test', 'paused', 'zoe has left')")
+            _ = try await ledger.store.store([Self.request("paused", for: "zoe")], by: ledger.worker())
             let reasons = PostgresStatement(name: "reasons", sql: "select from gaia.cancellation where reason ~ 'zoe'")
             #expect(try await ledger.pool.execute(reasons).isEmpty)
             try await ledger.pool.script("select gaia.enqueue('test.do.v1', '{}', 'sql', '1 day', subject => 'zoe')")
-            for key in ["delayed", "held", "sql"] {
+            for key in ["delayed", "paused", "sql"] {
                 #expect(try await ledger.record(key).state == "cancelled")
                 #expect(try await ledger.scheduledJob(key)?.reason == "answer", "\(key)")
             }
@@ -87,9 +87,8 @@ struct ErasingTests {
             let batch = #"{"all":[{"id":177,"x":"\u0000"},{"id":"17","note":"177"}]}"#
             let rest = #"{"all":[{"id":"17","note":"177"}]}"#
             try await ledger.pool.script("select gaia.declare_people('test.do.v1', 'id', list => 'all')")
-            _ = try await ledger.store.hold([Self.request("stored", for: nil, batch)])
-            let term = try await ledger.store.beginTerm(name: "d")
-            #expect(try await ledger.store.releaseHeld(term: term, atMost: 1) == 1)
+            let stored = ScheduleRequest(job: Self.request("stored", for: nil, batch).job, payload: batch, delay: .zero)
+            #expect(try await ledger.store.schedule([stored]) == [.scheduled])
 
             #expect(try await Self.erase("177", ledger) == 1)
             for key in ["stored", "late"] {

@@ -23,10 +23,10 @@ struct ExpiryTests {
         try await Ledger.with { ledger in
             let (store, worker) = (ledger.store, try await ledger.worker())
             _ = try await store.schedule([
-                Self.request("claimed"), Self.request("delayed", delay: Self.hour), Self.request("held"),
+                Self.request("claimed"), Self.request("delayed", delay: Self.hour), Self.request("paused"),
                 Self.request("started"), Self.request("waiting", after: ["test/absent"]),
             ])
-            _ = try await store.hold([Ledger.request("held")])
+            _ = try await store.store([Ledger.request("paused")], by: worker)
             _ = try await ledger.complete("started", ledger.own("started", by: worker), .snooze(delay: .zero))
             var schedule = CronSchedule(
                 name: "n", expression: try CronExpression("@yearly"), type: "test.do.v1", payload: "{}")
@@ -54,7 +54,7 @@ struct ExpiryTests {
                 try await [store.expireJobs(term: term, atMost: 100), store.expireJobs(term: term, atMost: 100)] == [
                     8, 0,
                 ])
-            let expired = ["child", "cron/n/run-1", "delayed", "held", "sql", "waiting"]
+            let expired = ["child", "cron/n/run-1", "delayed", "paused", "sql", "waiting"]
             #expect(try await store.dueResults(atMost: 100, term: term).map(\.identity.key).sorted() == expired)
             #expect(
                 try await ledger.lines("select key from gaia.discarded_job where code = 'expired'").sorted()

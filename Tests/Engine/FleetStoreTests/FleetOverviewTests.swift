@@ -29,10 +29,10 @@ struct FleetOverviewTests {
             try await ledger.pool.script(
                 """
                 insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-                select 'test', 'k-' || n, now(), 'held' from generate_series(1, \(FleetOverview.countMax + 2_000)) n
+                select 'test', 'k-' || n, now(), 'retry' from generate_series(1, \(FleetOverview.countMax + 2_000)) n
                 """)
             let overview = try await ledger.store.overview()
-            #expect((overview.scheduledJobs, overview.overdue, overview.held) == (10_000, 10_000, 10_000))
+            #expect((overview.scheduledJobs, overview.overdue) == (10_000, 10_000))
         }
     }
 }

@@ -208,11 +208,11 @@ struct HistoryTests {
     }
 
     @Test("A job keeps its publish time while its type is paused")
-    func heldWait() async throws {
+    func pausedWait() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let worker = try await ledger.worker()
-            _ = try await ledger.store.hold([Self.request("k", age: .seconds(7_200))])
-            _ = try await ledger.store.releaseHeld(term: try await ledger.store.beginTerm(name: "d"), atMost: 1)
+            _ = try await ledger.store.store([Self.request("k", age: .seconds(7_200))], by: worker)
+            _ = try await ledger.store.pick(Pick(subsystem: "test", types: nil, owner: worker, id: "p", wanted: 1))
             let ownership = try await ledger.own("k", by: worker)
             #expect(try #require(ownership.wait) >= .seconds(7_200))
         }

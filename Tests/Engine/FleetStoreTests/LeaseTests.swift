@@ -298,8 +298,7 @@ struct LeaseTests {
             #expect(try await FleetStore.takeLeadership(on: first.connect()))
             #expect(try await ledger.store.beginTerm(name: "d1") == 1)
             let record = try #require(try await ledger.store.leader())
-            #expect(
-                (record.term, record.name, record.leads, record.scheduledJobs, record.overdue) == (1, "d1", true, 0, 0))
+            #expect((record.term, record.name, record.leads) == (1, "d1", true))
             let follower = try await second.connect()
             #expect(try await !FleetStore.takeLeadership(on: follower))
             await first.close()

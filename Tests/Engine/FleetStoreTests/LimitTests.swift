@@ -7,11 +7,10 @@ import Testing
 extension Ledger {
     /// Requests units of one name.
     func take(
-        _ first: Double, of name: String, rule: String? = nil, wait: Duration = .zero, more: Double = 0,
+        _ first: Double, of name: String, wait: Duration = .zero, more: Double = 0,
         unused: Double = 0, by owner: WorkerEpoch
     ) async throws -> UnitsAnswer {
-        let question = UnitsRequest(
-            name: name, rule: rule ?? name, first: first, wait: wait, more: more, unused: unused)
+        let question = UnitsRequest(name: name, first: first, wait: wait, more: more, unused: unused)
         return try #require(try await store.takeUnits([question], by: owner).first)
     }
 
@@ -19,7 +18,7 @@ extension Ledger {
     func share(
         _ name: String, used: Int, wanted: Int, turn: Int64, by owner: WorkerEpoch
     ) async throws -> PermitsAnswer {
-        let question = PermitsRequest(name: name, rule: name, used: used, wanted: wanted)
+        let question = PermitsRequest(name: name, used: used, wanted: wanted)
         return try #require(try await store.sharePermits([question], turn: turn, by: owner).first)
     }
 
@@ -100,12 +99,12 @@ struct LimitTests {
             let owner = try await ledger.worker()
             try await ledger.store.setLimit("host.*", rate: 0.01, burst: 1)
             for name in ["host.a", "host.b"] {
-                #expect(try await ledger.take(1, of: name, rule: "host.*", by: owner).units == 1)
-                #expect(try await ledger.take(1, of: name, rule: "host.*", by: owner).units == 0)
+                #expect(try await ledger.take(1, of: name, by: owner).units == 1)
+                #expect(try await ledger.take(1, of: name, by: owner).units == 0)
             }
             #expect(try await ledger.take(1, of: "other", by: owner) == .unlimited)
             try await ledger.bury(owner)
-            #expect(try await ledger.take(1, of: "host.c", rule: "host.*", by: owner) == .fenced)
+            #expect(try await ledger.take(1, of: "host.c", by: owner) == .fenced)
             #expect(try await ledger.share("host.c", used: 0, wanted: 1, turn: 1, by: owner) == .fenced)
         }
     }
@@ -119,16 +118,16 @@ struct LimitTests {
             )
             try await ledger.store.setLimit("host.*", rate: 0.001, burst: 1)
             for name in ["host.1", "host.2", "host.3", "host.4"] {
-                #expect(try await ledger.take(1, of: name, rule: "host.*", by: owner).units == 1)
+                #expect(try await ledger.take(1, of: name, by: owner).units == 1)
             }
-            #expect(try await ledger.take(1, of: "host.5", rule: "host.*", by: owner).units == 0)
+            #expect(try await ledger.take(1, of: "host.5", by: owner).units == 0)
             #expect(try await ledger.count("gaia.limit_bucket") == 4)
             let term = try await ledger.store.beginTerm(name: "d")
             try await ledger.pool.script(
                 "update gaia.limit_bucket set at = at - interval '1 hour' where name <> 'host.2'")
             _ = try await ledger.store.retainRest(Retention(), term: term)
             #expect(try await ledger.count("gaia.limit_bucket") == 1)
-            #expect(try await ledger.take(1, of: "host.5", rule: "host.*", by: owner).units == 1)
+            #expect(try await ledger.take(1, of: "host.5", by: owner).units == 1)
         }
     }
 
@@ -139,7 +138,7 @@ struct LimitTests {
             let old = try await ledger.worker()
             let next = """
                 update gaia.worker set epoch = epoch + 2;
-                select gaia.limit_share(id, epoch, 1, '{n}', '{n}', '{0}', '{1}') from gaia.worker
+                select gaia.limit_share(id, epoch, 1, '{n}', '{0}', '{1}') from gaia.worker
                 """
             _ = try await ledger.pool.overlap(next) {
                 try await ledger.share("n", used: 0, wanted: 1, turn: 5, by: old)
@@ -213,18 +212,31 @@ struct LimitTests {
             try await store.setLimit("host.*", rate: 1_000)
             try await store.closeLimits([("host.a", .seconds(7_200)), ("other", .seconds(3_600))], reason: "429")
             try await store.closeLimits([("host.a", .seconds(3_600))], reason: "less")
-            guard case .closed(let pause) = try await ledger.take(1, of: "host.a", rule: "host.*", by: owner) else {
+            guard case .closed(let pause) = try await ledger.take(1, of: "host.a", by: owner) else {
                 Issue.record("it is open")
                 return
             }
             #expect(pause > .seconds(3_600))
-            #expect(try await ledger.take(1, of: "host.b", rule: "host.*", by: owner).units == 1)
+            #expect(try await ledger.take(1, of: "host.b", by: owner).units == 1)
             #expect(try await Set(store.limitRules().closed.map(\.name)) == ["host.a", "other"])
             let listed = try #require(try await store.limits().first { $0.name == "host.a" })
             #expect(listed.reason == "429" && listed.closedUntil != nil)
             #expect(try await store.openLimit("host.a"))
             #expect(try await !store.openLimit("host.a"))
-            #expect(try await ledger.take(1, of: "host.a", rule: "host.*", by: owner).units == 1)
+            #expect(try await ledger.take(1, of: "host.a", by: owner).units == 1)
+        }
+    }
+
+    @Test("A name is closed by any pattern that matches it, not only by the pattern of its rule")
+    func closedByPattern() async throws {
+        try await Ledger.with { ledger in
+            let owner = try await ledger.worker()
+            try await ledger.store.setLimit("host.a", rate: 1_000)
+            try await ledger.store.closeLimits([("host.*", .seconds(3_600))], reason: "")
+            guard case .closed = try await ledger.take(1, of: "host.a", by: owner) else {
+                Issue.record("it is open")
+                return
+            }
         }
     }
 
@@ -272,7 +284,7 @@ struct LimitTests {
                 "select gaia.limit_set('n', 1)", "select gaia.limit_close('n', interval '1 second')",
                 "select gaia.limit_open('n')", "select gaia.limit_remove('n')",
             ]
-            for call in calls + ["select * from gaia.limit_take(1, 1, '{}', '{}', '{}', '{}', '{}', '{}')"] {
+            for call in calls + ["select * from gaia.limit_take(1, 1, '{}', '{}', '{}', '{}', '{}')"] {
                 #expect(await attempt(call) == "42501", "\(call)")
             }
             try await ledger.pool.script(

@@ -132,7 +132,6 @@ struct LockOrderTests {
                 if case .settled(_, _, let waiters) = answer { waiters } else { [] }
             }
             try await store.answered(waiters.filter { $0.replyTo != nil }.shuffled(using: &random))
-            _ = try await store.hold(some(&random).map { Ledger.request($0) })
             for key in some(&random).prefix(3) {
                 let payload = #"{"n":1}"#
                 let message = RejectedMessage(
@@ -167,7 +166,6 @@ struct LockOrderTests {
                         ScheduleRequest(
                             job: Job(type: "test.do.v1", key: $0, payload: []), payload: #"{"n":1}"#, delay: .zero)
                     })
-            case 1: _ = try await store.releaseHeld(term: term, atMost: 100)
             case 2:
                 var findings: [String: QueueFindings] = [:]
                 _ = try await store.compare(pages: 0..<10_000, wait: .zero, into: &findings)

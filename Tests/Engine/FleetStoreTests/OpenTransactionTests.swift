@@ -9,22 +9,21 @@ import Testing
 /// that a duty works on. The application calls the function for the first, and the duty must go on with the second.
 @Suite("Open transactions of applications", .timeLimit(.minutes(30)))
 struct OpenTransactionTests {
-    private static let states = ["due", "held", "lost", "failed", "old", "free", "released", "orphaned", "unsafe"]
+    private static let states = ["due", "lost", "failed", "old", "free", "released", "orphaned", "unsafe"]
 
     private static let setup = """
         select gaia.enqueue('test.do.v1', '{}', s || n)
         from unnest(array['\(states.joined(separator: "', '"))']) s, generate_series(1, 2) n where s not in ('released', 'orphaned');
         select gaia.enqueue_after('["test/good"]', 'test.do.v1', '{}', 'released' || n) from generate_series(1, 2) n;
         select gaia.enqueue('test.do.v1', '{}', k) from unnest(array['good', 'bad']) k;
-        delete from gaia.scheduled_job where key !~ '^(due|held)';
+        delete from gaia.scheduled_job where key !~ '^due';
         update gaia.scheduled_job set due_at = due_at - interval '1 hour' where key = 'due1';
-        update gaia.scheduled_job set reason = 'held', type = 'test.do.v1', due_at = 'infinity' where key ~ '^held';
         update gaia.job set payload_hash = sha256('{}'), not_before = null, message_seen_at = now() - interval '1 hour',
             claimed_at = case when key !~ '^free' then now() end,
             state = case when key ~ '^lost' then 'queued' when key ~ '^(failed|free)' then 'discarded'
                 when key ~ '^unsafe' then 'indeterminate' when key = 'bad' then 'cancelled' else 'succeeded' end,
             finished_at = case when key ~ '^old' then now() - interval '1 year' when key !~ '^lost' then now() end
-        where key !~ '^(due|held|released)';
+        where key !~ '^(due|released)';
         insert into gaia.queue (subsystem, checked_until) values ('test', now());
         insert into gaia.bulk_action (id, verb, actor) values ('all', 'retry', 'ada');
         select gaia.bulk_count('all', '', null, array_agg(subsystem), array_agg(key)) from gaia.discarded_job;
@@ -65,7 +64,7 @@ struct OpenTransactionTests {
                 "select key || ' ' || state from gaia.job where key ~ '2$' order by key")
             #expect(
                 states == [
-                    "due2 queued", "failed2 queued", "free2 queued", "held2 queued", "lost2 queued",
+                    "due2 queued", "failed2 queued", "free2 queued", "lost2 queued",
                     "orphaned2 cancelled",
                     "released2 queued", "unsafe2 indeterminate",
                 ])
@@ -137,7 +136,6 @@ struct OpenTransactionTests {
             try await store.checkTimeline()
             _ = try await store.endEpoch(of: worker, term: term)
             _ = try await store.releaseOrphans(term: term)
-            _ = try await store.releaseHeld(term: term, atMost: 1)
             _ = try await store.compare(pages: 0..<100, wait: .zero, into: &findings)
             _ = try await store.resendResults(term: term)
             _ = try await store.reviewDependencies(after: nil, atMost: 100, term: term)

@@ -25,6 +25,8 @@ struct PlanTests {
                     _ = try await store.due(atMost: 10)
                     _ = try await store.cancelledJobs(owner)
                     _ = try await store.releaseOrphans(term: term)
+                    try await store.postponeRechecks(term: term)
+                    _ = try await store.waiters(of: [Ledger.identity("k-1")])
                 }
                 try await ask()
                 let fill = PostgresStatement(
@@ -78,20 +80,32 @@ struct PlanTests {
         }
     }
 
-    @Test("The leader does not read the held jobs of a type that is still paused")
-    func held() async throws {
+    @Test("A pick does not read all jobs or subjects of a paused type, during the pause or after it")
+    func paused() async throws {
         try await Ledger.with { ledger in
             var single = ledger.configuration
             single.poolSize = 1
             try await withPool(single) { pool in
                 let store = FleetStore(pool: pool)
-                let term = try await store.beginTerm(name: "d")
-                #expect(try await store.releaseHeld(term: term, atMost: 10) == 0)
+                let owner = try await ledger.worker()
+                func pick(_ id: String) async throws -> [String] {
+                    let request = Pick(subsystem: "test", types: nil, owner: owner, id: id, wanted: 2)
+                    return try await store.pick(request).jobs.map(\.job.key)
+                }
+                _ = try await store.store([Ledger.request("first")], by: owner)
+                #expect(try await pick("before") == ["first"])
                 #expect(try await store.pause("test.do.v1", reason: ""))
-                _ = try await store.hold((1...Self.jobs).map { Ledger.request("k-\($0)") })
-                _ = try await store.hold(["a", "z"].map { Ledger.request($0, type: "test.resumed.v1") })
+                let requests = (1...Self.jobs).map { (number: Int) -> ClaimRequest in
+                    let job = Job(type: "test.do.v1", key: "k-\(number)", payload: [], subject: "s-\(number)")
+                    return ClaimRequest(job: job, payload: "{}", attemptsMax: 5)
+                }
+                _ = try await store.store(requests + [Ledger.request("other", type: "test.other.v1")], by: owner)
+                #expect(try await store.overview().held == Self.jobs)
+                #expect(try await ledger.lines("select gaia.paused_count(10)::text") == ["10"])
                 let before = try await rowsRead(pool)
-                #expect(try await store.releaseHeld(term: term, atMost: 10) == 2)
+                #expect(try await pick("during") == ["other"])
+                #expect(try await store.resume("test.do.v1"))
+                #expect(try await pick("after") == ["k-1", "k-2"])
                 for (table, rows) in try await rowsRead(pool) {
                     #expect(rows - before[table, default: 0] <= Self.rowsMax, "too many rows of \(table) were read")
                 }
@@ -107,7 +121,7 @@ struct PlanTests {
                 name: "read",
                 sql: """
                     select relname::text, coalesce(seq_tup_read, 0) + coalesce(idx_tup_fetch, 0)
-                    from pg_stat_user_tables where relname in ('job', 'scheduled_job', 'cancellation')
+                    from pg_stat_user_tables where relname in ('job', 'scheduled_job', 'cancellation', 'backlog', 'lane')
                     """))
         return try Dictionary(
             uniqueKeysWithValues: rows.map { (try $0.get(0, as: String.self), try $0.get(1, as: Int64.self)) })

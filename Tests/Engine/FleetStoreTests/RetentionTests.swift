@@ -173,9 +173,6 @@ struct RetentionTests {
             try await expect(["failed", "in-run", "upstream"])
             try await succeed(Ledger.request("failed"), ledger)
             try await expect(["in-run"])
-            await #expect(throws: PostgresError.self) {
-                try await ledger.pool.script("select gaia.run_again('{test}', '{off}', 'by hand')")
-            }
         }
     }
 

@@ -48,13 +48,12 @@ struct RunTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let owner = try await ledger.worker()
             #expect(try await ledger.start("claimed", by: owner).run == "r")
-            _ = try await ledger.store.hold([delivery("held")])
             _ = try await ledger.store.store([delivery("stored")], by: owner)
             _ = try await ledger.store.schedule([
                 ScheduleRequest(job: delivery("scheduled").job, payload: "{}", delay: .zero)
             ])
             try await ledger.add("sql")
-            #expect(try await ledger.states().keys.sorted() == ["claimed", "held", "scheduled", "sql", "stored"])
+            #expect(try await ledger.states().keys.sorted() == ["claimed", "scheduled", "sql", "stored"])
             #expect(try await ledger.store.due(atMost: 10).map(\.job.run) == ["r", "r"])
             let pick = Pick(subsystem: "test", types: nil, owner: owner, id: "p", wanted: 1)
             #expect(try await ledger.store.pick(pick).jobs.map(\.job.run) == ["r"])
@@ -133,11 +132,10 @@ struct RunTests {
 
             #expect(try await ledger.claim(delivery("arrives"), by: owner).word == "ended as cancelled")
             try await ledger.add("later", ", delay => '1 day'")
-            _ = try await ledger.store.hold([delivery("held")])
             _ = try await ledger.store.store([delivery("stored")], by: owner)
             _ = try await ledger.complete("running", running, .cancel(Self.stopped))
             try await ledger.followWakes(term: term)
-            #expect(try await ledger.summary().counts == ["cancelled": 7, "waiting": 1])
+            #expect(try await ledger.summary().counts == ["cancelled": 6, "waiting": 1])
 
             #expect(try await ledger.store.cancelRun("r", reason: "again", includesCleanup: true).cancelled == 1)
             #expect(try await ledger.summary().state == .cancelled)
@@ -194,7 +192,7 @@ struct RunTests {
             for key in ["a", "b"] { try await ledger.add(key, ", subject => 'ada'") }
             _ = try await ledger.store.cancelRun("r", reason: "ada left")
             try await ledger.pool.script(
-                "insert into gaia.erased_person values (gaia.person_hash('ada')); select gaia.erase_jobs('ada', 10)")
+                "insert into gaia.erased_person values (gaia.text_hash('ada')); select gaia.erase_jobs('ada', 10)")
             #expect(try await ledger.store.runs().runs.isEmpty)
             #expect(try await ledger.texts("select concat(run, reason) from gaia.run_cancellation") == ["(erased)"])
             #expect(try await ledger.claim(delivery("c"), by: ledger.worker()).word == "ended as cancelled")

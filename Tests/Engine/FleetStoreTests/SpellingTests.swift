@@ -107,14 +107,13 @@ struct SpellingTests {
         }
     }
 
-    @Test("A job of a paused type is held in any notation")
-    func held() async throws {
+    @Test("A job is stored in the backlog in any notation")
+    func stored() async throws {
         try await Ledger.with { ledger in
-            #expect(try await ledger.store.hold([Ledger.request("k", payload: payload)]).count == 1)
-            let term = try await ledger.store.beginTerm(name: "d")
-            #expect(try await ledger.store.releaseHeld(term: term, atMost: 1) == 1)
-            #expect(try await ledger.store.hold(others.map { Ledger.request("k", payload: $0) }.suffix(1)).count == 1)
-            #expect(try await ledger.store.hold([Ledger.request("k", payload: "{}")]).isEmpty)
+            let worker = try await ledger.worker()
+            let requests = ([payload] + others + ["{}"]).map { Ledger.request("k", payload: $0) }
+            let answers = try await ledger.store.store(requests, by: worker)
+            #expect(answers.map(\.word) == ["parked", "parked", "parked", "conflict with test.do.v1"])
         }
     }
 }

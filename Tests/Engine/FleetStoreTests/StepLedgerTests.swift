@@ -456,22 +456,6 @@ struct StepLedgerTests {
         }
     }
 
-    @Test("A signal does not put a held job to sleep")
-    func held() async throws {
-        try await Ledger.with { ledger in
-            let attempt = try await Attempt("k", in: ledger)
-            try await attempt.write("a", .sleep(.days(1)))
-            try await attempt.end(.handBack)
-            try await ledger.pool.script(
-                """
-                update gaia.job set state = 'scheduled', waits_for = 'resume', not_before = 'infinity';
-                insert into gaia.scheduled_job (subsystem, key, due_at, reason) select subsystem, key, not_before, 'held' from gaia.job
-                """)
-            try await Self.signal(1, in: ledger)
-            #expect(try await Self.due("k", in: ledger) == "never")
-        }
-    }
-
     @Test("A lost worker makes a job indeterminate only inside an at-most-once step, even if the job was cancelled")
     func lostWorker() async throws {
         try await Ledger.with { ledger in

@@ -70,132 +70,58 @@ struct ParkingTests {
         }
     }
 
-    @Test("A job waits for a worker that starts later, comes back at most once a second, and keeps its options")
+    @Test("A job of a new type waits in the ledger for a worker that starts later, and keeps its options")
     func waiting() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             let worker = try await fleet.addWorker(old)
             try await fleet.store.remember([Added.definition])
-            let began = ContinuousClock.now
             try await fleet.enqueue([
                 Job(
                     type: Added.type, key: "k", payload: Array("{}".utf8), replyTo: fleet.mailbox.replyQueue,
                     attemptsMax: 1)
             ])
-            try await eventually("it to be parked three times") { worker.counters.values.parked >= 3 }
-            #expect(ContinuousClock.now - began > .milliseconds(1_900))
-            try await eventually("gaia job explain to mention it") {
-                let run = try await Program.run(
-                    try Program.gaia, ["job", "explain", "k"], environment: fleet.place.environment)
-                return run.output.contains("It may be parked")
-            }
+            try await eventually("it to be stored") { try await fleet.job("k")?.state == "queued" }
+            let explained = try await Program.run(
+                try Program.gaia, ["job", "explain", "k"], environment: fleet.place.environment)
+            #expect(explained.output.contains("test.added.v1"), "\(explained.output)")
             try await worker.stop()
+            #expect(try await fleet.leftover() == 0)
 
-            let queue = FleetBroker.jobsQueue("test")
-            let back = try await fleet.place.take(1, from: queue)[0]
-            #expect(back.properties.expiration == nil, "it would expire in its own queue")
             try await fleet.addWorker([Added.definition])
-            try await fleet.publish([
-                AMQPMessage(
-                    exchange: back.exchange, routingKey: back.routingKey, properties: back.properties, body: back.body)
-            ])
             #expect(try await fleet.mailbox.reply("k").outcome == "succeeded")
             let record = try #require(try await fleet.job("k"))
             #expect(record.attemptsMax == 1)
         }
     }
 
-    @Test("When its time is over, a message is dead-lettered, and a job in the ledger is discarded")
+    @Test("When its time is over, a job with a payload of another release is discarded")
     func timeIsOver() async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
-            let worker = try await fleet.addWorker(old) { $0.park = .seconds(2) }
-            try await fleet.store.remember([Added.definition])
-            let began = ContinuousClock.now
-            try await fleet.enqueue([job(Added.type, "message")])
-            try await fleet.store.pool.script("select gaia.enqueue('test.added.v1', '{}', 'stored')")
-            let dead = DeadLetter(try await fleet.dead(1)[0])
-            #expect(ContinuousClock.now - began > .milliseconds(1_900) && worker.counters.values.parked > 0)
-            #expect(dead.key == "message" && dead.reason == "unknown-type")
-            #expect(dead.explanation.hasPrefix("no worker of another release took it within 2 s"))
-            let again = try #require(dead.original)
-            #expect(again.properties.headers[JobHeader.parkedAt] == nil, "a retry waits again")
-            #expect(try await fleet.mailbox.result(of: "stored").errorCode == "unknown-type")
-        }
-    }
-
-    @Test("The limit is 15 minutes, but does not hold while a live worker has the type", .long)
-    func limit() async throws {
-        try await TestFleet.use(workers: 0) { fleet in
-            let worker = try await fleet.addWorker(old)
-            try await fleet.store.remember([Added.definition])
-            func publish(_ key: String, parkedMinutes: Int64) async throws {
-                var message = job(Added.type, key).message()
-                message.properties.headers[JobHeader.parkedAt] = .int(WallClock.milliseconds - parkedMinutes * 60_000)
-                try await fleet.publish([message])
+            let worker = try await fleet.addWorker(old) { $0.park = .seconds(1) }
+            try await fleet.store.remember([WiderWork.definition])
+            let payload = #"{"text": "a", "number": -1}"#
+            try await fleet.enqueue([job(Work.type, "message", payload)])
+            try await fleet.store.pool.script("select gaia.enqueue('test.work.v1', '\(payload)', 'stored')")
+            for key in ["message", "stored"] {
+                #expect(try await fleet.mailbox.result(of: key).errorCode == "invalid-parameters")
+                #expect(
+                    try await fleet.job(key)?.errors.contains("no worker of another release took it within 1 s") == true
+                )
             }
-            try await publish("late", parkedMinutes: 15)
-            #expect(try await fleet.dead(1)[0].properties.messageID == "late")
-            #expect(worker.counters.values.parked == 0)
-
-            let busy = try await register(fleet, [Added.definition])
-            try await publish("wanted", parkedMinutes: 60)
-            try await eventually("it to be parked") { worker.counters.values.parked > 0 }
-            try await fleet.store.release(busy)
-            #expect(try await fleet.dead(1)[0].properties.messageID == "wanted")
+            #expect(worker.counters.values.parked >= 4)
         }
     }
 
-    @Test("The limit does not hold for a paused type, nor for a payload that only a live worker's schema allows", .long)
+    @Test("The limit does not hold for a payload that only a live worker's schema allows", .long)
     func withoutLimit() async throws {
         try await TestFleet.use(workers: 0) { fleet in
-            let worker = try await fleet.addWorker([NarrowWork.definition])
-            try await fleet.store.remember([Added.definition])
-            try await fleet.store.pool.script("insert into gaia.pause (scope, reason) values ('test.added.v1', '')")
-            _ = try await register(fleet, [WiderWork.definition])
-            var messages = [
-                job(Added.type, "paused").message(), job(Work.type, "wider", #"{"text": "a", "number": -1}"#).message(),
-            ]
-            for index in messages.indices {
-                messages[index].properties.headers[JobHeader.parkedAt] = .int(WallClock.milliseconds - 3_600_000)
-            }
-            try await fleet.publish(messages)
-            try await eventually("both to be handled") {
-                worker.counters.values.parked + worker.counters.values.rejected >= 2
-            }
+            let worker = try await fleet.addWorker([NarrowWork.definition]) { $0.park = .seconds(1) }
+            let busy = try await register(fleet, [WiderWork.definition])
+            try await fleet.enqueue([job(Work.type, "wider", #"{"text": "a", "number": -1}"#)])
+            try await eventually("it to be parked beyond the limit") { worker.counters.values.parked >= 5 }
             #expect(worker.counters.values.rejected == 0)
-        }
-    }
-
-    @Test("A full job queue does not delay the parked jobs of another subsystem", .long)
-    func fullQueue() async throws {
-        try await TestFleet.use(workers: 0) { fleet in
-            func parked(_ type: JobType, _ key: String) -> AMQPMessage {
-                var message = job(type, key).message()
-                (message.exchange, message.properties.expiration) = (FleetBroker.parkedExchange, "1")
-                return message
-            }
-            var topology = FleetBroker.topology(subsystems: ["full", "test"])
-            let full = try #require(topology.queues.firstIndex { $0.name == FleetBroker.jobsQueue("full") })
-            topology.queues[full].arguments["x-max-length"] = .int(1)
-            try await fleet.place.withBroker { [topology] in try await $0.declare(topology) }
-            // The broker stops returning messages when 32 of them are rejected.
-            try await fleet.publish((0..<200).map { parked("full.work.v1", "full-\($0)") })
-            try await fleet.publish([parked(Added.type, "k")])
-            #expect(try await fleet.place.take(1, from: FleetBroker.jobsQueue("test"))[0].properties.messageID == "k")
-        }
-    }
-
-    @Test("The header CC does not make more copies of a parked message")
-    func copies() async throws {
-        try await TestFleet.use(workers: 0) { fleet in
-            let worker = try await fleet.addWorker(old)
-            try await fleet.store.remember([Added.definition])
-            var message = job(Added.type, "k").message()
-            message.properties.headers["CC"] = .array([.string(Added.type.name), .string("nowhere")])
-            try await fleet.publish([message])
-            try await eventually("it to be parked") { worker.counters.values.parked > 0 }
-            try await worker.stop()
-            #expect(
-                try await fleet.place.take(1, from: FleetBroker.jobsQueue("test"))[0].properties.headers["CC"] == nil)
+            try await fleet.store.release(busy)
+            #expect(try await fleet.mailbox.result(of: "wider").errorCode == "invalid-parameters")
         }
     }
 
@@ -270,7 +196,7 @@ struct ParkingTests {
             try await fleet.enqueue(Work(number: -1), key: "parked")
             try await eventually("it to be parked") { worker.counters.values.parked > 0 }
             try await fleet.store.release(other)
-            #expect(try await fleet.dead(1)[0].properties.messageID == "parked")
+            #expect(try await fleet.mailbox.result(of: "parked").errorCode == "invalid-parameters")
         }
     }
 }

@@ -27,7 +27,7 @@ struct PauseTests {
         return (code, output)
     }
 
-    @Test("Jobs of a paused type wait in the ledger while other types run, and run when it is resumed")
+    @Test("Jobs of a paused type wait in the backlog while other types run, and run when it is resumed")
     func type() async throws {
         let recorder = Recorder()
         try await TestFleet.use(dispatchers: 1, definitions: definitions(recorder)) { fleet in
@@ -37,9 +37,9 @@ struct PauseTests {
                 probes += 1
                 let probe = "probe-\(probes)"
                 try await fleet.enqueue([try Job(Work("a"), key: probe)])
-                return try await eventually("the probe to be held or to run") {
+                return try await eventually("the probe to be stored or to run") {
                     switch try await fleet.job(probe)?.state {
-                    case "scheduled": true
+                    case "queued": true
                     case "succeeded": false
                     default: nil
                     }
@@ -48,9 +48,9 @@ struct PauseTests {
             let early = recorder.runs.count
             let keys = (1...20).map { "k-\($0)" }
             try await fleet.enqueue(keys.map { try Job(Work("a"), key: $0, replyTo: "reply") })
-            try await eventually("all to be held") {
+            try await eventually("all to be stored") {
                 try await fleet.store.states(of: keys.map { JobIdentity(subsystem: "test", key: $0) }).values
-                    .count { $0 == .scheduled } == keys.count
+                    .count { $0 == .queued } == keys.count
             }
             try await fleet.enqueue([try Job(Other(text: "b"), key: "other", replyTo: "reply")])
             #expect(try await fleet.mailbox.reply("other").outcome == "succeeded")

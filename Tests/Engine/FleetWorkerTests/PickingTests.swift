@@ -87,6 +87,33 @@ struct PickingTests {
         #expect(worker.consumed() != 0)
     }
 
+    @Test(
+        "No message stays unacknowledged for long, whether its job runs, waits to run alone, or waits for a slot",
+        arguments: [0, 2])
+    func handOver(crashes: Int) throws {
+        let worker = Worker(isFair: false)
+        func acknowledged() -> [UInt64]? {
+            worker.take { if case .acknowledge(let tags) = $0 { tags.map(\.value) } else { nil } }
+        }
+        func asked() -> [Arrival]? { worker.take { if case .ask(.handOver(let batch, _)) = $0 { batch } else { nil } } }
+        worker.feed(.arrived([try arrival("1", number: 1)]))
+        try worker.answerClaim()
+        worker.feed(.arrived(try (2...3).map { try arrival("\($0)", number: $0) }))
+        try worker.answerClaim(crashes: crashes)
+        worker.feed(.tick, after: .seconds(9))
+        #expect(asked() == nil)
+        worker.feed(.tick, after: .seconds(2))
+        let batch = try #require(asked())
+        #expect(acknowledged() == nil)
+        worker.feed(.answered(.handedOver(batch, [.parked, .parked])))
+        #expect(acknowledged() == [1, 2])
+        #expect(worker.store() == nil)
+        worker.feed(.tick, after: .seconds(60))
+        #expect(asked() == nil)
+        // A worker with a suspect has returned the third message.
+        #expect(worker.store()?.map(\.job.key) == (crashes == 0 ? ["3"] : nil))
+    }
+
     @Test("After a switch to fair, the messages that wait for a slot are stored")
     func switching() throws {
         let worker = Worker(isFair: false)
@@ -122,6 +149,17 @@ struct PickingTests {
         worker.feed(.paused(Pauses(["a"])))
         worker.feed(.backlogChanged("a"))
         #expect(worker.request() == nil)
+    }
+
+    @Test("In the mode fifo, messages of a paused type are stored, and their slots are free again")
+    func pausedInFifo() throws {
+        let worker = Worker(isFair: false)
+        let message = try arrival("m", number: 1)
+        worker.feed(.paused(Pauses([message.job.type.name])))
+        worker.feed(.arrived([message]))
+        #expect(worker.store()?.map(\.job.key) == ["m"])
+        #expect(worker.claim() == nil)
+        #expect(worker.core.intake.loads(["a": 2])["a"]?.busy == 0)
     }
 
     @Test("A pick without an answer is repeated with the same id")

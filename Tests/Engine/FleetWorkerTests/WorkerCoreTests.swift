@@ -16,8 +16,11 @@ struct WorkerCoreTests {
         var core: WorkerCore
 
         init() {
+            var settings = WorkerCore.Settings(slots: ["a": 3], lease: .seconds(30), drain: .seconds(10))
+            // `PickingTests` covers long jobs.
+            settings.handOver = .seconds(3_600)
             core = WorkerCore(
-                WorkerCore.Settings(slots: ["a": 3], lease: .seconds(30), drain: .seconds(10)), owner: Self.first,
+                settings, owner: Self.first,
                 askedAt: began, now: began, seed: 1)
         }
 

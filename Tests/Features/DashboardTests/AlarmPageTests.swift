@@ -27,6 +27,7 @@ struct AlarmPageTests {
             let mails = (1...6).map { "550 mailbox user\($0)@example.org unavailable" }
             try await run(web.fleet, mails + ["our API key has expired", "unsure"] + (1...16).map { "code\($0)" })
             try await web.fleet.enqueue([Job(type: Work.type, key: "no-json", payload: Array("{".utf8))])
+            while try await web.fleet.store.foldCauses() {}
             try await Visitor.use(web.url) { visitor in
                 try await visitor.sees("23 jobs of \(Work.type.name) were discarded in the last hour", in: "#alarms")
                 try await visitor.sees("test/k7 is indeterminate", in: "#alarms")

@@ -1,3 +1,4 @@
+import FleetLab
 import FleetModel
 import FleetStore
 import FleetTestKit

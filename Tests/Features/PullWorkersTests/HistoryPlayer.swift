@@ -121,7 +121,6 @@ struct HistoryPlayer {
         _ = try await store.releaseOrphans(term: term)
         try await store.sweepBacklog(of: Ledger.subsystem, term: term)
         _ = try await store.cancelWaiting(term: term, atMost: 10)
-        _ = try await store.releaseHeld(term: term, atMost: 10)
         let due = try await store.due(atMost: 10)
         try await store.stageInBacklog(due.filter(\.isForBacklog), term: term)
         let published = due.filter { !$0.isForBacklog }
@@ -136,12 +135,11 @@ struct HistoryPlayer {
 
     private mutating func receive() async throws {
         switch kind {
-        case .swiftInFifo where !hasMessage: break
-        case .swiftInFifo where isPaused:
+        case .swiftInFifo where hasMessage && isPaused:
             hasMessage = false
-            if try await store.hold([request]).isEmpty { _ = try await store.classify([request], by: owner) }
-        case .swiftInFifo: try await claim()
-        case .swiftInFair:
+            _ = try await store.store([request], by: owner)
+        case .swiftInFifo where hasMessage: try await claim()
+        case .swiftInFifo, .swiftInFair:
             let pick = Pick(subsystem: Ledger.subsystem, types: nil, owner: owner, id: "1", wanted: 1)
             delivery = try await store.pick(pick).jobs.first?.delivery
             if delivery != nil { try await claim() }

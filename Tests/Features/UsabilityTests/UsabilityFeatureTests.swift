@@ -39,7 +39,6 @@ struct UsabilityFeatureTests {
                 try await store.checkTimeline()
                 _ = try await store.endEpoch(of: worker, term: term)
                 _ = try await store.releaseOrphans(term: term)
-                _ = try await store.releaseHeld(term: term, atMost: 1)
                 _ = try await store.compare(pages: 0..<100, wait: .zero, into: &findings)
                 _ = try await store.resendResults(term: term)
                 _ = try await store.reviewDependencies(after: nil, atMost: 100, term: term)

@@ -73,7 +73,7 @@ struct DemoTargetTests {
         behaviour.latencyMilliseconds = 30...60
         try await withTarget(behaviour) { _, post async throws in
             for number in 0..<5 {
-                #expect(try await post("k\(number)").timing.firstByte >= .milliseconds(29))
+                #expect(try await post("k\(number)").duration >= .milliseconds(29))
             }
         }
     }

@@ -128,7 +128,7 @@ struct HealthyTests {
             let missing = try await run(["--only", "queue-missing"], settings)
             #expect(missing.status == 1)
             #expect(missing.output.contains("queue gaia.jobs.api") && missing.output.contains("gaia topology apply"))
-            #expect(missing.output.contains("Also: queue gaia.parked.api"))
+            #expect(missing.output.contains("Also: queue gaia.jobs."))
             #expect(missing.output.components(separatedBy: "queue-missing").count == 2, "\(missing.output)")
             try await deployment.ask("DELETE", "/api/policies/\(deployment.place.name)/gaia-dead-letters")
             // Each run asks the management plugin again, and its answers change over time.

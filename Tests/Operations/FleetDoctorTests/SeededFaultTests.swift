@@ -71,7 +71,7 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
         SeededFault(.deadLetterStrategy) { try await $0.replaceQueue { $0["x-dead-letter-strategy"] = nil } },
         SeededFault(.overflowDrops) { deployment in
             try await deployment.setPolicy(
-                "gaia-intake", pattern: "^gaia[.]((jobs|parked)[.].+|enqueue|ordered)$", #"{"max-length": 1000}"#)
+                "gaia-intake", pattern: "^gaia[.](jobs[.].+|enqueue|ordered)$", #"{"max-length": 1000}"#)
             try await deployment.replaceQueue { $0["x-overflow"] = nil }
         },
         SeededFault(.queueUnlimited) { try await $0.ask("DELETE", "/api/policies/\($0.place.name)/gaia-dead-letters") },
@@ -81,7 +81,7 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
         SeededFault(.userShared) { deployment in
             try await deployment.guarded.permit(
                 .worker, configure: RestrictedUsers.Role.dispatcher.configure,
-                write: "^(amq[.]default|gaia[.](jobs|results|events|dead|parked))$",
+                write: "^(amq[.]default|gaia[.](jobs|results|events|dead))$",
                 read: "^gaia[.](jobs[.].+|enqueue|ordered|unroutable)$")
             try await deployment.addDispatcher(as: .worker, .dispatcher)
         },

@@ -12,11 +12,11 @@ import Testing
 struct SeededServerTests {
     /// By default, RabbitMQ's consumer timeout is half an hour.
     private static let starting = Task {
-        try await TestStack.start("doctor", brokerSettings: ["consumer_timeout": "60000"])
+        try await TestStack.start("doctor", brokerSettings: ["consumer_timeout": "150000"])
     }
 
     static let faults: [Fault] = [
-        .guestPassword, .memoryAlarm, .diskAlarm, .consumerTimeoutShort, .consumerTimeoutTight, .fsyncOff,
+        .guestPassword, .memoryAlarm, .diskAlarm, .consumerTimeoutShort, .fsyncOff,
         .fullPageWritesOff, .autovacuumOff,
     ]
 
@@ -95,11 +95,7 @@ struct SeededServerTests {
 
     private static func change(_ fault: Fault, _ configuration: inout DoctorConfiguration) {
         switch fault {
-        case .consumerTimeoutShort:
-            configuration.longestRuns = [
-                HealthyDeployment.served: .seconds(61), HealthyDeployment.unserved: .seconds(600),
-            ]
-        case .consumerTimeoutTight: configuration.longestRuns = [HealthyDeployment.served: .seconds(40)]
+        case .consumerTimeoutShort: configuration.thresholds.consumerTimeoutMin = .seconds(151)
         default: break
         }
     }
@@ -121,7 +117,6 @@ struct SeededServerTests {
         ),
         // The broker already has this timeout; the test adds a job that can run longer.
         .consumerTimeoutShort: ({ _ in }, { _ in }),
-        .consumerTimeoutTight: ({ _ in }, { _ in }),
         .fsyncOff: ({ try await set("fsync", $0) }, { try await reset("fsync", $0) }),
         .fullPageWritesOff: ({ try await set("full_page_writes", $0) }, { try await reset("full_page_writes", $0) }),
         .autovacuumOff: ({ try await set("autovacuum", $0) }, { try await reset("autovacuum", $0) }),

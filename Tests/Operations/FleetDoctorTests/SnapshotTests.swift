@@ -142,15 +142,14 @@ struct SnapshotTests {
         #expect(deployment.findings.map(\.fault) == [.databaseStandby, .featureFlag])
     }
 
-    @Test("A queue's own consumer timeout overrides the broker's, and subsystems without workers are ignored")
+    @Test("A queue's own consumer timeout overrides the broker's")
     func ownTimeout() {
         var deployment = Self.healthy
-        deployment.needs.longestRuns = ["api": .seconds(100), "file": .seconds(100_000)]
         #expect(deployment.findings.isEmpty)
-        deployment.broker?.queues["gaia.jobs.api"]?.traits?.policy["consumer-timeout"] = .number(150_000)
-        #expect(deployment.findings.map(\.fault) == [.consumerTimeoutTight])
+        deployment.broker?.queues["gaia.jobs.api"]?.traits?.policy["consumer-timeout"] = .number(50_000)
+        #expect(deployment.findings.map(\.fault) == [.consumerTimeoutShort])
         deployment.broker?.server?.consumerTimeout = .never
-        #expect(deployment.findings.map(\.fault) == [.consumerTimeoutTight])
+        #expect(deployment.findings.map(\.fault) == [.consumerTimeoutShort])
     }
 
     @Test(

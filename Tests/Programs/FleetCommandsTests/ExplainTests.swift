@@ -124,7 +124,7 @@ struct ExplainTests {
             try await dispatcher.stop()
             try await eventually("no leader") { try await fleet.store.leader()?.leads == false }
             #expect(try await explain(fleet, "flaky").sentence.contains("start gaia dispatcher"))
-            try await fleet.store.enqueueBySQL(Work("x"), key: "due")
+            try await fleet.store.pool.script(#"select gaia.enqueue('test.work.v1', '{"text": "x"}', 'due')"#)
             #expect(try await explain(fleet, "due").cause == "no-leader")
         }
     }

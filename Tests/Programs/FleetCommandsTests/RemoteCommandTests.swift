@@ -115,6 +115,7 @@ struct RemoteCommandTests {
             let things = ["door", "roof", "wall", "pump", "lamp"]
             try await web.fleet.enqueue(things.map { try Job(Work($0), key: $0) })
             for key in things { _ = try await web.fleet.mailbox.result(of: key) }
+            while try await web.fleet.store.foldCauses() {}
             let list = try await shell("dead list test.work.v1")
             #expect(things.allSatisfy { list.contains("the \($0) is broken") }, "\(list)")
             try await shell("dead list test", status: 64, saying: "'test' is neither a whole type")

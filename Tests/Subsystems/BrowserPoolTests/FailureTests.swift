@@ -27,7 +27,6 @@ extension Browsers {
                         async let crash = reason { try await tab.session.send(Page.Crash()) }
                         #expect(await waiting == .crashed)
                         #expect(await crash == .crashed)
-                        #expect(tab.isCrashed)
                         #expect(await reason { try await tab.session.send(Runtime.Evaluate("1")) } == .crashed)
                     }
                     #expect(try await neighbour.value("document.body.innerText") == "page")

@@ -98,7 +98,6 @@ extension Browsers {
                         #expect(egress.failures.contains { $0.host == "127.0.0.2" && $0.reason == .refused(.loopback) })
                         #expect(egress.failures.last?.reason == .noName)
                     }
-                    #expect(pool.status.refusedConnections >= 13)
                 }
                 #expect(forbidden.acceptedCount == 0)
             }

@@ -82,7 +82,6 @@ extension Browsers {
                         let answer = try await tab.session.send(Page.Navigate(url: url))
                         #expect(answer.errorText == "net::ERR_BLOCKED_BY_CLIENT")
                     }
-                    #expect(tab.blockedCount == 2)
                 }
                 try await pool.withTab { tab in
                     try await tab.open(server.url)

@@ -121,7 +121,7 @@ struct ConnectionTests {
         let text = String(repeating: "x", count: (isLongRun ? 60 : 4) << 20)
         try await FakeBrowser.with({ [#"{"id":\#($0.id),"result":{"text":"\#(text)"}}"#] }) { _, connection in
             let answer = try await connection.browser.call("Test.large", [String: String]())
-            #expect(answer["text"]?.byteCount == text.utf8.count + 2)
+            #expect(answer["text"]?.text.utf8.count == text.utf8.count + 2)
         }
     }
 

@@ -25,7 +25,9 @@ extension FleetStore {
     /// Removes the details of all succeeded jobs, whatever their age.
     package func removeDetails() async throws {
         try await pool.script(
-            "select gaia.remove_details(array(select ctid from gaia.job where state = 'succeeded' and not details_removed))"
-        )
+            """
+            select gaia.remove_details(subsystem, array_agg(key))
+            from gaia.job where state = 'succeeded' and not details_removed group by subsystem
+            """)
     }
 }

@@ -119,7 +119,7 @@ package final class TestFleet: Sendable {
         var configuration = DispatcherConfiguration(
             amqp: place.amqp, database: place.database, name: "dispatcher-\(number)", subsystems: subsystems)
         configuration.duties = Features.standard.duties(try Features.standard.load([:]))
-        // Six duties query the ledger at this interval. A shorter one would cost more processor time than most tests themselves.
+        // Five duties query the ledger at this interval. A shorter one would cost more processor time than most tests themselves.
         configuration.poll = .milliseconds(100)
         // A worker whose liveness connection breaks must take its lock again in this time.
         configuration.grace = .seconds(5)

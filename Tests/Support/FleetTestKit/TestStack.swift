@@ -86,6 +86,7 @@ package struct TestStack: Sendable {
             try await administration.script("create database \(name)")
             try await withPool(try PostgresConfiguration(url: Self.url(databaseURL, path: name)).patient) {
                 _ = try await FleetStore(pool: $0).migrate(Features.standard.schemas)
+                try await $0.script(LedgerAssertions.sql)
             }
             // A copy of the files costs half as much as a copy through the log. But on a disk it waits until each file is written.
             let inMemory = PostgresStatement(

@@ -70,6 +70,7 @@ struct Journal: Sendable {
         name: "held", sql: "insert into public.held (key, token) values ($1, $2)")
     private static let gate = PostgresStatement(
         name: "gate", sql: "select exists (select from public.gate where key = $1)")
+    private static let check = PostgresStatement(name: "check", sql: "select gaia.lock_check($1, $2)")
     private static let effect = PostgresStatement(
         name: "effect", sql: "insert into public.effect (key, token, refused) values ($1, $2, $3)")
 
@@ -84,10 +85,10 @@ struct Journal: Sendable {
     func write(_ key: String, _ lock: LockGrant) async throws {
         do {
             try await pool.withTransaction { session in
-                try await FleetStore.checkLock(lock.name, token: lock.token, on: session)
+                try await session.execute(Self.check, [.text(lock.name), .int64(lock.token)])
                 try await session.execute(Self.effect, [.text(key), .int64(lock.token), .null])
             }
-        } catch let error as PostgresError where error.sqlState == FleetStore.staleTokenState {
+        } catch let error as PostgresError where error.sqlState == "LK001" {
             try await pool.execute(Self.effect, [.text(key), .int64(lock.token), .text(error.message)])
             throw error
         }

@@ -92,7 +92,7 @@ struct AdminTests {
                     try await page.get("/metrics").text.contains("\ngaia_fleet_scheduled_jobs 0\n")
                 }
                 // A duty appears when its first round has ended.
-                for duty in ["stage", "rescue", "cron", "release", "retain", "compare", "measure", "sweep", "history"] {
+                for duty in ["stage", "rescue", "cron", "retain", "compare", "measure", "sweep", "history"] {
                     try await eventually("the age of the duty \(duty)") {
                         try await page.get("/metrics").text.contains(
                             "gaia_dispatcher_duty_age_seconds{duty=\"\(duty)\"}")

@@ -160,7 +160,7 @@ class Cases:
         return Case(("POST", f"{self.job}/signals", {"name": "go"}), f"select from gaia.signal where key = '{self.name}k'")
 
     def forget(self) -> Case:
-        body, state = {"person": self.name}, f"select from gaia.erased_person where hash = gaia.person_hash('{self.name}')"
+        body, state = {"person": self.name}, f"select from gaia.erased_person where hash = gaia.text_hash('{self.name}')"
         return Case(("POST", "/v1/forget", body), state, ("POST", "/v1/forget/lift", body))
 
     def liftErasure(self) -> Case:

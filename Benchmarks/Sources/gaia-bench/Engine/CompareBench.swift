@@ -23,15 +23,19 @@ struct CompareBench: Benchmark {
             With --peers, each system has its default settings, except that it must not lose a job when a worker stops normally. \
             The programs for them are in Benchmarks/peers, and ./gaia installs their packages. The peers pull and pull-single are \
             our own pull workers in Python: with batches of 100, and with one job per request from 20 workers with one slot. \
-            Processor time is that of the whole machine. WAL bytes leave out the storing of the jobs.
+            The peer pull-unread is pull without a subscriber to the results. Processor time is that of the whole machine; \
+            for systems on PostgreSQL, the time of its processes is also shown alone. WAL bytes leave out the storing of the jobs.
             """)
 
     enum Peer: String, CaseIterable, ExpressibleByArgument {
         case sidekiq, dramatiq, taskiq, celery, procrastinate, pgqueuer, bullmq, pull
+        case pullUnread = "pull-unread"
         case pullSingle = "pull-single"
 
-        /// For Sidekiq, no setting made a difference. The last four have only their fast settings.
+        /// For Sidekiq, no setting made a difference. The last five have only their fast settings.
         var canBeTuned: Bool { [.dramatiq, .taskiq, .celery, .procrastinate].contains(self) }
+
+        var isOurs: Bool { [.pull, .pullUnread, .pullSingle].contains(self) }
     }
 
     private enum Case {
@@ -88,7 +92,11 @@ struct CompareBench: Benchmark {
         for name in rates where name != "gaia" && (peers || name.hasPrefix("whole loop")) {
             report.addRatio("gaia", to: name)
         }
-        report.addRatio(Peer.pull.rawValue, to: Peer.pgqueuer.rawValue)
+        for peer in [Peer.pull, .pullUnread] {
+            for figure in ["", ": PostgreSQL"] {
+                report.addRatio(peer.rawValue + figure, to: Peer.pgqueuer.rawValue + figure)
+            }
+        }
         report.addRatio(Peer.pullSingle.rawValue, to: Peer.bullmq.rawValue)
         report.note(
             "gaia: no confirmed job is lost, one outcome per job; synchronous commits; results stored and confirmed")
@@ -113,12 +121,12 @@ struct CompareBench: Benchmark {
             lab.report.add(
                 "claim and complete, \(name)", try await floor.claimAndComplete(sql, "alone-\(keys)"), "jobs/s")
             lab.report.add("whole loop in C, \(name)", try await floor.loop(sql, keys, threads: workers), "jobs/s")
-        case .peer(let peer, _) where peer == .pull || peer == .pullSingle: try await measurePull(peer, keys, lab)
+        case .peer(let peer, _) where peer.isOurs: try await measurePull(peer, keys, lab)
         case .peer(let peer, let isTuned): try await measure(peer, isTuned: isTuned, lab)
         }
     }
 
-    /// Publishes the jobs and reads their results. pull_app.py starts its workers when all jobs are in the backlog.
+    /// Publishes the jobs and checks that all succeed. pull_app.py starts its workers when all jobs are in the backlog.
     private func measurePull(_ peer: Peer, _ keys: String, _ lab: Lab) async throws {
         let load = Load(count: jobs, keys: keys, kinds: [JobKind("pulled.noop.v1", "{}")])
         try await lab.store.serveByPull("pulled")
@@ -129,19 +137,27 @@ struct CompareBench: Benchmark {
         _ = try await lab.store.addToken("\(keys)pull", secret: secret, grants: [Grant("work", "pulled")])
         try await lab.start(workers: 0)
         let variables = ["GAIA_URL": "http://\(try await lab.fleet.startWeb())", "GAIA_TOKEN": secret]
-        async let outcome = lab.run(load)
+        async let failures = publish(load, readsResults: peer != .pullUnread, lab)
         guard try await measure(peer, isTuned: false, lab, variables: variables) else {
             throw failure(lab.report.contents.notes.last ?? "\(peer.rawValue) was not measured")
         }
-        if let failed = try await outcome.failures.first { throw failure("a job has failed: \(failed)") }
+        if let failed = try await failures.first { throw failure("a job has failed: \(failed)") }
+        try await lab.wait(for: jobs, "succeeded jobs") { try await lab.store.countJobs(keyPrefix: keys) }
         try await lab.fleet.stop()
         // The next turn reads the address of its gaia web from this log.
         try FileManager.default.removeItem(atPath: lab.fleet.logFile(of: "web"))
     }
 
+    /// - Returns: the failures among the results that were read.
+    private func publish(_ load: Load, readsResults: Bool, _ lab: Lab) async throws -> [String] {
+        if readsResults { return try await lab.run(load).failures }
+        try await lab.publish(load)
+        return []
+    }
+
     private struct PeerOutput: Decodable {
         let version, broker, settings, keeps: String
-        let jobsPerSecond, processorMicroseconds, walBytes: Double
+        let jobsPerSecond, processorMicroseconds, databaseMicroseconds, walBytes: Double
     }
 
     /// - Returns: whether the peer was measured.
@@ -150,10 +166,12 @@ struct CompareBench: Benchmark {
         -> Bool
     {
         let (name, environment) = (isTuned ? "\(peer.rawValue), tuned" : peer.rawValue, lab.stack.environment)
+        let program: Peer = peer == .pullUnread ? .pull : peer
+        let database = try Stack.status(directory: lab.stack.directory).databaseProcessID ?? 0
         let arguments: [String] = [
-            "\(scripts)/peers.py", peer.rawValue, "--jobs", "\(jobs)", "--processes", "\(workers)",
+            "\(scripts)/peers.py", program.rawValue, "--jobs", "\(jobs)", "--processes", "\(workers)",
             "--directory", "\(lab.stack.directory)/peers", "--amqp-url", environment["GAIA_AMQP_URL"] ?? "",
-            "--database-url", environment["GAIA_DATABASE_URL"] ?? "",
+            "--database-url", environment["GAIA_DATABASE_URL"] ?? "", "--database-pid", "\(database)",
         ]
         let child = try ChildProcess.start(
             executable: peer == .bullmq ? bullmqPython : python, arguments: arguments + (isTuned ? ["--tuned"] : []),
@@ -170,6 +188,7 @@ struct CompareBench: Benchmark {
         let said = try decoder.decode(PeerOutput.self, from: Data(line.utf8))
         lab.report.add(name, said.jobsPerSecond, "jobs/s")
         lab.report.add("\(name): processor time", said.processorMicroseconds, "µs/job")
+        if said.databaseMicroseconds > 0 { lab.report.add("\(name): PostgreSQL", said.databaseMicroseconds, "µs/job") }
         if said.walBytes > 0 { lab.report.add("\(name): WAL", said.walBytes, "bytes/job") }
         lab.report.note("\(name): version \(said.version); \(said.broker); \(said.settings); guarantees: \(said.keeps)")
         return true

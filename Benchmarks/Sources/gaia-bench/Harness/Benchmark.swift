@@ -9,8 +9,12 @@ import Foundation
 /// A subcommand that measures something.
 protocol Benchmark: AsyncParsableCommand {
     var output: OutputOptions { get }
+    /// The label of the plot's horizontal axis.
+    var axis: String { get }
 
     func measure(_ report: Report) async throws
+    /// What `--plot` draws.
+    func panels(of contents: Report.Contents) -> [Plot.Panel]
 }
 
 struct OutputOptions: ParsableArguments {
@@ -21,6 +25,10 @@ struct OutputOptions: ParsableArguments {
 }
 
 extension Benchmark {
+    var axis: String { "round, sample or percentile" }
+
+    func panels(of contents: Report.Contents) -> [Plot.Panel] { contents.panels }
+
     func run() async throws {
         try await report {
             if let path = output.plot { try Plot.prepare(path) }
@@ -29,9 +37,10 @@ extension Benchmark {
             let contents = report.contents
             Terminal.print(output.json ? try Terminal.json(contents) : contents.text)
             if let path = output.plot {
-                let plot = Plot(title: Self._commandName, axis: "round, sample or percentile", panels: contents.panels)
-                if !contents.panels.isEmpty { try await plot.write(to: path) }
-                Terminal.error(contents.panels.isEmpty ? "single values are not plotted" : "plot written to \(path)")
+                let drawn = panels(of: contents)
+                let plot = Plot(title: Self._commandName, axis: axis, panels: drawn)
+                if !drawn.isEmpty { try await plot.write(to: path) }
+                Terminal.error(drawn.isEmpty ? "single values are not plotted" : "plot written to \(path)")
             }
             if let fault = contents.faults.first { throw failure(fault) }
         }

@@ -18,6 +18,25 @@ extension FleetStore {
                     """), [.text(keys), .int64(Int64(numbers.lowerBound)), .int64(Int64(numbers.upperBound - 1))])
     }
 
+    /// Enqueues a job like any other program with a database connection.
+    func enqueueBySQL(_ parameters: NoopParameters, key: String) async throws {
+        let job = try Job(parameters, key: key)
+        try await pool.execute(
+            PostgresStatement(name: "bench-enqueue-one", sql: "select gaia.enqueue($1, $2::jsonb, $3)"),
+            [.text(job.type.name), .text(String(decoding: job.payload, as: UTF8.self)), .text(key)])
+    }
+
+    /// Whether the leader has any dependency left to review.
+    func hasOpenDependencies() async throws -> Bool {
+        try await pool.execute(
+            PostgresStatement(
+                name: "bench-open-dependencies",
+                sql:
+                    "select exists (select from gaia.dependency where state in ('waiting', 'blocked') or progress = 'busy')"
+            )
+        ).single().get(0)
+    }
+
     /// Adds a queued no-op job that has no message.
     func addLostNoop(key: String) async throws {
         try await pool.execute(

@@ -24,6 +24,12 @@ struct ProcessTable {
     /// The process and all its descendants.
     func family(of id: Int32) -> [Int32] { processes.keys.filter { ancestry(of: $0).contains(id) } }
 
+    /// The processor time of these processes and all their descendants.
+    func seconds(of ids: [Int32]) -> Double {
+        let members = processes.filter { ancestry(of: $0.key).contains(where: { ids.contains($0) }) }
+        return members.values.map { $0.seconds }.reduce(0, +)
+    }
+
     /// How long each core has been busy since the machine started, and that with its idle time.
     static func coreTicks() throws -> [(busy: Double, all: Double)] {
         let lines = try String(contentsOfFile: "/proc/stat", encoding: .utf8).split(separator: "\n")

@@ -103,6 +103,11 @@ extension Report.Contents {
 }
 
 extension Report.Row {
+    var median: Double {
+        let sorted = values.sorted()
+        return (sorted[(sorted.count - 1) / 2] + sorted[sorted.count / 2]) / 2
+    }
+
     fileprivate var cells: [String] {
         func cell(_ value: Double?) -> String {
             guard let value, value.isFinite else { return "" }
@@ -110,7 +115,6 @@ extension Report.Row {
             return String(format: abs(value) < 10 ? "%.3f" : "%.1f", value)
         }
         let sorted = values.sorted()
-        let median = (sorted[(sorted.count - 1) / 2] + sorted[sorted.count / 2]) / 2
         let span = sorted.count > 1 ? [cell(sorted.first), cell(sorted.last)] : ["", ""]
         return [name, cell(median), unit] + span + [cell(target)]
     }

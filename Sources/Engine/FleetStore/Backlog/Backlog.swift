@@ -106,7 +106,7 @@ extension FleetStore {
             var answers = [JobIdentity: ClaimAnswer](minimumCapacity: requests.count)
             for row in rows {
                 let refusal: String? = try row.get(2)
-                answers[try JobIdentity(subsystem: row.get(0), key: row.get(1))] =
+                answers[try row.identity()] =
                     refusal == nil ? .parked : refusal == "mode" ? .needsFairMode : .expiresInDelay
             }
             let others = requests.filter { answers[$0.job.identity] == nil }
@@ -147,7 +147,7 @@ extension FleetStore {
     /// The jobs that a request has picked and that are not settled.
     package func taken(by owner: WorkerEpoch, request: String) async throws -> [TakenJob] {
         try await pool.execute(SQL.takenJobs, owner.values + [.text(request)]).map { row in
-            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+            let identity = try row.identity()
             let skips: Bool = try row.get(13)
             let job = Job(
                 type: try JobType(validating: row.get(3)), key: identity.key,
@@ -155,7 +155,7 @@ extension FleetStore {
                 correlationID: try row.get(6), subject: try row.get(7), traceparent: try row.get(8),
                 // Each entrance checks the backoff. If somebody has changed it by hand since, the type's own applies.
                 backoff: try row.get(10, as: String?.self).flatMap { try? Backoff(parsing: $0) },
-                priority: Int(try row.get(11, as: Int16.self)),
+                priority: try row.get(11),
                 group: try row.get(12, as: String?.self).map { JobGroup($0, onFailure: skips ? .skip : .block) },
                 run: try row.get(16), producer: try row.get(9))
             return TakenJob(

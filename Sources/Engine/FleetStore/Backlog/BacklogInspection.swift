@@ -77,7 +77,7 @@ package struct BacklogPlace: Sendable {
     package let worker: String?
     /// Whether a live worker runs its type.
     package let isServed: Bool
-    package let hasSubject, hasOwnChoice: Bool
+    package let hasSubject: Bool
     package let weight: Double
     /// The ready and the running jobs of its subject, and the running jobs of its subsystem.
     package let subjectWaiting, subjectRunning, running: Int
@@ -90,11 +90,9 @@ extension FleetStore {
     package func backlogs(countMax: Int = FleetOverview.countMax) async throws -> [BacklogRecord] {
         try await pool.execute(SQL.backlogOverview, [.int64(Int64(countMax))]).map { row in
             var backlog = BacklogRecord(try SubsystemRecord(row))
-            (backlog.waiting, backlog.ready) = (try row.count("waiting"), try row.count("startable"))
-            (backlog.running, backlog.workers) = (try row.count("running"), try row.count("workers"))
-            (backlog.blockedGroups, backlog.blockingKey) = (
-                try row.count("blocked_groups"), try row.get("blocking_key")
-            )
+            (backlog.waiting, backlog.ready) = (try row.get("waiting"), try row.get("startable"))
+            (backlog.running, backlog.workers) = (try row.get("running"), try row.get("workers"))
+            (backlog.blockedGroups, backlog.blockingKey) = (try row.get("blocked_groups"), try row.get("blocking_key"))
             backlog.oldestSeconds = try row.get("oldest_seconds")
             backlog.unservedTypes = try row.get("unserved_types")
             return backlog
@@ -106,12 +104,11 @@ extension FleetStore {
         -> [SubjectBacklog]
     {
         let arguments: [PostgresValue] = [
-            .text(subsystem), subject.map { .text($0) } ?? .null, .int64(Int64(limit)),
-            .int64(Int64(FleetOverview.countMax)),
+            .text(subsystem), .optional(subject), .int64(Int64(limit)), .int64(Int64(FleetOverview.countMax)),
         ]
         return try await pool.execute(SQL.backlogSubjects, arguments).map { row in
             SubjectBacklog(
-                subject: try row.get("subject"), waiting: try row.count("waiting"), running: try row.count("running"),
+                subject: try row.get("subject"), waiting: try row.get("waiting"), running: try row.get("running"),
                 weight: try row.get("weight"), oldestSeconds: try row.get("oldest_seconds"))
         }
     }
@@ -123,8 +120,7 @@ extension FleetStore {
         ).map { row in
             BlockedGroup(
                 group: try row.get("group_name"), key: try row.get("key"), state: try row.get("state"),
-                token: try row.get("token"), since: try row.get("finished_at", as: PostgresTimestamp.self).iso8601,
-                waiting: try row.count("waiting"))
+                token: try row.get("token"), since: try row.time("finished_at"), waiting: try row.get("waiting"))
         }
     }
 
@@ -132,21 +128,16 @@ extension FleetStore {
         let rows = try await pool.execute(
             SQL.backlogPlace, [.text(job.subsystem), .text(job.key), .int64(Int64(BacklogPlace.countMax))])
         guard let row = rows.first else { return nil }
-        let name: String = try row.get("state")
-        guard let state = BacklogPlace.State(rawValue: name) else { throw UnknownState(name: name) }
+        let state = try BacklogPlace.State(stored: row.get("state"))
         func flag(_ column: String) throws -> Bool { try row.get(column, as: Bool?.self) ?? false }
         return BacklogPlace(
             state: state, group: try row.get("group_name"), firstKey: try row.get("first_key"),
-            ahead: try row.count("ahead"), behind: try row.count("behind"), replacingKey: try row.get("replacing_key"),
-            notBefore: try row.get("not_before", as: PostgresTimestamp?.self)?.iso8601,
+            ahead: try row.get("ahead"), behind: try row.get("behind"), replacingKey: try row.get("replacing_key"),
+            notBefore: try row.optionalTime("not_before"),
             isDebounced: try flag("is_debounced"), limit: try row.get("limit_name"), worker: try row.get("worker"),
             isServed: try flag("is_served"), hasSubject: try flag("has_subject"),
-            hasOwnChoice: try flag("has_own_choice"), weight: try row.get("weight"),
-            subjectWaiting: try row.count("subject_waiting"), subjectRunning: try row.count("subject_running"),
-            running: try row.count("running"), hasHigher: try flag("has_higher"), hasOthers: try flag("has_others"))
+            weight: try row.get("weight"),
+            subjectWaiting: try row.get("subject_waiting"), subjectRunning: try row.get("subject_running"),
+            running: try row.get("running"), hasHigher: try flag("has_higher"), hasOthers: try flag("has_others"))
     }
-}
-
-extension PostgresRow {
-    fileprivate func count(_ column: String) throws -> Int { Int(try get(column, as: Int64.self)) }
 }

@@ -10,42 +10,58 @@
 -- exact. The holder of that lock never waits for a job's row, and functions that applications call never take it. A statement that
 -- calls these functions for several subsystems must do so in the order of their names.
 
--- Takes that lock, to the end of the transaction. The bytes of the lock class spell "GAIF".
+-- Each pick writes a new version of this row, and an old snapshot keeps all of them. The newest is usually the last in the index.
+-- `between` lets PostgreSQL read the index backwards and stop there. With `=`, it would ignore the order.
+create or replace function gaia.clock_of(the_subsystem text) returns setof gaia.backlog_clock
+language sql stable as $$
+    select * from gaia.backlog_clock where subsystem between the_subsystem and the_subsystem order by subsystem desc limit 1
+$$;
+
+-- The next ready jobs of a lane.
+create or replace function gaia.lane_jobs(
+    the_subsystem text, the_subject text, the_priority smallint, the_type text, head bigint, at_most bigint)
+returns table (key text, turn bigint, since timestamptz, ready_at timestamptz)
+language sql stable as $$
+    select key, turn, since, ready_at from gaia.backlog
+    where subsystem = the_subsystem and subject = the_subject and priority = the_priority and type = the_type and state = 'ready'
+      and turn >= head
+    order by turn limit at_most
+$$;
+
+-- Takes the lock of a subsystem's backlog, until the end of the transaction. The bytes of the lock class spell "GAIF".
 create or replace function gaia.lock_backlog(the_subsystem text) returns gaia.backlog_clock
 language plpgsql as $$
 declare
     clock gaia.backlog_clock;
 begin
     perform pg_advisory_xact_lock(1195460934, hashtext(the_subsystem));
-    select * into clock from gaia.backlog_clock where subsystem = the_subsystem;
+    select * into clock from gaia.clock_of(the_subsystem);
     if not found then
         insert into gaia.backlog_clock (subsystem) values (the_subsystem) returning * into clock;
     end if;
     return clock;
 end $$;
 
--- Whether the backlog lets an epoch have a job. A job that is there, or belongs to a group, starts only through gaia.pick. With a null
--- worker: whether it lets any worker have the job. It is not stable, so it sees what has changed while the caller waited for the job's lock.
-create or replace function gaia.backlog_allows(the_subsystem text, the_key text, the_group text, me bigint, my_epoch integer)
+-- Whether the backlog lets this epoch claim a job, or any epoch if the worker is null. A job that is in the backlog, or belongs to a
+-- group, must be picked first. The function is volatile, so that it sees what has changed while the caller waited for the job's lock.
+create or replace function gaia.backlog_allows(the_subsystem text, the_key text, the_group text, the_worker bigint, the_epoch integer)
 returns boolean
 language plpgsql as $$
 begin
     return coalesce((
-        select b.state = 'taken' and (me is null or b.worker = me and b.epoch = my_epoch)
-        from gaia.backlog b where b.key = the_key and b.subsystem = the_subsystem), the_group is null);
+        select state = 'taken' and (the_worker is null or worker = the_worker and epoch = the_epoch)
+        from gaia.backlog where key = the_key and subsystem = the_subsystem), the_group is null);
 end $$;
 
--- It runs with the owner's rights, since a role that can enqueue need not read the backlog.
+-- A role that can enqueue may not be allowed to read the backlog. So this function runs with the owner's rights.
 create or replace function gaia.is_in_backlog(the_subsystem text, the_key text) returns boolean
 language sql stable security definer set search_path = pg_catalog, pg_temp as $$
     select exists (select from gaia.backlog where key = the_key and subsystem = the_subsystem)
 $$;
 
--- A job that must run alone has 2000, so that it comes first and has a lane of its own.
+-- After two crashes, a job must run alone. It then gets the priority 2000, so that it comes first and has a lane of its own.
 create or replace function gaia.backlog_priority(j gaia.job) returns smallint
-language sql immutable as $$
-    select (case when j.crashes >= 2 then 2000 else j.priority end)::smallint
-$$;
+language sql immutable as $$ select (case when j.crashes >= 2 then 2000 else j.priority end)::smallint $$;
 
 create or replace function gaia.weight_of(the_subsystem text, the_subject text) returns double precision
 language plpgsql stable as $$
@@ -53,28 +69,32 @@ begin
     return coalesce((select weight from gaia.subject_weight where subject = the_subject and subsystem = the_subsystem), 1);
 end $$;
 
--- Makes sure that the lanes of these jobs are not empty, if the jobs are ready. Tells the workers, also of jobs that are away.
+-- Lets gaia.pick find those of these jobs that are ready: creates their lanes, or moves the heads of the lanes back to them. It notifies
+-- the workers even if no job is ready, because they must also learn when to wake a job that is 'away'.
 create or replace function gaia.open_lanes(clock gaia.backlog_clock, keys text[]) returns void
 language plpgsql as $$
 begin
     if coalesce(keys, '{}') = '{}' then
         return;
     end if;
+    -- At a higher isolation level, `clock` can be outdated, and no pick would find a lane of its generation. This then raises an error.
+    if current_setting('transaction_isolation') <> 'read committed' then
+        perform from gaia.backlog_clock where subsystem = clock.subsystem for share;
+    end if;
     if not exists (select from gaia.subsystem where name = clock.subsystem and has_own_choice) then
-        insert into gaia.lane as l (subsystem, subject, priority, type, head, pass, charged_at)
-        select clock.subsystem, r.subject, r.priority, r.type, r.head, coalesce(s.pass, clock.pass), coalesce(s.charged_at, now())
+        insert into gaia.lane (subsystem, generation, subject, priority, type, head, pass, charged_at)
+        select clock.subsystem, clock.generation, ready.*, coalesce(sibling.pass, clock.pass), coalesce(sibling.charged_at, now())
         from (
-            select subject, priority, type, min(turn) as head
-            from gaia.backlog
-            where key = any (keys) and subsystem = clock.subsystem and state || '' = 'ready'
-            group by subject, priority, type
-        ) r
+            select subject, priority, type, min(turn) filter (where state = 'ready') as head
+            from gaia.backlog where key = any (keys) and subsystem = clock.subsystem
+            group by subject, priority, type having bool_or(state = 'ready')
+        ) ready
         left join lateral (
             select pass, charged_at from gaia.lane
-            where subject = r.subject and subsystem = clock.subsystem and priority = r.priority
+            where subject = ready.subject and subsystem = clock.subsystem and generation = clock.generation and priority = ready.priority
             limit 1
-        ) s on true
-        on conflict on constraint lane_pkey do update set head = excluded.head where (l.head <= excluded.head) is not true;
+        ) sibling on true
+        on conflict on constraint lane_pkey do update set head = excluded.head where (lane.head <= excluded.head) is not true;
     end if;
     perform pg_notify('gaia_backlog', clock.subsystem);
 end $$;
@@ -88,67 +108,69 @@ declare
     admitted text[];
     due text[];
     cancelled text[];
-    changed text[];
+    ready text[];
     groups text[];
     debounced text[];
 begin
     with takeable as materialized (
-        select j.*, n.number, not j.is_undoing and (
-            exists (select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0)
-            or j.run_reason is not null) as is_cancelled
-        from unnest(keys) with ordinality as n (key, number)
+        select locked.*, given.number, not is_undoing and coalesce(
+            (select reason from gaia.cancellation where subsystem = the_subsystem and key = locked.key), run_reason) is not null
+            as is_cancelled
+        from unnest(keys) with ordinality as given (key, number)
         cross join lateral (
-            select subsystem, key, type, subject, gaia.backlog_priority(j) as priority, group_name, state,
-                least(now(), case when state = 'queued' and claimed_at is null and retried_at is null then nullif(queued_at, '-infinity') end)
-                    as ready_at,
-                debounce is not null and claimed_at is null and retried_at is null as is_replaceable, is_undoing,
+            select key, type, subject, gaia.backlog_priority(job) as priority, group_name, state, is_undoing,
+                least(now(), case when state = 'queued' and claimed_at is null and retried_at is null
+                    then nullif(queued_at, '-infinity') end) as ready_at,
+                debounce is not null and claimed_at is null and retried_at is null as is_replaceable,
                 gaia.run_cancel_reason(run, is_cleanup) as run_reason, least(now(), not_before) as since
-            from gaia.job j
-            where subsystem = the_subsystem and key = n.key and gaia.is_takeable(j)
+            from gaia.job
+            where subsystem = the_subsystem and key = given.key and gaia.is_takeable(job)
             for no key update skip locked
-        ) j
+        ) locked
     ), entered as (
-        insert into gaia.backlog as b (
+        insert into gaia.backlog (
             subsystem, key, type, subject, priority, group_name, state, position, turn, is_replaceable, ready_at, since)
-        select subsystem, key, type, coalesce(subject, ''), priority, group_name,
+        select the_subsystem, key, type, coalesce(subject, ''), priority, group_name,
             case when group_name is null then 'ready' else 'behind' end, place, place, is_replaceable, ready_at, since
         from (
             select *, nextval('gaia.backlog_position') as place from takeable where not is_cancelled or state = 'running' order by number
         ) placed
         on conflict on constraint backlog_pkey do update
-        set state = case b.state when 'new' then excluded.state else 'ready' end, priority = excluded.priority, ready_at = now(),
-            is_replaceable = b.state = 'new' and excluded.is_replaceable, since = case b.state when 'new' then excluded.since else b.since end
-        where b.state in ('new', 'blocked') or b.state = 'away' and b.not_before is null
-        returning b.key, b.group_name, b.state, b.is_replaceable
+        set state = case backlog.state when 'new' then excluded.state else 'ready' end, priority = excluded.priority, ready_at = now(),
+            is_replaceable = backlog.state = 'new' and excluded.is_replaceable,
+            since = case backlog.state when 'new' then excluded.since else backlog.since end
+        where backlog.state in ('new', 'blocked') or backlog.state = 'away' and backlog.not_before is null
+        returning key, group_name, state, is_replaceable
     )
     select array(select key from takeable), array(select key from takeable where state in ('scheduled', 'retrying')),
         array(select key from takeable where is_cancelled), array_agg(key) filter (where state = 'ready'),
         array_agg(group_name) filter (where state = 'behind'), array_agg(key) filter (where is_replaceable)
-    into admitted, due, cancelled, changed, groups, debounced
+    into admitted, due, cancelled, ready, groups, debounced
     from entered;
 
     if due <> '{}' then
         perform gaia.queue_jobs(array_fill(the_subsystem, array[cardinality(due)]), due, has_message => false);
     end if;
     if cancelled <> '{}' then
-        perform gaia.cancel(the_subsystem, n.key, coalesce(
-            (select reason from gaia.cancellation where subsystem = the_subsystem and key = n.key),
-            (select gaia.run_cancel_reason(run, is_cleanup) from gaia.job where subsystem = the_subsystem and key = n.key)), false)
-        from unnest(cancelled) as n (key);
+        perform gaia.cancel(the_subsystem, given.key, coalesce(
+            (select reason from gaia.cancellation_by_key(the_subsystem, given.key)),
+            (select gaia.run_cancel_reason(run, is_cleanup) from gaia.job_by_key(the_subsystem, given.key))), false)
+        from unnest(cancelled) as given (key);
     end if;
     if debounced is not null then
         perform gaia.debounce(the_subsystem, groups, debounced), pg_notify('gaia_backlog', the_subsystem);
     end if;
     if groups is not null then
-        changed := changed || gaia.advance_groups(the_subsystem, groups);
+        ready := ready || gaia.advance_groups(the_subsystem, groups);
     end if;
-    perform gaia.open_lanes(clock, changed);
+    perform gaia.open_lanes(clock, ready);
     return admitted;
 end $$;
 
--- Ends deliveries. What becomes of each row follows from the state of its job, so a repeat of the call changes nothing. A row counts
--- only if its `taken_at` is the given one. With null, that is a row that nobody has taken: it is removed if its job has ended.
--- - is_published: false has the leader publish the results. Then jobs that another transaction has locked are left to the sweep.
+-- Ends deliveries. The state of each job decides what becomes of its row, so a repeat of the call changes nothing.
+-- - taken_ats: a row is settled only if it has this `taken_at`. Null names a row that nobody has taken. That is removed if its job has
+--   ended.
+-- - is_published: if false, the leader publishes the results, and jobs that another transaction has locked are left to the sweep.
 -- - pause: for how long nobody takes a job that could start.
 create or replace function gaia.settle(
     the_subsystem text, keys text[], taken_ats timestamptz[], is_published boolean, pause interval default null) returns void
@@ -159,86 +181,89 @@ declare
     revived text[];
 begin
     with seen as materialized (
-        select b.*, j.token, j.worker as owner, j.epoch as owner_epoch, j.new_priority, j.finished_at, j.not_before is null as is_due,
-            j.state is not distinct from 'succeeded' as has_succeeded,
-            -- The slot was used from the claim to the completion.
-            case when j.claimed_at >= b.taken_at then j.claimed_at - b.taken_at else '0' end as idle,
-            case when j.state is null or j.finished_at is not null and (b.state = 'replaced' or not j.blocks) then 'deleted'
-                when j.finished_at is not null then case when b.state in ('new', 'behind') then 'behind' else 'blocked' end
-                when b.state <> 'taken' then b.state
-                when j.state = 'running' and gaia.epoch_lives(j.worker, j.epoch) then 'taken'
-                when j.not_before > now() or pause is not null then 'away'
+        select entry.*, job.token, job.worker as owner, job.epoch as owner_epoch, job.new_priority, job.finished_at, job.is_due,
+            job.state is not distinct from 'succeeded' as has_succeeded,
+            -- The subject is not charged for the time between the pick and the claim.
+            case when job.claimed_at >= entry.taken_at then job.claimed_at - entry.taken_at else '0' end as idle,
+            case when job.state is null or job.finished_at is not null and (entry.state = 'replaced' or not job.blocks) then 'deleted'
+                when job.finished_at is not null then case when entry.state in ('new', 'behind') then 'behind' else 'blocked' end
+                when entry.state <> 'taken' then entry.state
+                when job.state = 'running' and gaia.epoch_lives(job.worker, job.epoch) then 'taken'
+                when not job.is_due or pause is not null then 'away'
                 else 'ready' end as becomes
-        from unnest(keys, taken_ats) as n (key, taken_at)
+        from unnest(keys, taken_ats) as given (key, taken_at)
         cross join lateral (
             select ctid as row_id, key, subject, priority, group_name, state, position, turn, limit_name, worker, epoch, taken_at
             from gaia.backlog
-            where key = n.key and subsystem = the_subsystem and taken_at is not distinct from n.taken_at
-            offset 0
-        ) b
+            where key = given.key and subsystem = the_subsystem and taken_at is not distinct from given.taken_at
+            limit 1
+        ) entry
         left join lateral (
-            select state, token, worker, epoch, case when not_before > now() then not_before end as not_before, claimed_at, finished_at,
-                gaia.backlog_priority(j) as new_priority,
-                case when b.group_name is null or state = 'succeeded' then false else gaia.blocks_group(j) end as blocks
-            from gaia.job j where subsystem = the_subsystem and key = n.key offset 0
-        ) j on true
-        where case when is_published or j.state is null then true
-            -- A job that was claimed since this statement began has another token.
+            select state, token, worker, epoch, (not_before > now()) is not true as is_due, claimed_at, finished_at,
+                gaia.backlog_priority(job) as new_priority,
+                case when entry.group_name is null or state = 'succeeded' then false else gaia.blocks_group(job) end as blocks
+            from gaia.job where subsystem = the_subsystem and key = given.key
+            limit 1
+        ) job on true
+        where case when is_published or job.state is null then true
+            -- A job that was claimed since this statement began has another token, and is left out.
             else exists (
-                select from gaia.job where subsystem = the_subsystem and key = n.key and token = j.token for no key update skip locked) end
+                select from gaia.job locked
+                where subsystem = the_subsystem and key = given.key and token = job.token for no key update skip locked) end
     ), deleted as (
-        delete from gaia.backlog where ctid = any (array(select row_id from seen where becomes = 'deleted'))
+        delete from gaia.backlog where key = any (array(select key from seen where becomes = 'deleted')) and subsystem = the_subsystem
     ), kept as (
-        update gaia.backlog b
-        set state = s.becomes, priority = s.new_priority, not_before = case when s.becomes = 'away' and s.is_due then now() + pause end,
-            worker = case s.becomes when 'taken' then s.owner end, epoch = case s.becomes when 'taken' then s.owner_epoch end,
-            request = case s.becomes when 'taken' then '' end, taken_at = case s.becomes when 'taken' then s.taken_at end,
+        update gaia.backlog
+        set state = becomes, priority = new_priority, not_before = case when becomes = 'away' and is_due then now() + pause end,
+            worker = case becomes when 'taken' then owner end, epoch = case becomes when 'taken' then owner_epoch end,
+            request = case becomes when 'taken' then '' end, taken_at = case becomes when 'taken' then seen.taken_at end,
             is_replaceable = false, ready_at = now()
-        from seen s
-        where b.ctid = s.row_id and s.becomes <> 'deleted'
-          and (s.becomes <> s.state or s.becomes = 'taken' and (s.worker, s.epoch) <> (s.owner, s.owner_epoch)
-            -- It has ended before its turn. Nothing would remove its row if a later job replaced it.
-            or s.finished_at is not null and b.is_replaceable)
+        from seen
+        where backlog.ctid = row_id and becomes <> 'deleted'
+          and (becomes <> seen.state or becomes = 'taken' and (seen.worker, seen.epoch) <> (owner, owner_epoch)
+            -- A job that has ended before its turn must not be replaced any more, because nothing would then remove its row.
+            or finished_at is not null and is_replaceable)
     )
     select array_agg(key) filter (where becomes = 'ready' and state = 'taken') as ready,
         array_agg(key) filter (where state = 'taken' and finished_at is not null and not is_published) as unpublished,
         array_agg(group_name) filter (where group_name is not null and becomes in ('deleted', 'behind')) as groups,
         max(token) filter (where group_name is not null and becomes = 'deleted') as token,
-        jsonb_object_agg(turn, key) filter (where was_successor and has_succeeded) as replacing,
-        array_agg(turn) filter (where was_successor and not has_succeeded) as given_back,
-        array_agg(subject) filter (where is_freed) as subjects, array_agg(priority) filter (where is_freed) as priorities,
-        array_agg(taken_at) filter (where is_freed) as starts,
-        array_agg(least(finished_at, clock_timestamp()) - idle) filter (where is_freed) as ends,
+        jsonb_object_agg(turn, key) filter (where has_replaced_others and has_succeeded) as key_by_turn,
+        array_agg(turn) filter (where has_replaced_others and not has_succeeded) as failed_turns,
+        array_agg(subject) filter (where frees_slot) as subjects, array_agg(priority) filter (where frees_slot) as priorities,
+        array_agg(taken_at) filter (where frees_slot) as starts,
+        array_agg(least(finished_at, clock_timestamp()) - idle) filter (where frees_slot) as ends,
         array_agg(limit_name) filter (where limit_name is not null and becomes <> state) as limit_names
     into settled
     from (
-        select *, state = 'taken' and becomes <> 'taken' as is_freed,
-            turn <> position and state <> 'replaced' and becomes = 'deleted' as was_successor
-        from seen) s;
+        select *, state = 'taken' and becomes <> 'taken' as frees_slot,
+            turn <> position and state <> 'replaced' and becomes = 'deleted' as has_replaced_others
+        from seen) seen;
 
     if settled.subjects is not null then
         perform gaia.charge(clock, settled.subjects, settled.priorities, settled.starts, settled.ends);
     end if;
     if settled.unpublished is not null then
-        perform gaia.publish_now(the_subsystem, key) from unnest(settled.unpublished) as n (key);
+        perform gaia.publish_now(the_subsystem, key) from unnest(settled.unpublished) as key;
     end if;
-    if settled.replacing is not null then
-        update gaia.backlog set replaced_by = settled.replacing ->> turn::text
-        where state = 'replaced' and turn = any (array(select jsonb_object_keys(settled.replacing)::bigint))
-          and subsystem || '' = the_subsystem;
+    -- A debounced job has the same turn as the jobs that it has replaced, and no other job of any subsystem has that turn. If it has
+    -- succeeded, they end with its result. After any other end they wait again, and the latest replaces the others.
+    if settled.key_by_turn is not null then
+        update gaia.backlog set replaced_by = settled.key_by_turn ->> turn::text
+        where state = 'replaced' and turn = any (array(select jsonb_object_keys(settled.key_by_turn)::bigint));
         perform gaia.end_replaced(the_subsystem);
     end if;
-    if settled.given_back is not null then
-        -- Only a success counts for the jobs that were replaced. After any other end they wait again, and the latest replaces the others.
+    if settled.failed_turns is not null then
         with changed as (
             update gaia.backlog set state = 'behind', turn = position, is_replaceable = true
-            where state = 'replaced' and turn = any (settled.given_back) and subsystem || '' = the_subsystem and replaced_by is null
+            where state = 'replaced' and turn = any (settled.failed_turns) and replaced_by is null
             returning key
         )
         select array_agg(key) into revived from changed;
         perform gaia.debounce(the_subsystem, settled.groups, revived), pg_notify('gaia_backlog', the_subsystem);
     end if;
     if settled.limit_names is not null then
+        -- Not by the index limit_wait_due.
         update gaia.limit_wait set opens_at = paid_until
         where name = any (settled.limit_names) and subsystem || '' = the_subsystem and opens_at > paid_until;
         perform pg_notify('gaia_backlog', the_subsystem);
@@ -247,7 +272,9 @@ begin
         update gaia.backlog_clock set token = settled.token where subsystem = the_subsystem and token < settled.token;
         settled.ready := settled.ready || gaia.advance_groups(the_subsystem, settled.groups);
     end if;
-    perform gaia.open_lanes(clock, settled.ready);
+    if settled.ready is not null then
+        perform gaia.open_lanes(clock, settled.ready);
+    end if;
 end $$;
 
 -- Adds the time for which deliveries had a slot to the passes of their subjects, and opens lanes that waited for their end. A subject
@@ -259,74 +286,75 @@ begin
     with used as materialized (
         select subject, gaia.weight_of(clock.subsystem, subject) as weight,
             array_agg(priority) as priorities, array_agg(started) as starts, array_agg(ended) as ends
-        from unnest(subjects, priorities, starts, ends) as u (subject, priority, started, ended)
+        from unnest(subjects, priorities, starts, ends) as delivery (subject, priority, started, ended)
         group by subject
     ), charged as materialized (
-        select l.row_id, least(l.pass + t.seconds / u.weight, greatest(l.pass, clock.pass) + 600 / u.weight) as pass
-        from used u
+        select row_id, least(pass + seconds / weight, greatest(pass, clock.pass) + 600 / weight) as pass
+        from used
         cross join lateral (
             select ctid as row_id, * from gaia.lane
-            where subject = u.subject and subsystem = clock.subsystem and (priority = any (u.priorities) or opens_at = 'infinity')
+            where subject = used.subject and subsystem = clock.subsystem and generation = clock.generation
+              and (priority = any (used.priorities) or opens_at = 'infinity')
             offset 0
-        ) l
+        ) lane
         cross join lateral (
-            -- This is below 0 if a pick has counted a job that had already ended.
-            select coalesce(date_part('epoch', sum(d.ended - greatest(d.started, l.charged_at))), 0) as seconds
-            from unnest(u.priorities, u.starts, u.ends) as d (priority, started, ended)
-            where d.priority = l.priority
-        ) t
-        -- A subject whose jobs have all started is not written for a moment of slot time. With many subjects, that is most of them.
-        where l.head is not null or l.opens_at = 'infinity' or abs(t.seconds) >= 0.1 * u.weight
+            -- A pick may have charged for a job after it had ended. Then the seconds are negative, which gives that time back.
+            select coalesce(date_part('epoch', sum(ended - greatest(started, lane.charged_at))), 0) as seconds
+            from unnest(used.priorities, used.starts, used.ends) as delivery (priority, started, ended)
+            where delivery.priority = lane.priority
+        ) uncharged
+        -- With many subjects, most lanes are empty by now. To save writes, an empty lane is not charged for a very short time.
+        where head is not null or opens_at = 'infinity' or abs(seconds) >= 0.1 * weight
     )
-    update gaia.lane l set pass = c.pass, opens_at = nullif(l.opens_at, 'infinity') from charged c where l.ctid = c.row_id;
+    update gaia.lane set pass = charged.pass, opens_at = nullif(opens_at, 'infinity') from charged where lane.ctid = row_id;
     if gaia.has_limits(clock.subsystem) then
         perform pg_notify('gaia_backlog', clock.subsystem);
     end if;
 end $$;
 
--- The leader's check of a subsystem's backlog. It does for rows what the broker does for the messages of a consumer that has gone, and
--- repairs what a failure has left half done. Returns how many deliveries it has ended.
+-- The leader's check of a subsystem's backlog. It takes back the deliveries of workers that are gone, as the broker does with messages.
+-- It also repairs what a failure has left half done. Returns how many deliveries it has ended.
 create or replace function gaia.sweep_backlog(the_subsystem text) returns integer
 language plpgsql as $$
 declare
     -- A worker claims a job that it has taken, and settles one that it has completed, within this time.
     patience constant interval := '10 seconds';
+    -- Changes when any limit does.
     hash constant text := md5(
-        array(select r::text from gaia.limit_rule r order by name)::text
+        array(select limit_rule::text from gaia.limit_rule order by name)::text
         || array(select name from gaia.limit_closed where until > now() order by name)::text
         || coalesce(pg_sequence_last_value('gaia.limit_removal'), 0));
     clock gaia.backlog_clock;
     stale record;
     blocked record;
 begin
-    select * into clock from gaia.backlog_clock where subsystem = the_subsystem;
+    select * into clock from gaia.clock_of(the_subsystem);
     select array_agg(key) as keys, array_agg(taken_at) as taken_ats, array_agg(key) filter (where is_lost) as lost into stale
     from (
-        select b.key, b.taken_at, j.state = 'running' as is_lost
-        from gaia.backlog b
-        left join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j on true
-        where b.subsystem = the_subsystem and b.taken_at is not null
-          and case when j.state = 'running' then not gaia.epoch_lives(j.worker, j.epoch)
-                  -- A worker that has taken a lost job gets the time to claim it.
-                  and ((b.worker, b.epoch) = (j.worker, j.epoch) or b.taken_at not between now() - patience and now() + patience
-                      or not gaia.epoch_lives(b.worker, b.epoch))
-              else not gaia.epoch_lives(b.worker, b.epoch)
-                  or greatest(b.taken_at, j.finished_at) not between now() - patience and now() + patience
+        select entry.key, taken_at, job.state = 'running' as is_lost
+        from gaia.backlog entry
+        left join gaia.job_by_key(entry.subsystem, entry.key) job on true
+        where entry.subsystem = the_subsystem and taken_at is not null
+          and case when job.state = 'running' then not gaia.epoch_lives(job.worker, job.epoch)
+                  -- If another worker has taken the lost job since, that worker gets the time to claim it.
+                  and ((entry.worker, entry.epoch) = (job.worker, job.epoch) or taken_at not between now() - patience and now() + patience
+                      or not gaia.epoch_lives(entry.worker, entry.epoch))
+              else not gaia.epoch_lives(entry.worker, entry.epoch)
+                  or greatest(taken_at, job.finished_at) not between now() - patience and now() + patience
                       -- An erasure ends a job while its handler still runs. The next job of its group waits for that handler.
                       and not exists (
-                        select from gaia.worker w where w.id = b.worker and b.subsystem || '/' || b.key = any (w.not_stopping) offset 0)
+                        select from gaia.worker where id = entry.worker and entry.subsystem || '/' || entry.key = any (not_stopping))
               end
         limit 1000
-    ) s;
+    ) abandoned;
+    -- Finds blocked rows whose jobs no longer block their groups. Each round checks the next 1,000.
     select array_agg(key) filter (where is_over) as keys, case when count(*) = 1000 then max(position) else 0 end as position into blocked
     from (
-        select b.key, b.position,
-            (select gaia.blocks_group(j) from gaia.job j where j.subsystem = b.subsystem and j.key = b.key) is not true as is_over
-        from gaia.backlog b
-        where b.subsystem = the_subsystem and b.state = 'blocked' and b.position > clock.swept_position
-        order by b.position
-        limit 1000
-    ) s;
+        select key, position, (select gaia.blocks_group(job) from gaia.job_by_key(entry.subsystem, entry.key) job) is not true as is_over
+        from gaia.backlog entry
+        where subsystem = the_subsystem and state = 'blocked' and position > clock.swept_position
+        order by position limit 1000
+    ) checked;
 
     clock := gaia.lock_backlog(the_subsystem);
     if stale.lost is not null then
@@ -344,11 +372,12 @@ begin
     -- A subject that has had no jobs for a minute starts again like a new one.
     delete from gaia.lane
     where ctid = any (array(
-        select l.ctid from gaia.lane l
-        where l.subsystem = the_subsystem and l.head is null and l.charged_at < now() - interval '1 minute'
-          and not exists (
-            select from gaia.backlog b
-            where b.subsystem = l.subsystem and b.subject = l.subject and b.priority = l.priority and b.taken_at is not null offset 0)
+        select ctid from gaia.lane
+        where subsystem = the_subsystem and generation = clock.generation and head is null and charged_at < now() - interval '1 minute'
+          and (select key from gaia.backlog
+            where subsystem = lane.subsystem and subject = lane.subject and priority = lane.priority and taken_at is not null
+              and take_number >= clock.oldest_take
+            limit 1) is null
         limit 10000));
     return coalesce(cardinality(stale.keys), 0);
 end $$;

@@ -8,35 +8,32 @@
 -- $14 deadlines, $15 runs, $16 priorities, $17 groups, $18 whether the group skips, $19 quiet times, $20 longest delays,
 -- $21 delays, $22 expiries
 with arrived as materialized (
-    select a.*, d.not_before, case
-        when a.priority = 0 and a.group_name is null and d.not_before is null
-            or exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key offset 0) then null
-        when d.not_before >= a.expires_at then 'expiry'
-        when (a.priority <> 0 or a.group_name is not null) and not gaia.is_fair(a.subsystem) then 'mode' end as refusal
+    select given.*, not_before, case
+        when priority = 0 and group_name is null and not_before is null
+            or exists (select from gaia.job_by_key(given.subsystem, given.key)) then null
+        when not_before >= expires_at then 'expiry'
+        when (priority <> 0 or group_name is not null) and not gaia.is_fair(subsystem) then 'mode' end as refusal
     from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::int4[],
         $11::bool[], $12::text[], $13::timestamptz[], $14::int8[], $15::text[], $16::int4[], $17::text[], $18::bool[],
         $19::int8[], $20::int8[], $21::int8[], $22::timestamptz[]
-    ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            repeatable, backoff, published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
-            delay_ms, expires_at)
-    cross join lateral (select now() + a.delay_ms * interval '1 millisecond') d (not_before)
+    ) as given (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
+        published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms, delay_ms, expires_at)
+    cross join lateral (select now() + gaia.from_ms(delay_ms) as not_before) delayed
 ), stored as (
-    insert into gaia.job as j (
+    insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer,
-        deadline, repeatable, backoff, run, priority, group_name, group_skips, debounce, debounce_max, not_before, expires_at,
-        queued_at)
+        deadline, repeatable, backoff, run, priority, group_name, group_skips, debounce, debounce_max, not_before, expires_at, queued_at)
     select subsystem, key, type, case when not_before is null then 'queued' else 'scheduled' end, attempts_max, payload,
-        sha256(convert_to(payload, 'UTF8')), reply_to, correlation_id,
-        subject, traceparent, producer, deadline_ms * interval '1 millisecond', repeatable, backoff, run, priority, group_name,
-        group_skips, debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond', not_before, expires_at,
+        gaia.text_hash(payload), reply_to, correlation_id, subject, traceparent, producer, gaia.from_ms(deadline_ms), repeatable, backoff,
+        run, priority, group_name, group_skips, gaia.from_ms(debounce_ms), gaia.from_ms(debounce_max_ms), not_before, expires_at,
         case when not_before is null then gaia.publish_time(published_at) end
     from arrived
     where refusal is null
     order by subsystem, key
     on conflict (subsystem, key) do update set message_seen_at = null
-    where j.type = excluded.type and j.payload_hash = excluded.payload_hash and gaia.is_takeable(j)
-    returning j.subsystem, j.key
+    where job.type = excluded.type and job.payload_hash = excluded.payload_hash and gaia.is_takeable(job)
+    returning subsystem, key
 )
 select subsystem, key, null as refusal from stored
 union all
@@ -44,19 +41,19 @@ select subsystem, key, refusal from arrived where refusal is not null;
 
 -- name: admitStored
 -- Follows `SQL.storeJobs` in its transaction, and puts its jobs into the backlog in the order of their arrival, or schedules them if
--- they have a delay. The reply queue of a repeat becomes a waiter, since its delivery is acknowledged.
+-- they have a delay. The delivery of a repeat is acknowledged, so its reply queue becomes a waiter.
 -- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
 with stored as materialized (
-    select a.*, j.finished_at, j.not_before, (a.reply_to, coalesce(a.correlation_id, a.key))
-        is distinct from (j.reply_to, coalesce(j.correlation_id, a.key)) as is_repeat
-    from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as a (subsystem, key, reply_to, correlation_id, number)
+    select given.*, job.finished_at, job.not_before, (given.reply_to, coalesce(given.correlation_id, given.key))
+        is distinct from (job.reply_to, coalesce(job.correlation_id, given.key)) as is_repeat
+    from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as given (subsystem, key, reply_to, correlation_id, number)
     cross join lateral (
         -- Only the rows that this transaction has written.
         select reply_to, correlation_id, finished_at, not_before from gaia.job
-        where subsystem = a.subsystem and key = a.key and xmin = pg_current_xact_id_if_assigned()::xid offset 0
-    ) j
+        where subsystem = given.subsystem and key = given.key and xmin = pg_current_xact_id_if_assigned()::xid limit 1
+    ) job
 ), delayed as (
-    -- A microsecond apart, so that the leader stages jobs with the same delay in the order of their arrival.
+    -- The times are a microsecond apart, so that the leader stages jobs with the same delay in the order of their arrival.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
     select subsystem, key, not_before + number * interval '1 microsecond', 'scheduled' from stored
     where not_before > now() and finished_at is null
@@ -77,8 +74,9 @@ with stored as materialized (
     select gaia.publish_now(subsystem, key) from stored where finished_at is not null
 )
 select cardinality(gaia.admit(subsystem, keys)) as admitted
-from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) s
--- The backlog is locked last. Other workers hold that lock for longer than `SQL.impatient` allows.
+from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) batch
+-- These conditions make the parts above run before gaia.admit locks the backlog. They also raise the timeout for that lock, because other
+-- workers can hold it for longer than `SQL.impatient` allows.
 where (select count(*) from noted) + (select count(*) from erased) + (select count(*) from placed) >= 0
   and (select set_config('lock_timeout', '1s', true)) is not null;
 
@@ -90,42 +88,37 @@ from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $
 -- name: takenJobs
 -- The jobs that a request has picked, in starting order.
 -- $1 worker, $2 epoch, $3 request id
-select b.subsystem, b.key, b.taken_at, j.type, j.payload, j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer,
-    j.backoff, j.priority, j.group_name, j.group_skips, j.claimed_at is null as is_new,
-    greatest(0, date_part('epoch', now() - greatest(b.since, j.retried_at, j.due_at)) * 1000)::int8 as age_ms, j.run
-from gaia.backlog b
-cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j
-where b.worker = $1 and b.epoch = $2 and b.request = $3
-order by b.taken_at, b.priority desc, b.turn;
+select entry.subsystem, entry.key, taken_at, job.type, payload, reply_to, correlation_id, job.subject, traceparent, producer,
+    backoff, job.priority, job.group_name, group_skips, claimed_at is null as is_new,
+    greatest(0, date_part('epoch', now() - greatest(since, retried_at, due_at)) * 1000)::int8 as age_ms, run
+from gaia.backlog entry, gaia.job_by_key(entry.subsystem, entry.key) job
+where entry.worker = $1 and entry.epoch = $2 and request = $3
+order by taken_at, entry.priority desc, turn;
 
 -- name: settleJobs
 -- $1 subsystem, $2 keys, $3 when they were taken, $4 whether their results are published, $5 pause in ms or null
-select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, $5::int8 * interval '1 millisecond')::text as nothing,
+select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, gaia.from_ms($5::int8))::text as nothing,
     -- Idle workers must learn when the pause ends.
     (select pg_notify('gaia_backlog', $1)::text where $5::int8 is not null) as notified;
 
 -- name: backlogStates
 -- $1 subsystems
-select name, gaia.uses_backlog(name) as is_used, gaia.backlog_wait_ms(name) as wait_ms from unnest($1::text[]) as s (name);
+select name, gaia.uses_backlog(name) as is_used, gaia.backlog_wait_ms(name) as wait_ms from unnest($1::text[]) as name;
 
 -- name: awaitLimits
 -- Makes jobs wait for limits in the backlog. Only jobs that this transaction has completed count, so a fenced or repeated completion
 -- changes nothing. $1 subsystems, $2 keys, $3 names of limits, $4 units, $5 pauses in ms
-select gaia.await_limits(w.subsystem, w.keys, w.names, w.units, w.pauses)
+select gaia.await_limits(subsystem, keys, names, units, pauses)
 from (
-    select n.subsystem, array_agg(n.key) as keys, array_agg(n.name) as names, array_agg(n.units::float8) as units,
-        array_agg(n.pause_ms * interval '1 millisecond') as pauses
-    from unnest($1::text[], $2::text[], $3::text[], $4::bigint[], $5::bigint[]) as n (subsystem, key, name, units, pause_ms)
-    cross join lateral (
-        select from gaia.job j
-        where j.subsystem = n.subsystem and j.key = n.key and j.state || '' = 'queued' and j.xmin = pg_current_xact_id()::xid
-        offset 0
-    ) j
-    group by n.subsystem
-    order by n.subsystem
-) w;
+    select subsystem, array_agg(key) as keys, array_agg(name) as names, array_agg(units::float8) as units,
+        array_agg(gaia.from_ms(pause_ms)) as pauses
+    from unnest($1::text[], $2::text[], $3::text[], $4::bigint[], $5::bigint[]) as given (subsystem, key, name, units, pause_ms)
+    where (select state = 'queued' and xmin = pg_current_xact_id()::xid from gaia.job where subsystem = given.subsystem and key = given.key)
+    group by subsystem
+    order by subsystem
+) batch;
 
 -- name: stageInBacklog
 -- No row: the term has ended.
 -- $1 term, $2 subsystem, $3 keys, $4 due times, $5 recheck after ms
-select gaia.stage_in_backlog($2, $3, $4, $5::int8 * interval '1 millisecond') from gaia.leader where term = $1;
+select gaia.stage_in_backlog($2, $3, $4, gaia.from_ms($5::int8)) from gaia.leader where term = $1;

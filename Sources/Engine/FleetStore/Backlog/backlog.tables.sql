@@ -14,7 +14,7 @@ create table gaia.backlog (
     subsystem text not null,
     key text not null,
     type text not null,
-    -- Empty for a job without a subject. Those jobs have one share together.
+    -- Empty for a job without a subject. All such jobs count as one subject.
     subject text not null,
     -- See gaia.backlog_priority.
     priority smallint not null,
@@ -25,7 +25,7 @@ create table gaia.backlog (
     state text not null check (state in ('new', 'behind', 'ready', 'taken', 'away', 'limited', 'blocked', 'replaced')),
     -- The order of arrival.
     position bigint not null,
-    -- The order in its lane. Debounced jobs that replace each other share the position and the time of the first.
+    -- The order in its lane: usually its position. Debounced jobs that replace each other all get the turn and `since` of the first.
     turn bigint not null,
     since timestamptz not null default now(),
     -- When it last became 'ready', or when its message was published.
@@ -43,13 +43,15 @@ create table gaia.backlog (
     epoch integer,
     request text,
     taken_at timestamptz,
+    -- From gaia.backlog_position. Unlike `taken_at`, it rises even if the clock is set back. See gaia.skip_old_versions.
+    take_number bigint,
     primary key (key, subsystem),
     constraint backlog_owner check (num_nonnulls(worker, epoch, request, taken_at) = case state when 'taken' then 4 else 0 end)
 ) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 create index backlog_ready on gaia.backlog (subsystem, subject, priority, type, turn) where state = 'ready';
 create index backlog_worker on gaia.backlog (worker, request) where worker is not null;
-create index backlog_taken on gaia.backlog (subsystem, subject, priority) where taken_at is not null;
--- The first job of each group. No bug elsewhere can make a group run two jobs at once.
+create index backlog_taken on gaia.backlog (subsystem, subject, priority, take_number) where taken_at is not null;
+-- The first job of each group. The index is unique, so that even a bug cannot make a group run two jobs at once.
 create unique index backlog_first on gaia.backlog (group_name, subsystem)
     where group_name is not null and state not in ('new', 'behind', 'replaced');
 create index backlog_behind on gaia.backlog (subsystem, group_name, position) where state in ('new', 'behind');
@@ -73,11 +75,16 @@ create table gaia.lane (
     charged_at timestamptz not null,
     -- Set while a limit of the subject is used up. 'infinity': until one of its jobs ends.
     opens_at timestamptz,
-    primary key (subject, subsystem, priority, type)
+    -- Always equal to the generation in the subsystem's gaia.backlog_clock.
+    generation bigint not null,
+    primary key (subject, subsystem, generation, priority, type)
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
-create index lane_open on gaia.lane (subsystem, type, priority desc, pass, head) where head is not null and opens_at is null;
+create index lane_open on gaia.lane (subsystem, type, generation desc, priority desc, pass, head)
+    where head is not null and opens_at is null;
+-- For gaia.choose_oldest_jobs. Every head is above 0: the condition differs from that of lane_open, so that no other statement uses this.
+create index lane_oldest on gaia.lane (subsystem, type, generation, priority desc, head) where head > 0 and opens_at is null;
 create index lane_closed on gaia.lane (subsystem, opens_at) where opens_at is not null;
-create index lane_empty on gaia.lane (subsystem, charged_at) where head is null;
+create index lane_empty on gaia.lane (subsystem, generation, charged_at) where head is null;
 
 -- A subject with the weight 2 gets twice the slot time of one without a row.
 create table gaia.subject_weight (
@@ -94,11 +101,11 @@ create sequence gaia.limit_removal;
 create table gaia.limit_wait (
     subsystem text not null,
     name text not null,
-    -- When to look at it again.
+    -- When a pick next checks whether the limit has room.
     opens_at timestamptz not null,
     -- The jobs that were made ready use the limit's rate until then.
     paid_until timestamptz not null,
-    -- Subjects take turns. This one was last.
+    -- Subjects take turns at the limit. This is the subject whose job was made ready last.
     last_subject text not null default '',
     primary key (name, subsystem)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
@@ -106,10 +113,16 @@ create index limit_wait_due on gaia.limit_wait (subsystem, opens_at);
 
 -- One row for each subsystem that has used the backlog.
 create table gaia.backlog_clock (
-    subsystem text primary key,
-    -- No subject that asks for a slot has a lower pass. So nobody saves up time while they have no jobs.
+    -- Without deduplication, the index keeps the order that gaia.clock_of needs.
+    subsystem text primary key with (deduplicate_items = off),
+    -- A lane with a lower pass is raised to this one when it competes. So a subject cannot save up slot time while it has no jobs.
     pass double precision not null default 0,
     picked_at timestamptz,
+    -- For gaia.skip_old_versions: the generation of all lanes, a bound that no taken job's `take_number` is below, and the number of
+    -- picks until both are raised.
+    generation bigint not null default 0,
+    oldest_take bigint not null default 0,
+    picks_left integer not null default 0,
     -- The highest token of a job that has left its group. Later claims in groups get higher ones.
     token bigint not null default 0,
     -- For gaia.sweep_backlog: the limits that it saw last, and how far it has checked the blocked jobs.

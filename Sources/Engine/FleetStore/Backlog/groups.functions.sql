@@ -1,20 +1,33 @@
 -- Groups: jobs that run one at a time, in the order of their arrival. A debounced job replaces the earlier ones of its group.
 
--- Whether a job that has ended holds up its group. It does until an operator has decided about it.
-create or replace function gaia.blocks_group(j gaia.job) returns boolean
+-- Whether a job that has ended holds up its group. A job that has failed does so until an operator has decided about it.
+create or replace function gaia.blocks_group(job gaia.job) returns boolean
 language sql stable as $$
-    select j.group_name is not null and not j.group_skips and (j.state = 'indeterminate'
-        or j.state = 'discarded' and exists (select from gaia.discarded_job d where d.subsystem = j.subsystem and d.key = j.key))
+    select job.group_name is not null and not job.group_skips and (job.state = 'indeterminate'
+        or job.state = 'discarded' and exists (select from gaia.discarded_job where subsystem = job.subsystem and key = job.key))
 $$;
 
--- The job that must end before any other of its group can start: the one that has started, or else the oldest.
+-- The oldest jobs that wait for their turn in a group.
+create or replace function gaia.waiting_in_group(the_subsystem text, the_group text, at_most bigint) returns setof gaia.backlog
+language sql stable as $$
+    select * from gaia.backlog where subsystem = the_subsystem and group_name = the_group and state in ('new', 'behind')
+    order by position limit at_most
+$$;
+
+-- The job of a group whose turn has come, if there is one.
+create or replace function gaia.first_in_group(the_subsystem text, the_group text) returns setof gaia.backlog
+language sql stable as $$
+    select * from gaia.backlog
+    where group_name = the_group and subsystem = the_subsystem and state not in ('new', 'behind', 'replaced') limit 1
+$$;
+
+-- The job that must end before any other of its group can start: the one whose turn has come, or else the oldest.
 create or replace function gaia.group_head(the_subsystem text, the_group text) returns text
 language plpgsql stable as $$
 begin
     return coalesce(
-        (select key from gaia.backlog where group_name = the_group and subsystem = the_subsystem and state not in ('new', 'behind', 'replaced')),
-        (select key from gaia.backlog where subsystem = the_subsystem and group_name = the_group and state in ('new', 'behind')
-         order by position limit 1));
+        (select key from gaia.first_in_group(the_subsystem, the_group)),
+        (select key from gaia.waiting_in_group(the_subsystem, the_group, 1)));
 end $$;
 
 -- Gives jobs that were just stored their places in their groups, in this order. It takes no lock, so an application can call it in
@@ -25,47 +38,44 @@ begin
     insert into gaia.backlog (subsystem, key, type, subject, priority, group_name, state, position, turn)
     select subsystem, key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
     from (
-        select j.*, nextval('gaia.backlog_position') as place
-        from unnest(subsystems, keys) with ordinality as n (subsystem, key, number)
-        cross join lateral (
-            select subsystem, key, type, subject, priority, group_name from gaia.job
-            where subsystem = n.subsystem and key = n.key and group_name is not null and claimed_at is null and finished_at is null
-            offset 0
-        ) j
-        order by n.number
+        select job.*, nextval('gaia.backlog_position') as place
+        from unnest(subsystems, keys) with ordinality as given (subsystem, key, number), gaia.job_by_key(given.subsystem, given.key) job
+        where group_name is not null and claimed_at is null and finished_at is null
+        order by number
     ) placed
     on conflict do nothing;
 end $$;
 
--- Gives locked jobs that run again their old places in their groups. They come before all later jobs that have not started.
+-- Gives retried jobs their old places in their groups, before all later jobs that have not started. The caller has locked the jobs.
 create or replace function gaia.rejoin_groups(subsystems text[], keys text[]) returns void
 language plpgsql as $$
 declare
-    one record;
+    batch record;
     clock gaia.backlog_clock;
 begin
-    for one in
-        select j.subsystem, array_agg(j.key) as keys, array_agg(distinct j.group_name) as groups
-        from unnest(subsystems, keys) n (subsystem, key), lateral (
-            select * from gaia.job where subsystem = n.subsystem and key = n.key and group_name is not null and finished_at is null offset 0) j
-        group by j.subsystem order by j.subsystem
+    for batch in
+        select job.subsystem, array_agg(job.key) as keys, array_agg(distinct group_name) as groups
+        from unnest(subsystems, keys) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
+        where group_name is not null and finished_at is null
+        group by job.subsystem order by job.subsystem
     loop
-        clock := gaia.lock_backlog(one.subsystem);
-        insert into gaia.backlog as b (subsystem, key, type, subject, priority, group_name, state, position, turn)
-        select subsystem, j.key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
-        from unnest(one.keys) n (key), lateral (
-            select *, coalesce(group_position, nextval('gaia.backlog_position')) as place from gaia.job
-            where subsystem = one.subsystem and key = n.key offset 0) j
+        clock := gaia.lock_backlog(batch.subsystem);
+        insert into gaia.backlog (subsystem, key, type, subject, priority, group_name, state, position, turn)
+        select subsystem, key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
+        from (
+            select job.*, coalesce(group_position, nextval('gaia.backlog_position')) as place
+            from unnest(batch.keys) as given (key), gaia.job_by_key(batch.subsystem, given.key) job) placed
         on conflict on constraint backlog_pkey do update
         set state = 'new', position = excluded.position, not_before = null, is_replaceable = false, replaced_by = null,
-            -- The jobs that it has replaced are found by its turn.
-            turn = case when b.state = 'replaced' or b.turn = b.position then excluded.position else b.turn end
-        where b.state <> 'taken';
-        update gaia.backlog b set state = 'behind'
-        where key = any (array(select gaia.group_head(one.subsystem, name) from unnest(one.groups) name)) and subsystem = one.subsystem
-          and state || '' in ('ready', 'away', 'blocked')
-          and (select not gaia.has_begun(j) from gaia.job j where j.subsystem = b.subsystem and j.key = b.key);
-        perform gaia.open_lanes(clock, gaia.advance_groups(one.subsystem, one.groups));
+            -- A job that has replaced others keeps its turn, because they are found by it.
+            turn = case when backlog.state = 'replaced' or backlog.turn = backlog.position then excluded.position else backlog.turn end
+        where backlog.state <> 'taken';
+        -- The first job of each group steps back, unless it has begun.
+        update gaia.backlog set state = 'behind'
+        where key = any (array(select gaia.group_head(batch.subsystem, name) from unnest(batch.groups) name))
+          and subsystem = batch.subsystem and state in ('ready', 'away', 'blocked')
+          and (select not gaia.has_begun(job) from gaia.job_by_key(backlog.subsystem, backlog.key) job);
+        perform gaia.open_lanes(clock, gaia.advance_groups(batch.subsystem, batch.groups));
     end loop;
 end $$;
 
@@ -73,32 +83,17 @@ end $$;
 create or replace function gaia.advance_groups(the_subsystem text, groups text[]) returns text[]
 language plpgsql as $$
 declare
-    keys text[];
-begin
-    keys := array(
+    keys constant text[] := array(
         select oldest.key
-        from (select distinct unnest(groups) as name) g
-        cross join lateral (
-            select key, state from gaia.backlog
-            where subsystem = the_subsystem and group_name = g.name and state in ('new', 'behind')
-            order by position
-            limit 1
-        ) oldest
-        where oldest.state = 'behind' and not exists (
-            select from gaia.backlog
-            where group_name = g.name and subsystem = the_subsystem and state not in ('new', 'behind', 'replaced')
-            offset 0));
-    update gaia.backlog b
+        from (select distinct unnest(groups) as name) given, gaia.waiting_in_group(the_subsystem, given.name, 1) oldest
+        where oldest.state = 'behind' and not exists (select from gaia.first_in_group(the_subsystem, given.name)));
+begin
+    update gaia.backlog
     set ready_at = now(), (state, is_replaceable) = (
-        select case when has_failed then 'blocked' when b.not_before > clock_timestamp() then 'away' else 'ready' end,
-            b.is_replaceable and not has_failed
-        from (
-            -- It was refused before its turn came, and has its result.
-            select coalesce(
-                (select j.state = 'discarded' and not j.group_skips from gaia.job j where j.subsystem = b.subsystem and j.key = b.key),
-                false) as has_failed
-            offset 0
-        ) f)
+        select case when count(*) > 0 then 'blocked' when backlog.not_before > clock_timestamp() then 'away' else 'ready' end,
+            backlog.is_replaceable and count(*) = 0
+        -- A job can be discarded before its turn comes. It then blocks its group from now on.
+        from gaia.job_by_key(backlog.subsystem, backlog.key) job where job.state = 'discarded' and not job.group_skips)
     where key = any (keys) and subsystem = the_subsystem;
     return keys;
 end $$;
@@ -108,9 +103,9 @@ end $$;
 create or replace function gaia.skip_blocked(the_subsystem text, the_key text) returns boolean
 language plpgsql as $$
 begin
-    update gaia.job j set group_skips = true
-    where subsystem = the_subsystem and key = the_key and gaia.blocks_group(j)
-      and exists (select from gaia.backlog b where b.key = the_key and b.subsystem = the_subsystem);
+    update gaia.job set group_skips = true
+    where subsystem = the_subsystem and key = the_key and gaia.blocks_group(job)
+      and exists (select from gaia.backlog_by_key(the_subsystem, the_key));
     if not found then
         return false;
     end if;
@@ -124,25 +119,25 @@ create or replace function gaia.debounce(the_subsystem text, groups text[], arri
 language plpgsql as $$
 begin
     with waiting as materialized (
-        select b.row_id, b.key, b.position = max(b.position) over same as is_latest, min(b.since) over same as since,
+        select row_id, position = max(position) over same as is_latest, min(since) over same as since,
             -- A job that has replaced others keeps its turn, because they are found by it.
-            coalesce(min(nullif(b.turn, b.position)) over same, min(b.turn) over same) as turn,
-            bool_or(b.key = any (arrived)) over same as has_changed
-        from (select distinct unnest(groups) as name) g
+            coalesce(min(nullif(turn, position)) over same, min(turn) over same) as turn,
+            bool_or(key = any (arrived)) over same as has_changed
+        from (select distinct unnest(groups) as name) given
         cross join lateral (
-            select ctid as row_id, * from gaia.backlog where group_name = g.name and subsystem = the_subsystem and is_replaceable offset 0
-        ) b
-        window same as (partition by b.group_name, b.type, b.subject)
+            select ctid as row_id, * from gaia.backlog where group_name = name and subsystem = the_subsystem and is_replaceable offset 0
+        ) entry
+        window same as (partition by group_name, type, subject)
     )
-    update gaia.backlog b
-    -- The latest job can be ready if an earlier one is committed late. With its new turn it must enter its lane again.
-    set state = case when not w.is_latest then 'replaced' when b.state = 'ready' then 'away' else b.state end,
-        is_replaceable = w.is_latest, turn = w.turn, since = w.since,
-        not_before = case when w.is_latest then (
-            select least(coalesce(j.due_at, j.created_at) + j.debounce, w.since + j.debounce_max)
-            from gaia.job j where j.subsystem = b.subsystem and j.key = b.key) end
-    from waiting w
-    where b.ctid = w.row_id and w.has_changed;
+    update gaia.backlog
+    -- If an earlier job is committed late, the latest can be ready already. It gets a new turn, so it must enter its lane again.
+    set state = case when not is_latest then 'replaced' when state = 'ready' then 'away' else state end,
+        is_replaceable = is_latest, turn = waiting.turn, since = waiting.since,
+        not_before = case when is_latest then (
+            select least(coalesce(job.due_at, job.created_at) + job.debounce, waiting.since + job.debounce_max)
+            from gaia.job_by_key(backlog.subsystem, backlog.key) job) end
+    from waiting
+    where backlog.ctid = row_id and has_changed;
 end $$;
 
 -- Ends replaced jobs with the result of the job that has succeeded in their place.
@@ -153,23 +148,21 @@ declare
     outputs text[];
 begin
     with due as materialized (
-        select j.row_id, b.replaced_by, ran.output, ran.claimed_at, ran.people
-        from gaia.backlog b
-        left join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.replaced_by offset 0) ran on true
+        select locked.row_id, entry.replaced_by, successor.output, successor.claimed_at, successor.people
+        from gaia.backlog entry
+        left join gaia.job_by_key(entry.subsystem, entry.replaced_by) successor on true
         cross join lateral (
-            select ctid as row_id from gaia.job where subsystem = b.subsystem and key = b.key and finished_at is null
+            select ctid as row_id from gaia.job where subsystem = entry.subsystem and key = entry.key and finished_at is null
             for no key update skip locked
-        ) j
-        where b.subsystem = the_subsystem and b.replaced_by is not null
+        ) locked
+        where entry.subsystem = the_subsystem and entry.replaced_by is not null
         limit 1000
     ), marked as (
-        update gaia.job j
-        set replaced_by = d.replaced_by, claimed_at = d.claimed_at,
-            -- An erasure must find the copy of the result.
-            people = j.people || d.people
-        from due d
-        where j.ctid = d.row_id
-        returning j.key, d.output
+        -- The job gets a copy of its successor's result. It also gets its people, so that an erasure finds that copy.
+        update gaia.job set replaced_by = due.replaced_by, claimed_at = due.claimed_at, people = job.people || due.people
+        from due
+        where job.ctid = row_id
+        returning job.key, due.output
     )
     select array_agg(key), array_agg(output) into keys, outputs from marked;
     if keys is null then
@@ -182,18 +175,18 @@ end $$;
 -- The jobs that an unfinished job waits for: upstream jobs, children, and the head of its group.
 create or replace function gaia.awaited_jobs(the_subsystem text, the_key text) returns table (subsystem text, key text)
 language sql stable as $$
-    select d.upstream_subsystem, d.upstream_key from gaia.open_dependency d where d.subsystem = the_subsystem and d.key = the_key
+    select upstream_subsystem, upstream_key from gaia.open_dependency where subsystem = the_subsystem and key = the_key
     union all
-    select s.child_subsystem, s.child_key from gaia.awaited_steps(the_subsystem, the_key) s where s.kind = 'call'
+    select child_subsystem, child_key from gaia.awaited_steps(the_subsystem, the_key) where kind = 'call'
     union all
-    select the_subsystem, gaia.group_head(the_subsystem, j.group_name) from gaia.job j
-    where j.subsystem = the_subsystem and j.key = the_key and j.finished_at is null and j.group_name is not null
-      and gaia.group_head(the_subsystem, j.group_name) <> the_key
+    select the_subsystem, gaia.group_head(the_subsystem, group_name) from gaia.job
+    where subsystem = the_subsystem and key = the_key and finished_at is null and group_name is not null
+      and gaia.group_head(the_subsystem, group_name) <> the_key
 $$;
 
--- Discards the head of a group if it waits, through any jobs, for a job that is behind it. It then blocks its group like any failure,
--- so an alarm reports it. No single enqueue or call can see such a cycle. So the leader checks some groups in each round, in a
--- fiftieth of its time.
+-- The head of a group can wait, through other jobs, for a job that is behind it. Neither could ever start, and no single enqueue or call
+-- can see such a cycle. So the leader checks some groups in each round, in a fiftieth of its time, and discards such a head. That job
+-- then blocks its group like any failure, and an alarm reports it.
 create or replace function gaia.break_group_cycles(the_subsystem text) returns void
 language plpgsql as $$
 declare
@@ -215,8 +208,8 @@ begin
         with recursive awaited (subsystem, key, waiter) as (
             select *, null::text from gaia.awaited_jobs(the_subsystem, head)
             union
-            select a.*, case when (a.subsystem, a.key) = (the_subsystem, head) then n.subsystem || '/' || n.key end
-            from awaited n, gaia.awaited_jobs(n.subsystem, n.key) a
+            select next.*, case when (next.subsystem, next.key) = (the_subsystem, head) then awaited.subsystem || '/' || awaited.key end
+            from awaited, gaia.awaited_jobs(awaited.subsystem, awaited.key) next
         )
         select min(waiter) into behind from (select * from awaited limit 10000) part;
         continue when behind is null;
@@ -226,7 +219,8 @@ begin
             'it waits for %s, which cannot start before it has ended; a retry puts it at the end of its group', behind)));
     end loop;
     update gaia.backlog_clock set checked_group = coalesce(the_group, ''), check_at = began + (clock_timestamp() - began) * 50
-    where subsystem = the_subsystem and (the_group is not null or checked_group <> '' or clock_timestamp() > began + interval '20 milliseconds');
+    where subsystem = the_subsystem
+      and (the_group is not null or checked_group <> '' or clock_timestamp() > began + interval '20 milliseconds');
 end $$;
 
 revoke execute on function

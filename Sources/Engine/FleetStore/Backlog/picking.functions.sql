@@ -5,15 +5,20 @@
 -- so no run time has to be guessed. Each running job counts for one more second. That spreads the slots at once, before any time
 -- has passed.
 --
--- In the mode fair, a pick reads a few more lanes than it wants jobs, from an index. Its cost does not depend on the number of jobs,
--- subjects or groups.
+-- A pick reads a few more lanes than it wants jobs, from an index. Its cost does not depend on the number of jobs, subjects or groups.
 
--- How long until a pick can find something, in ms. Null if nothing waits that time alone makes ready.
+-- How long until a pick can find something, in ms. Null if no job is ready, and none becomes ready just because time passes.
 create or replace function gaia.backlog_wait_ms(the_subsystem text, counts_ready boolean default true) returns bigint
 language plpgsql stable as $$
 begin
-    if counts_ready and exists (select from gaia.lane where subsystem = the_subsystem and head is not null and opens_at is null) then
-        return 0;
+    if counts_ready then
+        perform from gaia.lane
+        where subsystem = the_subsystem and generation = (select generation from gaia.clock_of(the_subsystem))
+          and head is not null and opens_at is null
+        order by type limit 1;
+        if found then
+            return 0;
+        end if;
     end if;
     return gaia.ms_until(least(
         (select opens_at from gaia.lane where subsystem = the_subsystem and opens_at is not null order by opens_at limit 1),
@@ -36,6 +41,7 @@ declare
     moment constant timestamptz := clock_timestamp();
     keys text[];
 begin
+    -- If the last pick is in the future, the database's clock was set back.
     if clock.picked_at > moment then
         perform gaia.forget_waits(the_subsystem);
         update gaia.backlog_clock set picked_at = moment where subsystem = the_subsystem;
@@ -51,8 +57,9 @@ begin
         order by not_before limit 1000);
     update gaia.backlog set state = 'ready', ready_at = not_before, not_before = null where key = any (keys) and subsystem = the_subsystem;
     perform gaia.open_lanes(clock, keys || array(
-        select unnest(gaia.release_limited(w))
-        from (select w from gaia.limit_wait w where subsystem = the_subsystem and opens_at <= moment order by opens_at limit 50) due));
+        select unnest(gaia.release_limited(limit_wait))
+        from (
+            select limit_wait from gaia.limit_wait where subsystem = the_subsystem and opens_at <= moment order by opens_at limit 50) due));
     return clock;
 end $$;
 
@@ -61,15 +68,13 @@ create or replace function gaia.take(the_subsystem text, keys text[], workers bi
 language plpgsql as $$
 declare
     moment constant timestamptz := clock_timestamp();
+    number constant bigint := nextval('gaia.backlog_position');
 begin
-    update gaia.backlog b
-    set state = 'taken', worker = t.worker, epoch = t.epoch, request = t.request, taken_at = moment, is_replaceable = false
-    from (
-        select (select ctid from gaia.backlog where key = n.key and subsystem = the_subsystem) as row_id, n.*
-        from unnest(keys, workers, epochs, requests) as n (key, worker, epoch, request)
-        offset 0
-    ) t
-    where b.ctid = t.row_id;
+    update gaia.backlog
+    set state = 'taken', worker = given.worker, epoch = given.epoch, request = given.request, taken_at = moment, take_number = number,
+        is_replaceable = false
+    from unnest(keys, workers, epochs, requests) as given (key, worker, epoch, request)
+    where backlog.ctid = (select ctid from gaia.backlog where key = given.key and subsystem = the_subsystem);
 end $$;
 
 -- The types that have an open lane, with one index lookup for each.
@@ -77,194 +82,211 @@ create or replace function gaia.open_types(the_subsystem text) returns setof tex
 language plpgsql stable rows 5 as $$
 begin
     return query
-    with recursive found (type) as (
-        (select type from gaia.lane where subsystem = the_subsystem and head is not null and opens_at is null order by type limit 1)
+    with recursive known (type, generation) as (
+        (select type, generation from gaia.lane
+            where subsystem = the_subsystem and generation = (select generation from gaia.clock_of(the_subsystem))
+              and head is not null and opens_at is null
+            order by type limit 1)
         union all
-        select l.type
-        from found f
-        cross join lateral (
-            select type from gaia.lane
-            where subsystem = the_subsystem and type > f.type and head is not null and opens_at is null
-            order by type limit 1
-        ) l
+        select next.* from known, lateral (
+            select type, generation from gaia.lane
+            where subsystem = the_subsystem and type > known.type and generation = known.generation
+              and head is not null and opens_at is null
+            order by type limit 1) next
     )
-    select type from found;
+    select type from known;
 end $$;
 
--- Chooses up to `wanted` jobs of the highest priority that these types have, and moves their lanes on. `rooms` has the most jobs of each
--- type. Lanes may have fewer jobs than their share, so the caller asks again for the rest. `lowest_pass` is null if no lane is open.
+-- Chooses up to `wanted` jobs in the order of their arrival, whatever their subjects, and moves the heads of their lanes. This is for the
+-- mode fifo. The results are those of gaia.choose_jobs.
+create or replace function gaia.choose_oldest_jobs(
+    clock gaia.backlog_clock, types text[], wanted integer, priority_min integer, priority_max integer,
+    out keys text[], out lowest_pass double precision)
+language plpgsql as $$
+declare
+    best constant gaia.lane[] := array(
+        select lane from unnest(types) as given (type), lateral (
+            select lane from gaia.lane
+            where subsystem = clock.subsystem and type = given.type and generation = clock.generation
+              and priority between priority_min and priority_max and head > 0 and opens_at is null
+            order by priority desc, head limit wanted + 1) oldest
+        order by (lane).priority desc, (lane).head limit wanted + 1);
+begin
+    with ready as materialized (
+        -- Lanes that are not among the best were not read. They can have any turn after the head of the last lane, so we stop there.
+        select lane.subject, lane.type, key, turn, row_number() over (order by turn) <= wanted
+            and (turn <= best[wanted + 1].head or best[wanted + 1].priority is distinct from lane.priority) as is_chosen
+        from unnest(best) lane
+        left join gaia.lane_jobs(clock.subsystem, lane.subject, lane.priority, lane.type, lane.head, wanted + 1) on true
+        where lane.priority = best[1].priority
+    ), moved as (
+        update gaia.lane set head = rest.head
+        from (select subject, type, min(turn) filter (where not is_chosen) as head from ready group by subject, type) rest
+        where lane.head is distinct from rest.head and lane.ctid = (
+            select ctid from gaia.lane
+            where subject = rest.subject and subsystem = clock.subsystem and generation = clock.generation
+              and priority = best[1].priority and type = rest.type)
+    )
+    select array(select key from ready where is_chosen and key is not null order by turn), case when best <> '{}' then clock.pass end
+    into keys, lowest_pass;
+end $$;
+
+-- Chooses up to `wanted` jobs of the highest priority that these types have, and moves the heads of their lanes. Lanes may have fewer
+-- jobs than their share, so the caller asks again for the rest.
+-- - rooms: the most jobs of each type.
+-- - lowest_pass: null if no lane is open.
 create or replace function gaia.choose_jobs(
     clock gaia.backlog_clock, types text[], rooms integer[], wanted integer, priority_min integer, priority_max integer,
     has_limits boolean, out keys text[], out lowest_pass double precision)
 language plpgsql as $$
 declare
     moment constant timestamptz := clock_timestamp();
-    -- Some more than are needed, because the passes in the index do not count running jobs.
+    -- The passes in the index do not count running jobs yet, so the first lanes may not be the best. We read some more.
     lanes_max constant integer := wanted + 16;
     best gaia.lane[];
     turns bigint[];
 begin
-    -- In the mode fifo, jobs start in their order, whatever their subjects. This reads all lanes of the types.
-    if not has_limits and not gaia.is_fair(clock.subsystem) then
-        best := array(
-            select l from gaia.lane l
-            where subsystem = clock.subsystem and type = any (types) and priority between priority_min and priority_max
-              and head is not null and opens_at is null
-            order by priority desc, head
-            limit wanted + 1);
-        with ready as materialized (
-            -- A lane that is not among the best can have any job behind the head of the last one.
-            select l.subject, l.type, b.key, b.turn, row_number() over (order by b.turn) <= wanted
-                and (b.turn <= best[wanted + 1].head or best[wanted + 1].priority is distinct from l.priority) as is_chosen
-            from unnest(best) l
-            left join lateral (
-                select key, turn from gaia.backlog
-                where subsystem = clock.subsystem and subject = l.subject and priority = l.priority and type = l.type
-                  and state = 'ready' and turn >= l.head
-                order by turn
-                limit wanted + 1
-            ) b on true
-            where l.priority = best[1].priority
-        ), moved as (
-            update gaia.lane l set head = r.head
-            from (
-                select min(turn) filter (where not is_chosen) as head, (
-                    select ctid from gaia.lane
-                    where subject = ready.subject and subsystem = clock.subsystem and priority = best[1].priority and type = ready.type)
-                from ready group by subject, type offset 0
-            ) r (head, row_id)
-            where l.ctid = r.row_id and l.head is distinct from r.head
-        )
-        select array(select key from ready where is_chosen and key is not null order by turn), case when best <> '{}' then clock.pass end
-        into keys, lowest_pass;
-        return;
-    end if;
-
-    -- A lane without competitors wins all slots. This gives the same result as the statement below, which takes 0.5 ms to start.
+    -- A lane without competitors wins all slots. This gives the same result as the large statement below, which takes 0.5 ms to start.
     if cardinality(types) = 1 and not has_limits then
         best := array(
-            select l from gaia.lane l
-            where subsystem = clock.subsystem and type = types[1] and priority between priority_min and priority_max
-              and head is not null and opens_at is null
-            order by priority desc, pass, head
-            limit 2);
+            select lane from gaia.lane
+            where subsystem = clock.subsystem and type = types[1] and generation = clock.generation
+              and priority between priority_min and priority_max and head is not null and opens_at is null
+            order by priority desc, pass, head limit 2);
         if best[1].priority is distinct from best[2].priority and best[1].charged_at between moment - interval '1 second' and moment then
             select coalesce((array_agg(key))[:wanted], '{}'), array_agg(turn) into keys, turns
-            from (
-                select key, turn from gaia.backlog
-                where subsystem = clock.subsystem and subject = best[1].subject and priority = best[1].priority and type = types[1]
-                  and state = 'ready' and turn >= best[1].head
-                order by turn
-                limit wanted + 1
-            ) b;
+            from gaia.lane_jobs(clock.subsystem, best[1].subject, best[1].priority, types[1], best[1].head, wanted + 1);
             lowest_pass := greatest(best[1].pass, clock.pass);
             update gaia.lane set pass = lowest_pass, head = case when type = types[1] then turns[wanted + 1] else head end
-            where subject = best[1].subject and subsystem = clock.subsystem and priority = best[1].priority;
+            where subject = best[1].subject and subsystem = clock.subsystem and generation = clock.generation
+              and priority = best[1].priority;
             return;
         end if;
     end if;
 
     with candidate as materialized (
-        select *, count(*) over () > 1 or charged_at not between moment - interval '1 second' and moment as is_measured
+        -- 1. Find the lanes of the highest priority with the lowest passes. A sole lane is measured only once a second.
+        select *, count(*) over () > 1 or charged_at not between moment - interval '1 second' and moment as is_measured,
+            coalesce((select weight from gaia.subject_weight where subject = lowest.subject and subsystem = clock.subsystem), 1) as weight
         from (
             select *
             from (
-                select l.*, t.room as type_room, max(l.priority) over () as top
-                from unnest(types, rooms) as t (type, room)
+                select lane.*, given.type_room, max(priority) over () as top_priority
+                from unnest(types, rooms) as given (type, type_room)
                 cross join lateral (
                     select subject, priority, type, head, pass, charged_at from gaia.lane
-                    where subsystem = clock.subsystem and type = t.type and priority between priority_min and priority_max
-                      and head is not null and opens_at is null
-                    order by priority desc, pass, head
-                    limit lanes_max
-                ) l
-            ) l
-            where priority = top
-            order by pass, head
-            limit lanes_max
-        ) l
+                    where subsystem = clock.subsystem and type = given.type and generation = clock.generation
+                      and priority between priority_min and priority_max and head is not null and opens_at is null
+                    order by priority desc, pass, head limit lanes_max
+                ) lane
+            ) of_all_types
+            where priority = top_priority
+            order by pass, head limit lanes_max
+        ) lowest
     ), measured as materialized (
-        -- The running jobs of a lane without competitors are counted only once a second.
-        select c.subject, c.priority, c.type, c.head, c.type_room, c.pass as stored_pass, w.weight, used.jobs as running,
-            coalesce(r.room, wanted) as room, r.opens_at, case when c.is_measured then moment else c.charged_at end as charged_at,
-            greatest(c.pass + least(used.seconds, 600) / w.weight, clock.pass) as pass
-        from candidate c
+        -- 2. Add the time of the running jobs to each pass, and ask how many jobs the subject's limit allows.
+        select subject, priority, type, head, type_room, pass as stored_pass, weight, running, coalesce(room, wanted) as room, opens_at,
+            case when is_measured then moment else charged_at end as charged_at,
+            greatest(pass + least(seconds, 600) / weight, clock.pass) as pass
+        from candidate
         cross join lateral (
-            select coalesce((select weight from gaia.subject_weight where subject = c.subject and subsystem = clock.subsystem), 1) as weight
-            offset 0
-        ) w
-        cross join lateral (
-            select count(*) as jobs, greatest(0, date_part('epoch', sum(moment - greatest(taken_at, c.charged_at)))) as seconds
+            select count(*) as running, greatest(0, date_part('epoch', sum(moment - greatest(taken_at, charged_at)))) as seconds
             from gaia.backlog
-            where c.is_measured and subsystem = clock.subsystem and subject = c.subject and priority = c.priority and taken_at is not null
+            where is_measured and subsystem = clock.subsystem and subject = candidate.subject and priority = candidate.priority
+              and taken_at is not null and take_number >= clock.oldest_take
         ) used
-        left join lateral (select * from gaia.limit_room(clock.subsystem, null, c.subject) where has_limits offset 0) r on true
+        left join lateral (select * from gaia.limit_room(clock.subsystem, null, subject) where has_limits) allowed on true
     ), bid as (
-        -- Each lane bids for slots, each at a higher pass than the last. The nth best lane cannot win more than an nth of them.
+        -- 3. Each lane bids for slots, for each at a higher price than for the last. The nth best lane cannot win more than an nth of them.
         select *, pass + (running + nth - 1) / weight as price
         from (
-            select l.*, row_number() over (partition by subject order by round, head) as nth
-            from (select *, row_number() over (order by pass + running / weight, stored_pass, head) as rank from measured) l,
+            select ranked.*, row_number() over (partition by subject order by round, head) as nth
+            from (select *, row_number() over (order by pass + running / weight, stored_pass, head) as rank from measured) ranked,
                 generate_series(1, least(room, ceil(wanted::float8 / rank)::integer)) as round
-        ) b
+        ) numbered
         where nth <= room
     ), won as (
+        -- 4. The lowest prices win, as far as their types have room.
         select subject, type, count(*) as slots, min(price) as price
         from (
             select *
-            from (select *, row_number() over (partition by type order by price, stored_pass, head) as nth_of_type from bid) b
+            from (select *, row_number() over (partition by type order by price, stored_pass, head) as nth_of_type from bid) numbered
             where nth_of_type <= type_room
-            order by price, stored_pass, head
-            limit wanted
-        ) b
+            order by price, stored_pass, head limit wanted
+        ) winner
         group by subject, type
     ), served as materialized (
-        select l.*, ready.keys[:l.slots] as keys, ready.turns[l.slots + 1] as next_head
+        -- 5. Read the jobs of each winner, and one more as its next head.
+        select lane.*, ready.keys[:slots] as keys, ready.turns[slots + 1] as next_head
         from (
-            -- Not a join, because that would compare each lane with each winner.
+            -- A join of `measured` and `won` would compare each lane with each winner. Grouping them is cheaper.
             select subject, type, min(priority) as priority, min(head) as head, min(pass) as pass, min(stored_pass) as stored_pass,
                 min(charged_at) as charged_at, min(opens_at) as opens_at, sum(slots)::integer as slots, min(price) as price
             from (
                 select subject, type, priority, head, pass, stored_pass, charged_at, opens_at, 0 as slots, null as price from measured
                 union all
                 select subject, type, null, null, null, null, null, null, slots, price from won
-            ) l
+            ) part
             group by subject, type
-        ) l
+        ) lane
         cross join lateral (
             select array_agg(key) as keys, array_agg(turn) as turns
-            from (
-                select key, turn from gaia.backlog
-                where l.slots > 0 and subsystem = clock.subsystem and subject = l.subject and priority = l.priority and type = l.type
-                  and state = 'ready' and turn >= l.head
-                order by turn
-                limit l.slots + 1
-            ) b
+            from gaia.lane_jobs(clock.subsystem, subject, priority, type, head, slots + 1) where slots > 0
         ) ready
     ), moved as (
-        -- A lane that has won nothing is written only if its place in the index is far from its pass.
-        update gaia.lane l
-        set pass = s.pass, charged_at = s.charged_at, opens_at = coalesce(s.opens_at, l.opens_at),
-            head = case when s.heads ? l.type then (s.heads ->> l.type)::bigint else l.head end
+        -- 6. Write the pass to the subject's lanes of all types. A loser is written only if a limit closes it, or its pass is far behind.
+        update gaia.lane
+        set pass = changed.pass, charged_at = changed.charged_at, opens_at = coalesce(changed.opens_at, lane.opens_at),
+            head = case when heads ? type then (heads ->> type)::bigint else head end
         from (
-            select lane.row_id, s.*
-            from (
-                select subject, priority, min(pass) as pass, min(charged_at) as charged_at, min(opens_at) as opens_at,
-                    jsonb_object_agg(type, next_head) filter (where slots > 0) as heads
-                from served
-                where slots > 0 or opens_at is not null or pass > stored_pass + 1
-                group by subject, priority
-            ) s
-            cross join lateral (
-                select ctid as row_id from gaia.lane where subject = s.subject and subsystem = clock.subsystem and priority = s.priority offset 0
-            ) lane
+            select subject, priority, min(pass) as pass, min(charged_at) as charged_at, min(opens_at) as opens_at,
+                jsonb_object_agg(type, next_head) filter (where slots > 0) as heads
+            from served
+            where slots > 0 or opens_at is not null or pass > stored_pass + 1
+            group by subject, priority
+        ) changed
+        cross join lateral (
+            select ctid as row_id from gaia.lane
+            where subject = changed.subject and subsystem = clock.subsystem and generation = clock.generation
+              and priority = changed.priority
             offset 0
-        ) s
-        where l.ctid = s.row_id
+        ) stored
+        where lane.ctid = row_id
     )
-    select array(select key from served, unnest(served.keys) with ordinality as k (key, nth) order by nth, price, stored_pass, head),
+    select array(select key from served, unnest(served.keys) with ordinality as chosen (key, nth) order by nth, price, stored_pass, head),
         (select min(pass) from measured)
     into keys, lowest_pass;
+end $$;
+
+-- While an old snapshot is open, such as that of pg_dump, the indexes keep every old version of a lane and of a taken job. Each pick would
+-- read all of them again. So statements ask only for lanes of the current generation, and for jobs from `oldest_take` on. This function
+-- raises both, and returns the clock for the caller to store.
+--
+-- A new generation writes every lane. So it is rarer if there are many lanes, and with too many it would hold the lock for too long.
+create or replace function gaia.skip_old_versions(clock gaia.backlog_clock) returns gaia.backlog_clock
+language plpgsql as $$
+declare
+    lanes_max constant integer := 1000;
+    subjects constant text[] := array(
+        (select subject from gaia.lane
+            where subsystem = clock.subsystem and generation = clock.generation and head is not null and opens_at is null order by type)
+        union all
+        (select subject from gaia.lane where subsystem = clock.subsystem and opens_at is not null order by opens_at)
+        union all
+        (select subject from gaia.lane
+            where subsystem = clock.subsystem and generation = clock.generation and head is null order by charged_at)
+        limit lanes_max + 1);
+begin
+    if cardinality(subjects) <= lanes_max then
+        update gaia.lane set generation = generation + 1
+        where subject = any (subjects) and subsystem = clock.subsystem and generation = clock.generation;
+        clock.generation := clock.generation + 1;
+    end if;
+    clock.picks_left := 32 + cardinality(subjects);
+    clock.oldest_take := (
+        select coalesce(min(take_number), clock.oldest_take) from gaia.backlog
+        where subsystem = clock.subsystem and taken_at is not null and take_number >= clock.oldest_take);
+    return clock;
 end $$;
 
 -- Gives workers the next jobs of a subsystem. The arrays have one element for each request; several workers can share a pick if they run
@@ -279,6 +301,7 @@ language plpgsql as $$
 declare
     clock gaia.backlog_clock;
     has_limits boolean;
+    is_by_arrival boolean;
     slots record;
     room integer;
     opens_at timestamptz;
@@ -293,34 +316,37 @@ begin
     end if;
     clock := gaia.wake_backlog(the_subsystem);
     has_limits := gaia.has_limits(the_subsystem);
-    select array_agg(r.worker) as workers, array_agg(r.epoch) as epochs, array_agg(r.request) as requests, count(*) as count into slots
-    from (
-        select * from unnest(workers, epochs, requests, wanted) as r (worker, epoch, request, wanted)
-        where gaia.epoch_lives(r.worker, r.epoch)
-          and not exists (select from gaia.backlog b where b.worker = r.worker and b.request = r.request and b.subsystem || '' = the_subsystem offset 0)
-        offset 0
-    ) r, generate_series(1, r.wanted);
+    is_by_arrival := not has_limits and not exists (select from gaia.subsystem where name = the_subsystem and mode = 'fair');
+    -- One element for each free slot.
+    select array_agg(worker) as workers, array_agg(epoch) as epochs, array_agg(request) as requests, count(*) as count into slots
+    from unnest(workers, epochs, requests, wanted) as asking (worker, epoch, request, jobs), generate_series(1, jobs)
+    where gaia.epoch_lives(worker, epoch)
+      and the_subsystem <> all (array(select subsystem from gaia.backlog where worker = asking.worker and request = asking.request));
     room := slots.count;
     if has_limits then
-        select least(pick_room.room, slots.count), pick_room.opens_at into room, opens_at
-        from gaia.limit_room(the_subsystem, null, null) pick_room;
+        select least(allowed.room, slots.count), allowed.opens_at into room, opens_at
+        from gaia.limit_room(the_subsystem, null, null) allowed;
     end if;
 
-    -- A round serves one priority, or finds lanes that are empty or limited. The bound keeps others from waiting for the lock.
+    -- A round serves one priority, or finds that lanes are empty or limited. The rounds are bounded, because others wait for the lock.
     for round in 1..50 loop
         exit when taken = room;
-        select array_agg(t.type) filter (where r.room is distinct from 0) as types,
-            array_agg(coalesce(r.room, slots.count)::integer) filter (where r.room is distinct from 0) as rooms, min(r.opens_at) as opens_at
+        select array_agg(type) filter (where allowed.room is distinct from 0) as types, min(allowed.opens_at) as opens_at,
+            array_agg(coalesce(allowed.room, slots.count)::integer) filter (where allowed.room is distinct from 0) as rooms
         into open
-        from gaia.open_types(the_subsystem) as t (type)
-        left join lateral (select * from gaia.limit_room(the_subsystem, t.type, null) where has_limits offset 0) r on true
-        where coalesce(t.type = any (types), true)
-          and not exists (select from gaia.pause p where p.scope in ('*', the_subsystem, t.type));
+        from gaia.open_types(the_subsystem) as type
+        left join lateral (select * from gaia.limit_room(the_subsystem, type, null) where has_limits) allowed on true
+        where coalesce(type = any (types), true) and not exists (select from gaia.pause where scope in ('*', the_subsystem, type));
         opens_at := open.opens_at;
         exit when open.types is null;
-        select * into chosen from gaia.choose_jobs(clock, open.types, open.rooms, room - taken, priority_min, priority_max, has_limits);
+        if is_by_arrival then
+            chosen := gaia.choose_oldest_jobs(clock, open.types, room - taken, priority_min, priority_max);
+        else
+            chosen := gaia.choose_jobs(clock, open.types, open.rooms, room - taken, priority_min, priority_max, has_limits);
+        end if;
         exit when chosen.lowest_pass is null;
-        -- The margin is for time that gaia.charge gives back. The small step lets old subjects get their turn among ever new ones.
+        -- The clock stays 0.1 s behind the lowest pass, because gaia.charge can give time back. It also rises a little with each job.
+        -- Otherwise a stream of new subjects, which all start at the clock's pass, could keep the old ones waiting for ever.
         clock.pass := greatest(clock.pass + cardinality(chosen.keys) * 0.0001, chosen.lowest_pass - 0.1);
         perform gaia.take(the_subsystem, chosen.keys, slots.workers[taken + 1:], slots.epochs[taken + 1:], slots.requests[taken + 1:]);
         if has_limits then
@@ -331,9 +357,19 @@ begin
         opens_at := now();
     end loop;
     if taken > 0 then
-        update gaia.backlog_clock set pass = clock.pass, picked_at = clock_timestamp() where subsystem = the_subsystem;
+        if clock.picks_left = 0 then
+            clock := gaia.skip_old_versions(clock);
+        end if;
+        -- The row is found as in gaia.clock_of.
+        update gaia.backlog_clock
+        set pass = clock.pass, picked_at = clock_timestamp(), generation = clock.generation, oldest_take = clock.oldest_take,
+            picks_left = clock.picks_left - 1
+        where ctid = (
+            select ctid from gaia.backlog_clock where subsystem between the_subsystem and the_subsystem order by subsystem desc limit 1);
     end if;
     wait_ms := least(gaia.ms_until(opens_at), gaia.backlog_wait_ms(the_subsystem, false));
 end $$;
 
-revoke execute on function gaia.wake_backlog, gaia.take, gaia.choose_jobs, gaia.pick from public;
+revoke execute on function
+    gaia.wake_backlog, gaia.take, gaia.choose_oldest_jobs, gaia.choose_jobs, gaia.skip_old_versions, gaia.pick
+from public;

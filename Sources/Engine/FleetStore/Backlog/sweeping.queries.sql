@@ -10,17 +10,14 @@ select subsystem from gaia.backlog_clock order by subsystem;
 select gaia.sweep_backlog($2) from gaia.leader where term = $1;
 
 -- name: endedInBacklog
--- Jobs that have ended without a worker, and still have a row that no worker has taken. It finds them while their results wait for the
--- broker.
+-- Jobs that have ended without a worker, for example by a cancellation, and still have a row in the backlog. We find them through the
+-- scheduled rows that publish their results.
 -- $1 at most
-select a.subsystem, a.key
-from gaia.scheduled_job a
-cross join lateral (select state from gaia.backlog where key = a.key and subsystem = a.subsystem and taken_at is null offset 0) b
-where a.reason = 'answer' and exists (
-    select from gaia.job j
-    where j.subsystem = a.subsystem and j.key = a.key and j.finished_at is not null
-      and not (b.state in ('blocked', 'behind') and gaia.blocks_group(j))
-    offset 0)
+select answer.subsystem, answer.key
+from gaia.scheduled_job answer, gaia.backlog_by_key(answer.subsystem, answer.key) entry
+where answer.reason = 'answer' and entry.taken_at is null and exists (
+    select from gaia.job_by_key(entry.subsystem, entry.key) job
+    where job.finished_at is not null and not (entry.state in ('blocked', 'behind') and gaia.blocks_group(job)))
 limit $1;
 
 -- name: settleEnded

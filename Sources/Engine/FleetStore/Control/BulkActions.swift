@@ -31,18 +31,15 @@ package struct BulkAction: Sendable {
         func decoded<Value: Decodable>(_ text: String) throws -> Value {
             try PayloadCoding.decode(Value.self, from: Array(text.utf8))
         }
-        createdAt = try row.get("created_at", as: PostgresTimestamp.self).iso8601
+        createdAt = try row.time("created_at")
         cutoff = try row.get("cutoff", as: PostgresTimestamp.self).microsecondsSinceUnixEpoch
         let unread: [String] = try row.get("unread")
         let waitsFor = try row.get("reading", as: String?.self)
         reading = unread.isEmpty ? nil : waitsFor ?? "Waiting for a dispatcher to read the broker's queues."
-        changedAt = try row.get("changed_at", as: PostgresTimestamp.self).iso8601
+        changedAt = try row.time("changed_at")
         (id, actor, cursor) = try (row.get("id"), row.get("actor"), row.get("search_cursor"))
-        let names: (verb: String, state: String) = try (row.get("verb"), row.get("state"))
-        guard let verb = Verb(rawValue: names.verb), let state = State(rawValue: names.state) else {
-            throw UnknownState(name: "\(names.verb), \(names.state)")
-        }
-        (self.verb, self.state) = (verb, state)
+        verb = try Verb(stored: row.get("verb"))
+        state = try State(stored: row.get("state"))
         filter = try row.get("filter", as: String?.self).map { try decoded($0) }
         (states, leftAlone) = try (decoded(row.get("states")), decoded(row.get("left_alone")))
         examples = try decoded(row.get("examples"))
@@ -100,12 +97,10 @@ extension FleetStore {
     }
 
     /// Lets the actions count whose queues are read, and notes what the others wait for.
-    ///
-    /// - Parameter restarting: subsystems whose messages can come back, so that earlier markers prove nothing.
-    package func noteReading(_ waits: [(subsystem: String, text: String)], restarting: [String] = []) async throws {
+    package func noteReading(_ waits: [(subsystem: String, text: String)]) async throws {
         try await pool.execute(
             SQL.bulkRead,
-            [.textArray(waits.map { $0.subsystem }), .textArray(waits.map { $0.text }), .textArray(restarting)])
+            [.textArray(waits.map { $0.subsystem }), .textArray(waits.map { $0.text })])
     }
 
     private func countFurther(_ action: BulkAction) async throws {
@@ -122,7 +117,7 @@ extension FleetStore {
         try await pool.execute(
             SQL.bulkCount,
             [
-                .text(action.id), .text(action.cursor), found.next.map { .text($0) } ?? .null,
+                .text(action.id), .text(action.cursor), .optional(found.next),
                 .textArray(found.jobs.map { $0.identity.subsystem }), .textArray(found.jobs.map { $0.identity.key }),
             ])
     }
@@ -146,7 +141,7 @@ extension FleetStore {
     ) async throws -> Bool {
         let values: [PostgresValue] = [
             .text(id), .text(state.rawValue), .text(actor), .limit(limit), .bool(continues),
-            reason.map { .text($0) } ?? .null, .limit(BulkAction.runningMax),
+            .optional(reason), .limit(BulkAction.runningMax),
         ]
         return try await pool.pipeline([(SQL.bulkLock, []), (SQL.bulkStart, values)])[1].affectedRows > 0
     }
@@ -172,7 +167,7 @@ extension FleetStore {
                 } else if try await pool.execute(SQL.bulkAdvance, [.text(action.id), .int64(term)]).only().get(0) {
                     hasMore = true
                 }
-            } catch  where DatabaseFault.isData(error) {
+            } catch  where DatabaseFault.isLocal(error) {
                 // One action must not hold up the others.
                 fault = error
             }
@@ -180,9 +175,4 @@ extension FleetStore {
         if let fault { throw fault }
         return (!actions.isEmpty, hasMore)
     }
-}
-
-extension PostgresValue {
-    /// A value for `limit`; nil for no limit.
-    package static func limit(_ count: Int?) -> PostgresValue { count.map { .int64(Int64($0)) } ?? .null }
 }

@@ -31,11 +31,8 @@ extension FleetStore {
     package static let morePayload = "more"
 
     package func cancel(_ identity: JobIdentity, reason: String) async throws -> CancelAnswer {
-        let word: String = try await pool.execute(
-            SQL.cancel, [.text(identity.subsystem), .text(identity.key), .text(reason)]
-        ).only().get(0)
-        guard let answer = CancelAnswer(rawValue: word) else { throw UnknownState(name: word) }
-        return answer
+        let rows = try await pool.execute(SQL.cancel, [.text(identity.subsystem), .text(identity.key), .text(reason)])
+        return try CancelAnswer(stored: rows.only().get(0))
     }
 
     /// Discards the jobs that have expired.
@@ -61,8 +58,8 @@ extension FleetStore {
         let answer: String = try await pool.execute(
             SQL.resolve,
             [
-                .text(identity.subsystem), .text(identity.key), .text(word), output.map { .text($0) } ?? .null,
-                .text(reason), token.map { .int64($0) } ?? .null, step.map { .text($0) } ?? .null,
+                .text(identity.subsystem), .text(identity.key), .text(word), .optional(output),
+                .text(reason), token.map { .int64($0) } ?? .null, .optional(step),
             ]
         ).only().get(0)
         return answer == "resolved" ? nil : answer
@@ -78,7 +75,7 @@ extension FleetStore {
     /// The jobs that this worker runs and that were cancelled, with the reasons.
     package func cancelledJobs(_ owner: WorkerEpoch) async throws -> [(identity: JobIdentity, reason: String)] {
         try await pool.execute(SQL.cancelledJobs, [.int64(owner.worker), .int32(owner.epoch)]).map { row in
-            (JobIdentity(subsystem: try row.get(0), key: try row.get(1)), try row.get(2))
+            (try row.identity(), try row.get(2))
         }
     }
 
@@ -100,17 +97,5 @@ extension FleetStore {
                 .textArray(progress.map { $0.identity.subsystem }), .textArray(progress.map { $0.identity.key }),
                 .int64Array(progress.map { $0.token }), .textArray(progress.map { $0.progress.document }),
             ])
-    }
-
-    /// Enqueues a job like any other program with a database connection: `select gaia.enqueue(…)`.
-    ///
-    /// - Returns: "scheduled" or "duplicate".
-    @discardableResult
-    package func enqueueBySQL<Parameters: JobParameters>(_ parameters: Parameters, key: String) async throws -> String {
-        let job = try Job(parameters, key: key)
-        return try await pool.execute(
-            SQL.enqueue,
-            [.text(job.type.name), .text(String(decoding: job.payload, as: UTF8.self)), .text(key)]
-        ).only().get(0)
     }
 }

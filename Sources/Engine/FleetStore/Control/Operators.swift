@@ -18,10 +18,9 @@ extension FleetStore {
     package func actions(through id: Int64 = .max, on target: String? = nil, atMost limit: Int) async throws
         -> [OperatorAction]
     {
-        try await pool.execute(SQL.actionList, [.int64(id), target.map { .text($0) } ?? .null, .limit(limit)]).map {
-            row in
+        try await pool.execute(SQL.actionList, [.int64(id), .optional(target), .limit(limit)]).map { row in
             try OperatorAction(
-                id: row.get("id"), at: row.get("at", as: PostgresTimestamp.self).iso8601, actor: row.get("actor"),
+                id: row.get("id"), at: row.time("at"), actor: row.get("actor"),
                 verb: row.get("verb"), target: row.get("target"), outcome: row.get("outcome"))
         }
     }

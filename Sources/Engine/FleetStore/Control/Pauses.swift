@@ -23,10 +23,10 @@ package struct Pauses: Sendable, Equatable {
     /// Whether the subsystem or the fleet is paused.
     package func isPaused(subsystem: String) -> Bool { scopes.contains(Self.fleet) || scopes.contains(subsystem) }
 
-    /// Whether jobs of this type must not start. Those that arrive are held.
+    /// Whether jobs of this type must not start. A worker stores their messages in the backlog.
     package func isPaused(type: JobType) -> Bool { scopes.contains(type.name) || isPaused(subsystem: type.subsystem) }
 
-    /// Whether workers must not consume the subsystem's queue. After a cancellation they do consume it, and hold the jobs: the
+    /// Whether workers must not consume the subsystem's queue. After a cancellation they do consume it, into the backlog: the
     /// cancelled job may be in a queue, and only its message says who waits for its result.
     package func stopsQueues(of subsystem: String) -> Bool {
         isPaused(subsystem: subsystem) && !searched.contains(subsystem)
@@ -81,32 +81,5 @@ extension FleetStore {
         try await pool.execute(
             SQL.cancelWaiting, [.int64(term), .int64(Pauses.searchTime.milliseconds), .int64(Int64(limit))]
         ).count
-    }
-
-    /// Stores delivered jobs whose type is paused, so that their deliveries can be acknowledged.
-    ///
-    /// - Parameter requests: each job once.
-    /// - Returns: the jobs that are held. The others are running or finished, or another job has the same key.
-    package func hold(_ requests: [ClaimRequest]) async throws -> Set<JobIdentity> {
-        if requests.isEmpty { return [] }
-        func hold(_ requests: [ClaimRequest]) async throws -> Set<JobIdentity> {
-            let jobs = requests.map(\.job)
-            let replies: [PostgresValue] = [
-                .textArray(jobs.map(\.type.subsystem)), .textArray(jobs.map(\.key)), .textArray(jobs.map(\.replyTo)),
-                .textArray(jobs.map(\.correlationID)),
-            ]
-            let rows = try await lockingJobs([(SQL.hold, Self.columns(requests)), (SQL.holdFinish, replies)])[0]
-            return Set(try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) })
-        }
-        let held = try await hold(requests)
-        let rewritten = try await withStoredPayloads(requests.filter { !held.contains($0.job.identity) })
-        return rewritten.isEmpty ? held : held.union(try await hold(rewritten))
-    }
-
-    /// Makes held jobs due that are no longer paused.
-    ///
-    /// - Returns: how many.
-    package func releaseHeld(term: Int64, atMost limit: Int) async throws -> Int {
-        try await pool.execute(SQL.releaseHeld, [.int64(term), .int32(Int32(limit))]).count
     }
 }

@@ -43,7 +43,7 @@ extension FleetStore {
         async throws -> String
     {
         let values: [PostgresValue] = [
-            .text(job.subsystem), .text(job.key), payload.map { .text($0) } ?? .null, .textArray(steps),
+            .text(job.subsystem), .text(job.key), .optional(payload), .textArray(steps),
             token.map { .int64($0) } ?? .null,
         ]
         return try await pool.execute(SQL.retry, values).only().get(0)
@@ -54,7 +54,7 @@ extension FleetStore {
         -> [RetryLine]
     {
         try await retryLines([
-            .text(job.subsystem), .text(job.key), payload.map { .text($0) } ?? .null, .null, .textArray(steps),
+            .text(job.subsystem), .text(job.key), .optional(payload), .null, .textArray(steps),
         ])
     }
 
@@ -65,8 +65,7 @@ extension FleetStore {
 
     private func retryLines(_ values: [PostgresValue]) async throws -> [RetryLine] {
         try await pool.execute(SQL.retryPlan, values).map { row -> RetryLine in
-            let word: String = try row.get("action")
-            guard let action = RetryLine.Action(rawValue: word) else { throw UnknownState(name: word) }
+            let action = try RetryLine.Action(stored: row.get("action"))
             return try RetryLine(
                 action: action, reason: row.get("reason"), isStep: row.get("is_step"), count: row.get("count"),
                 examples: row.get("examples"), other: row.get("other"))

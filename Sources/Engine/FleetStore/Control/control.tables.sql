@@ -9,9 +9,10 @@ create table gaia.cancellation (
     key text not null,
     requested_at timestamptz not null default now(),
     reason text not null,
-    -- A person or a service has asked for it, so it stands. Otherwise it comes from the job's run or its caller.
+    -- True if a person or a service has asked to cancel this job. Only a retry that names the job overrides that. False if the request
+    -- comes from the job's run or its caller.
     is_decision boolean not null default true,
-    -- The request has had its effect at once. Otherwise the job was running or absent, and the leader checks what becomes of it.
+    -- True if the request took effect at once. False if the job was running or absent: the leader then checks what becomes of it.
     ended_job boolean not null default false,
     primary key (subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
@@ -45,17 +46,17 @@ create index operator_action_age on gaia.operator_action (at);
 create table gaia.request (
     sender text not null,
     id text not null,
-    -- These are SHA-256 hashes: of what the request says, of what it changes, and of what contains that. Requests with the same effect
-    -- cannot undo each other.
+    -- SHA-256 hashes. `content`: what the request says. `scope`: the thing that it changes. `parent`: the thing that contains the scope.
+    -- `effect`: the change that it makes. Two requests with the same effect cannot undo each other.
     content bytea not null,
     scope bytea,
     parent bytea,
     effect bytea not null,
-    -- When its first copy was sent, by the sender's clock; and the same, but not later than its arrival.
+    -- When its first copy was sent, by the sender's clock. `sent_at` is that time, or the time of arrival if that is earlier.
     claimed_at timestamptz not null,
     sent_at timestamptz not null,
     begun_at timestamptz not null default now(),
-    -- Whether it makes the earlier requests of other senders late.
+    -- Whether an older request of another sender is refused as late, if it arrives after this one.
     binds_others boolean not null default true,
     -- JSON. Null while a change that is not atomic is in progress, or if it was interrupted.
     answer text,
@@ -68,7 +69,7 @@ create index request_age on gaia.request (sender, sent_at);
 
 -- Retries, cancels or drops the jobs that match a filter: see bulk.functions.sql.
 create table gaia.bulk_action (
-    -- Random, so that an old form names no other action after a restore.
+    -- Random. After a restore, a sequence would repeat its ids, and a form that is still open could start the wrong action.
     id text primary key default left(md5(gen_random_uuid()::text), 12),
     verb text not null check (verb in ('retry', 'cancel', 'drop')),
     -- A `JobFilter`. Null if it named a person who is erased.
@@ -83,7 +84,7 @@ create table gaia.bulk_action (
     -- 'ordered' is the queue of the jobs with a group. `reading` tells people what it waits for.
     unread text[] not null default '{}',
     reading text,
-    -- It counts the jobs that were created before this time. It moves to the end of the reading.
+    -- The action counts the jobs that were created before this time. When the last queue has been read, it is set to that moment.
     cutoff timestamptz not null default now(),
     search_cursor text not null default '',
     -- What was counted: the jobs with their types and states, and the other matches by gaia.bulk_objection.
@@ -93,8 +94,9 @@ create table gaia.bulk_action (
     left_alone jsonb not null default '{}',
     -- For a retry: up to 5 jobs for each member of `left_alone`, as SUBSYSTEM/KEY.
     examples jsonb not null default '{}',
-    -- The jobs whose subject is longer than that of the filter, and at least how many other jobs a cancel or a drop would cancel.
+    -- How many of the jobs have a subject that only begins with that of the filter.
     longer_subjects bigint not null default 0,
+    -- A cancel or a drop would also cancel at least this many jobs that depend on the counted ones.
     downstream bigint not null default 0,
     -- Whether there were more jobs than one action takes.
     is_cut boolean not null default false,
@@ -103,8 +105,9 @@ create table gaia.bulk_action (
     -- The jobs that it has acted on, and those that had changed since the count.
     changed bigint not null default 0,
     skipped bigint not null default 0,
-    -- Whether a retry goes on past failures, and its jobs by gaia.wave_verdict. Jobs are written as SUBSYSTEM/KEY.
+    -- Whether a retry goes on past failures.
     continues boolean not null default false,
+    -- What became of the retried jobs: see gaia.wave_verdict. Jobs are written as SUBSYSTEM/KEY.
     passed bigint not null default 0,
     failures bigint not null default 0,
     failed_job text,
@@ -119,7 +122,8 @@ create table gaia.bulk_action (
 create index bulk_action_open on gaia.bulk_action (state) where has_rows;
 create index bulk_action_age on gaia.bulk_action (created_at);
 
--- A line of the plan of a retry: see retry.functions.sql. The action is 'run', 'repeat', 'keep' or 'leave'. Without a step it is about the job.
+-- A line of the plan of a retry: see plans.functions.sql. The action is 'run', 'repeat', 'keep' or 'leave'.
+-- If `step` is null, the line is about the job itself.
 create type gaia.retry_line as (job text, step text, action text, reason text, other text);
 
 -- The jobs that a bulk action has counted and not yet acted on, in its order.
@@ -128,7 +132,7 @@ create table gaia.bulk_job (
     place bigint[] not null,
     subsystem text not null,
     key text not null,
-    -- When the job was created or last retried. With another time, it is no longer what was counted.
+    -- When the job was created or last retried. If that time has changed since the count, the action skips the job.
     since timestamptz not null,
     primary key (action, place, subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 10000);

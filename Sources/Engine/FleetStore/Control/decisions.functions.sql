@@ -5,32 +5,34 @@
 -- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it waits in a step and runs once more to undo its steps),
 -- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
 -- The fleet passes false for `is_decision` if the job only shares the fate of its run, its caller or an upstream job.
-create or replace function gaia.cancel(the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true)
-returns text
+create or replace function gaia.cancel(
+    the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true) returns text
 language plpgsql as $$
 #variable_conflict use_variable
 declare
-    j gaia.job;
+    locked gaia.job;
     answer text;
 begin
     if the_subsystem is null or the_key is null then
         raise exception 'the subsystem or the key is null; give both' using errcode = 'null_value_not_allowed';
     end if;
     the_reason := left(coalesce(the_reason, 'cancelled'), 500);
-    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
-    if j.finished_at is not null then
+    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if locked.finished_at is not null then
         return 'finished';
     end if;
-    if j.waited_token = j.token and j.state <> 'running' and not j.is_undoing then
-        j.is_undoing := gaia.begin_undo(j, the_reason);
+    -- A job that waits in a step does not end at once if it must undo its steps first.
+    if locked.waited_token = locked.token and locked.state <> 'running' and not locked.is_undoing then
+        locked.is_undoing := gaia.begin_undo(locked, the_reason);
     end if;
-    answer := case when j.key is null then 'noted' when j.state = 'running' or j.is_undoing then 'requested' else 'cancelled' end;
+    answer := case
+        when locked.key is null then 'noted' when locked.state = 'running' or locked.is_undoing then 'requested' else 'cancelled' end;
     if is_decision or answer <> 'cancelled' then
-        insert into gaia.cancellation as c (subsystem, key, reason, is_decision, ended_job)
-        values (the_subsystem, the_key, the_reason, is_decision, answer = 'cancelled' or j.is_undoing is true)
+        insert into gaia.cancellation as earlier (subsystem, key, reason, is_decision, ended_job)
+        values (the_subsystem, the_key, the_reason, is_decision, answer = 'cancelled' or locked.is_undoing is true)
         on conflict on constraint cancellation_pkey do update
-        set is_decision = c.is_decision or excluded.is_decision, ended_job = excluded.ended_job
-        where excluded.is_decision > c.is_decision or excluded.ended_job > c.ended_job;
+        set is_decision = earlier.is_decision or excluded.is_decision, ended_job = excluded.ended_job
+        where excluded.is_decision > earlier.is_decision or excluded.ended_job > earlier.ended_job;
     end if;
     if answer = 'cancelled' then
         perform gaia.end_job(the_subsystem, the_key, 'cancelled', gaia.new_error('cancelled', 'cancelled', the_reason));
@@ -38,7 +40,8 @@ begin
     return answer;
 end $$;
 
--- Cancels a job that the leader has locked. Returns false if an open transaction has asked for that too, before the job existed.
+-- Cancels a job that the leader has locked, without waiting for another lock. An open transaction that cancelled the job before it
+-- existed still holds the row of the request. In that case this changes nothing, and returns false.
 create or replace function gaia.cancel_at_once(
     the_subsystem text, the_key text, the_reason text, the_code text default 'cancelled', is_decision boolean default false) returns boolean
 language plpgsql set lock_timeout = '1ms' as $$
@@ -51,22 +54,22 @@ exception when lock_not_available then
     return false;
 end $$;
 
--- Applies an operator's decision to a step of a locked job that has begun and has no result. Without a step, it checks that no such
--- step is in the way of a decision about the whole job.
-create or replace function gaia.resolve_step(j gaia.job, the_step text, decision text, the_output text) returns void
+-- A step is indeterminate if it has begun and has no result. This applies an operator's decision to such a step of a locked job.
+-- If `the_step` is null, it only checks that no such step is in the way of a decision about the whole job.
+create or replace function gaia.resolve_step(job gaia.job, the_step text, decision text, the_output text) returns void
 language plpgsql as $$
 declare
     bytes_max constant integer := (gaia.step_limits()).output_bytes;
     started constant text[] := array(
-        select name from gaia.step where key = j.key and subsystem = j.subsystem and state = 'started' order by number);
-    job constant text := j.subsystem || '/' || j.key;
+        select name from gaia.step where key = job.key and subsystem = job.subsystem and state = 'started' order by number);
+    job_name constant text := job.subsystem || '/' || job.key;
     flaw constant text := case
         when the_step is null then case when started <> '{}' and decision <> 'discarded' then format(
             'the step ''%s'' of %s has begun and has no result; decide about it: %s',
-            started[1], job, gaia.shell_command('gaia job resolve %s --step %s --as %s', job, started[1], decision)) end
+            started[1], job_name, gaia.shell_command('gaia job resolve %s --step %s --as %s', job_name, started[1], decision)) end
         when decision = 'discarded' then format(
             'the step ''%s'' cannot be discarded; to discard the whole job, name no step', left(the_step, 200))
-        when the_step <> all (started) then format('%s has no indeterminate step ''%s''; %s', job, left(the_step, 200),
+        when the_step <> all (started) then format('%s has no indeterminate step ''%s''; %s', job_name, left(the_step, 200),
             case started when '{}' then 'decide about the whole job, without a step'
                 else 'name ''' || array_to_string(started[:10], ''' or ''') || '''' end)
         when octet_length(the_output) > bytes_max then format(
@@ -79,8 +82,8 @@ begin
         return;
     end if;
     update gaia.step set state = 'succeeded', output = coalesce(the_output, 'null'), finished_at = now()
-    where key = j.key and subsystem = j.subsystem and name = the_step;
-    perform gaia.count_steps(j.subsystem, j.key);
+    where key = job.key and subsystem = job.subsystem and name = the_step;
+    perform gaia.count_steps(job.subsystem, job.key);
 end $$;
 
 -- Resolves an indeterminate job: its worker died, and the job must not be repeated blindly. The operator decides that it
@@ -93,7 +96,7 @@ create or replace function gaia.resolve(
 ) returns text
 language plpgsql as $$
 declare
-    j gaia.job;
+    locked gaia.job;
     note jsonb;
 begin
     if decision is null or decision not in ('succeeded', 'discarded') then
@@ -104,31 +107,32 @@ begin
     end if;
     -- Fails if it is not JSON, because it becomes part of the job's result.
     perform the_output::json;
-    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
-    if j.state = 'discarded' and j.errors -> -1 ->> 'code' = 'step.undecodable' and step is not null and the_output is not null then
-        -- The step is in doubt once more, only to get its output.
-        update gaia.step s set state = 'started', output = null, finished_at = null
-        where key = the_key and subsystem = the_subsystem and name = step and kind = 'step' and state = 'succeeded';
-        perform gaia.resolve_step(j, step, decision, the_output);
+    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if locked.state = 'discarded' and locked.errors -> -1 ->> 'code' = 'step.undecodable'
+        and step is not null and the_output is not null then
+        -- The handler could not decode the step's output. Make the step indeterminate again, so that gaia.resolve_step can replace it.
+        update gaia.step set state = 'started', output = null, finished_at = null
+        where key = the_key and subsystem = the_subsystem and name = resolve.step and kind = 'step' and state = 'succeeded';
+        perform gaia.resolve_step(locked, step, decision, the_output);
         if gaia.retry(the_subsystem, the_key) <> 'retried' then
             raise exception '%/% cannot run again; see: %', the_subsystem, the_key,
                 gaia.shell_command('gaia job explain %s', the_subsystem || '/' || the_key) using errcode = 'invalid_parameter_value';
         end if;
         return 'resolved';
-    elsif j.state is distinct from 'indeterminate' then
-        return coalesce(j.state, 'unknown');
+    elsif locked.state is distinct from 'indeterminate' then
+        return coalesce(locked.state, 'unknown');
     end if;
-    perform gaia.resolve_step(j, step, decision, the_output);
-    note := jsonb_build_object('attempt', j.attempt) || gaia.new_error('resolved', 'resolved', left(
+    perform gaia.resolve_step(locked, step, decision, the_output);
+    note := jsonb_build_object('attempt', locked.attempt) || gaia.new_error('resolved', 'resolved', left(
         coalesce('the step ''' || step || ''' was ', '') || 'resolved by an operator: ' || decision
             || coalesce(', ' || nullif(the_reason, ''), ''), 500));
-    if step is not null and j.steps_started > 1 then
-        -- The last error is the job's result, so it names the next step.
+    if step is not null and locked.steps_started > 1 then
+        -- Another step is still indeterminate. The job's result shows its last error, so that error must name the next such step.
         update gaia.job set errors = gaia.with_error(gaia.with_error(errors, note), gaia.error_of(subsystem, key, 'step', attempt, null))
         where subsystem = the_subsystem and key = the_key;
-        return 'resolved';
     elsif step is null then
-        perform gaia.end_job(the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end);
+        perform gaia.end_job(
+            the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end);
     else
         perform gaia.restart_jobs(array[the_subsystem], array[the_key], note);
         -- The operator has said what became of one step, and not that the job must go on. So a request to cancel it still applies.
@@ -153,7 +157,7 @@ begin
     end if;
     select * into awaited from gaia.awaited_steps(the_subsystem, the_key) order by kind = 'sleep' desc, number limit 1;
     if not found and (select waited_token = token from gaia.job where subsystem = the_subsystem and key = the_key and is_undoing) then
-        -- It waits until its children have stopped.
+        -- The job was cancelled, and waits for its children to stop before it undoes its steps.
         return false;
     elsif not found then
         perform gaia.make_due(the_subsystem, the_key, now());

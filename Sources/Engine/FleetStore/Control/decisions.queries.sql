@@ -5,9 +5,7 @@
 select gaia.cancel($1, $2, $3) as answer;
 
 -- name: cancelledJobs
--- The running jobs of a worker that were cancelled. Requests of the last minutes are enough, because each claim reads the
--- requests too. The few requests are read first, then their jobs by key. With one join, PostgreSQL would read every job, because
--- it made the plan while all tables were small.
+-- The running jobs of a worker that were cancelled. Requests of the last minutes are enough, because each claim reads the requests too.
 -- $1 worker, $2 epoch
 with requests as materialized (
     select subsystem, key, reason
@@ -15,39 +13,32 @@ with requests as materialized (
     where requested_at > now() - interval '10 minutes' and not ended_job
       and subsystem = any ((select subsystems from gaia.worker where id = $1)::text[])
 )
-select j.subsystem, j.key, c.reason
-from requests c
-cross join lateral (
-    select * from gaia.job where subsystem = c.subsystem and key = c.key offset 0
-) j
+select job.subsystem, job.key, requests.reason
+from requests, gaia.job_by_key(requests.subsystem, requests.key) job
 -- An erasure ends a job while its handler still runs.
-where (j.state = 'running' or j.state = 'cancelled' and j.erased) and j.worker = $1 and j.epoch = $2;
+where (job.state = 'running' or job.state = 'cancelled' and job.erased) and job.worker = $1 and job.epoch = $2;
 
 -- name: cancelWaiting
 -- Cancels jobs that wait although they were cancelled. The request came before the job was stored, or while an attempt was ending.
 -- The next claim would find it, but there is none while the job is paused or not due.
 -- $1 term, $2 the age of the oldest request in ms, $3 at most
 with waiting as materialized (
-    select c.subsystem, c.key, c.reason, j.state
-    from gaia.cancellation c
-    cross join lateral (
-        select j.state from gaia.job j
-        where j.subsystem = c.subsystem and j.key = c.key
-          and (j.state in ('scheduled', 'queued', 'retrying')
-            -- Its worker was lost, and it is held.
-            or j.state = 'running'
-              and gaia.is_takeable(j)
-              and exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason || '' = 'held'))
-          and (j.not_before > now() or exists (select from gaia.pause p where p.scope in ('*', j.subsystem, j.type)))
+    select cancellation.subsystem, cancellation.key, cancellation.reason, locked.state
+    from gaia.cancellation, lateral (
+        select state from gaia.job
+        where subsystem = cancellation.subsystem and key = cancellation.key
+          and (state in ('scheduled', 'queued', 'retrying')
+            -- A running job waits too, if its worker was lost and it is paused in the backlog.
+            or state = 'running' and gaia.is_takeable(job)
+              and exists (select from gaia.backlog_by_key(job.subsystem, job.key) entry where entry.state = 'ready'))
+          and (not_before > now() or exists (select from gaia.pause where scope in ('*', job.subsystem, job.type)))
         for no key update skip locked
-    ) j
-    where c.requested_at > now() - $2::int8 * interval '1 millisecond'
-      and not c.ended_job and exists (select from gaia.leader where term = $1)
+    ) locked
+    where requested_at > now() - gaia.from_ms($2::int8) and not ended_job and exists (select from gaia.leader where term = $1)
     limit $3
 )
--- For a running job, gaia.cancel would only ask its worker.
-select case state when 'running' then gaia.rescue(subsystem, array[key])::text else gaia.cancel(subsystem, key, reason, false) end
-    as answer
+-- For a running job, gaia.cancel would only ask the lost worker to stop. gaia.rescue ends the job.
+select case state when 'running' then gaia.rescue(subsystem, array[key])::text else gaia.cancel(subsystem, key, reason, false) end as answer
 from waiting
 order by subsystem, key;
 
@@ -73,8 +64,9 @@ select action, reason, step is not null as is_step, count(*) as count, min(other
     (array_agg(
         case when job = $1::text || '/' || $2::text then coalesce(step, job) else concat_ws(' of ', step, job) end
         order by job <> $1::text || '/' || $2::text, job, case when step is not null then (
-            select s.number from gaia.step s
-            where s.subsystem = split_part(job, '/', 1) and s.key = substr(job, strpos(job, '/') + 1) and s.name = step) end))[1:3] as examples
+            select number from gaia.step stored
+            where subsystem = split_part(job, '/', 1) and key = substr(job, strpos(job, '/') + 1) and name = line.step) end
+    ))[1:3] as examples
 from (
     select * from gaia.retry_plan($1::text, $2::text, $3::text, $5::text[]) where $4::text is null
     union all
@@ -84,8 +76,9 @@ group by 1, 2, 3
 order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2;
 
 -- name: stoppedJob
--- What decides the advice for a job that has not succeeded. $1 subsystem, $2 key
-select j.state = 'indeterminate' as is_indeterminate, o.reason, o.other,
-    array(select name from gaia.step s where s.key = j.key and s.subsystem = j.subsystem and s.state = 'started' order by number) as started
-from gaia.job j, gaia.retry_objection(j, false) o
-where j.subsystem = $1 and j.key = $2 and j.state in ('discarded', 'cancelled', 'indeterminate');
+-- The facts from which we advise an operator about a job that has ended without success.
+-- $1 subsystem, $2 key
+select state = 'indeterminate' as is_indeterminate, objection.reason, objection.other,
+    array(select name from gaia.steps_of(job.subsystem, job.key) step where step.state = 'started' order by number) as started
+from gaia.job, gaia.retry_objection(job, false) objection
+where subsystem = $1 and key = $2 and state in ('discarded', 'cancelled', 'indeterminate');

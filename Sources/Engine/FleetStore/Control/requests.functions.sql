@@ -1,12 +1,12 @@
 -- Requests that change something. `FleetStore.once` calls these functions.
 
--- What gaia.request has in place of a principal, which can be the id of a person.
+-- A principal can be the id of a person, so gaia.request stores this hash in its place.
 create or replace function gaia.request_sender(principal text) returns text
 language sql immutable as $$
-    select case when starts_with(principal, 'user:') then 'user:' else '' end || encode(sha256(convert_to(principal, 'UTF8')), 'hex')
+    select case when starts_with(principal, 'user:') then 'user:' else '' end || encode(gaia.text_hash(principal), 'hex')
 $$;
 
--- An earlier copy of a request, if there is one. It first waits for a copy that is in progress.
+-- Returns the earlier copy of a request, if there is one. If another transaction is working on a copy, this waits for it first.
 create or replace function gaia.find_request(principal text, the_id text) returns setof gaia.request
 language plpgsql as $$
 begin
@@ -22,15 +22,17 @@ create or replace function gaia.begin_request(
     job_subsystem text, job_key text) returns text
 language plpgsql as $$
 declare
-    me constant text := gaia.request_sender(principal);
+    the_sender constant text := gaia.request_sender(principal);
     sent timestamptz;
 begin
     if coalesce(the_parent, the_scope) is not null then
         perform pg_advisory_xact_lock(1195460937, hashtext(coalesce(the_parent, the_scope)::text));
     end if;
-    -- A sender whose clock is ahead must not make the requests of others late. A change that is not atomic can begin a second time.
+    -- A sender whose clock is ahead must not make the requests of others late, so `sent` is never in the future. If a change that is not
+    -- atomic begins a second time, it keeps the time of its first copy.
     sent := least(
-        claimed, date_trunc('milliseconds', clock_timestamp()), (select sent_at from gaia.request where sender = me and id = the_id));
+        claimed, date_trunc('milliseconds', clock_timestamp()),
+        (select sent_at from gaia.request where sender = the_sender and id = the_id));
     -- The request is late if its job has been retried since, or if a later request has changed the same thing in another way. After a day
     -- we cannot tell, because retention has deleted the other requests.
     if sent < now() - interval '1 day'
@@ -43,13 +45,13 @@ begin
                 select * from gaia.request where parent = the_scope and claimed_at > sent
             ) other
             -- If two requests of one sender both come from a clock that is ahead, that clock gives their order.
-            where effect <> the_effect and (sent_at > sent and (binds_others or sender = me)
-                or sender = me and claimed_at > claimed and (claimed > sent or claimed_at <= now()))) then
+            where effect <> the_effect and (sent_at > sent and (binds_others or sender = the_sender)
+                or sender = the_sender and claimed_at > claimed and (claimed > sent or claimed_at <= now()))) then
         return 'late_request';
     end if;
     -- A change that is not atomic holds no lock while it runs. If it has no answer after 10 s, we assume that its process has died.
     insert into gaia.request as earlier (sender, id, content, effect, scope, parent, claimed_at, sent_at)
-    values (me, the_id, the_content, the_effect, the_scope, the_parent, coalesce(claimed, sent), sent)
+    values (the_sender, the_id, the_content, the_effect, the_scope, the_parent, coalesce(claimed, sent), sent)
     on conflict (sender, id) do update set begun_at = now() where earlier.answer is null and earlier.begun_at < now() - interval '10 s';
     return case when not found then 'request_in_progress' end;
 end $$;

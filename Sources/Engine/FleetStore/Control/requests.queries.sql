@@ -13,7 +13,8 @@ select gaia.begin_request($1, $2, sha256($3), to_timestamp($4::int8 / 1000.0), s
 update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender($1) and id = $2;
 
 -- name: requestEnd
--- $1 principal, $2 id, $3 answer, $4 whether it concerns others, $5 its line under Activity or null, $6 outcome
+-- Stores the answer to a request. If the request concerns others, its row in gaia.operator_action gets the outcome. If not, it is deleted.
+-- $1 principal, $2 id, $3 answer, $4 whether it concerns others, $5 the id of that row or null, $6 outcome
 with shown as (
     update gaia.operator_action set outcome = $6 where id = $5 and $4
 ), not_shown as (

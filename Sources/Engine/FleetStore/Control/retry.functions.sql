@@ -1,9 +1,10 @@
 -- Retry: runs jobs again that are discarded, cancelled or indeterminate. It is the one verb for a job, a run and a filter.
 --
--- gaia.judge_retry decides what runs, for the plan that an operator sees first, for the retry itself, and for advice. The rules
--- are 1, 2 and 5 of docs/guarantees.md: what has succeeded is kept, and a decision stands.
+-- gaia.judge_retry decides which jobs run again. The retry itself, its plan (plans.functions.sql) and the advice to operators all use
+-- its rules. They are rules 1, 2 and 5 of docs/guarantees.md: what has succeeded is kept, and a decision stands.
 
--- What is added to an idempotency key after a retry has changed the payload (with the name ''), or has repeated a step.
+-- A retry that changes the payload or repeats a step needs a new idempotency key. This is the suffix that makes the key new.
+-- `name` is the name of a step, or '' for the job itself.
 create or replace function gaia.revision_suffix(revisions jsonb, name text) returns text
 language sql immutable as $$ select coalesce('~' || (revisions ->> name), '') $$;
 
@@ -14,100 +15,105 @@ language sql as $$
     from unnest(names) name
 $$;
 
--- Whether a step has failed, and the handler went on to another step. That is a decision, so the failure stands.
-create or replace function gaia.is_caught(s gaia.step, steps integer) returns boolean
-language sql immutable as $$ select coalesce(s.steps_before < steps, false) $$;
+-- Whether the handler has caught the failure of this step, and gone on to another step. A retry does not run such a step again.
+-- `steps` is the number of steps that the job has now.
+create or replace function gaia.is_caught(step gaia.step, steps integer) returns boolean
+language sql immutable as $$ select coalesce(step.steps_before < steps, false) $$;
 
--- Whether the handler has caught the failure of this step, has run other steps such as a refund, and has then failed with the same error.
-create or replace function gaia.is_thrown_again(j gaia.job, s gaia.step) returns boolean
+-- Whether the handler caught the failure of this step, ran other steps such as a refund, and then failed with the same error.
+create or replace function gaia.is_thrown_again(job gaia.job, step gaia.step) returns boolean
 language sql stable as $$
-    select j.state = 'discarded' and gaia.is_caught(s, j.steps) and coalesce(case
-        when s.kind = 'step' then error ->> 'code' in (s.output::json ->> 'code', 'step.failed')
-            and strpos(error ->> 'message', s.output::json ->> 'message') > 0
-        else error ->> 'code' in ('call.failed', 'signal.timed-out') and strpos(error ->> 'message', '''' || s.name || '''') > 0 end, false)
-    from (select j.errors -> -1) last (error)
+    select job.state = 'discarded' and gaia.is_caught(step, job.steps) and case step.kind
+        when 'step' then error ->> 'code' in (step.output::json ->> 'code', 'step.failed')
+            and strpos(error ->> 'message', step.output::json ->> 'message') > 0
+        else error ->> 'code' in ('call.failed', 'signal.timed-out') and strpos(error ->> 'message', '''' || step.name || '''') > 0
+    end is true
+    from (select job.errors -> -1) last (error)
 $$;
 
 -- Whether a person has given a job up: cancelled it, dropped it, or resolved it as discarded.
-create or replace function gaia.is_given_up(j gaia.job) returns boolean
+create or replace function gaia.is_given_up(job gaia.job) returns boolean
 language plpgsql stable as $$
 begin
-    return case j.state
-        when 'cancelled' then exists (select from gaia.cancellation where subsystem = j.subsystem and key = j.key and is_decision)
-        when 'discarded' then not exists (select from gaia.discarded_job where subsystem = j.subsystem and key = j.key)
+    return case job.state
+        when 'cancelled' then exists (select from gaia.cancellation where subsystem = job.subsystem and key = job.key and is_decision)
+        when 'discarded' then not exists (select from gaia.discarded_job where subsystem = job.subsystem and key = job.key)
         else false end;
 end $$;
 
 -- Whether a job that must not be repeated was cancelled while its handler ran.
-create or replace function gaia.may_have_run(j gaia.job) returns boolean
-language sql immutable as $$ select j.state = 'cancelled' and not j.repeatable and coalesce(j.errors -> -1 ->> 'worker', '') <> '' $$;
+create or replace function gaia.may_have_run(job gaia.job) returns boolean
+language sql immutable as $$
+    select job.state = 'cancelled' and not job.repeatable and coalesce(job.errors -> -1 ->> 'worker', '') <> ''
+$$;
 
--- Whether a caller still wants the result of a child: it waits for it, or has stopped with it and would call it again in a retry.
--- With `heeds_people`, a caller that a person has given up wants nothing.
+-- Whether a job has stopped before it had undone all its steps. A retry then lets it finish undoing them.
+create or replace function gaia.goes_on_undoing(job gaia.job) returns boolean
+language sql immutable as $$ select job.is_undoing and job.state <> 'cancelled' $$;
+
+-- Whether any caller still wants the result of a child. Such a caller waits for the child, or has stopped with it and would call it
+-- again in a retry. With `heeds_people`, callers that a person has given up do not count.
 create or replace function gaia.is_wanted(child gaia.job, heeds_people boolean) returns boolean
 language plpgsql stable as $$
 declare
-    one gaia.step;
+    step gaia.step;
     caller gaia.job;
 begin
-    for one in select * from gaia.step where child_key = child.key and child_subsystem = child.subsystem loop
-        select * into caller from gaia.job where subsystem = one.subsystem and key = one.key;
-        continue when caller.state = 'succeeded' or gaia.is_caught(one, caller.steps)
-            or caller.finished_at is null and one.finished_at is not null or heeds_people and gaia.is_given_up(caller);
-        if caller.finished_at is null or not caller.is_child then
-            return true;
-        elsif gaia.is_wanted(caller, heeds_people) then
+    for step in select * from gaia.calls_of(child.subsystem, child.key) loop
+        select * into caller from gaia.job where subsystem = step.subsystem and key = step.key;
+        continue when caller.state = 'succeeded' or gaia.is_caught(step, caller.steps)
+            or caller.finished_at is null and step.finished_at is not null or heeds_people and gaia.is_given_up(caller);
+        if caller.finished_at is null or not caller.is_child or gaia.is_wanted(caller, heeds_people) then
             return true;
         end if;
     end loop;
     return false;
 end $$;
 
--- Why a job cannot run again, as far as that depends only on itself and on its children. `other` names the step, job or run in the way.
+-- Why a job cannot run again, or null. This looks only at the job and its children. `other` names the step, job or run in the way.
 -- - is_named: the operator has named this job, which overrides decisions.
 -- - repeat: the steps that the operator has named.
 -- - lifted_run: a run whose cancellation the retry ends.
 create or replace function gaia.own_objection(
-    j gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
+    stored gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
 language plpgsql stable as $$
 declare
-    -- It has failed while it undid its steps. The retry lets it finish that.
-    goes_on_undoing constant boolean := j.is_undoing and j.state <> 'cancelled';
-    one gaia.step;
+    goes_on_undoing constant boolean := gaia.goes_on_undoing(stored);
+    step gaia.step;
     child gaia.job;
 begin
     reason := case
-        when j.finished_at is null or j.state = 'succeeded' then j.state
-        when j.erased and (j.payload = '{}' or j.errors -> -1 ->> 'code' = 'erased') then 'erased'
-        when j.details_removed then 'details-removed'
-        when j.outlived and not gaia.is_run_kept(j.run) then 'outlived'
-        when j.run is distinct from lifted_run and not goes_on_undoing and gaia.run_cancel_reason(j.run, j.is_cleanup) is not null
-            then 'run-cancelled'
+        when stored.finished_at is null or stored.state = 'succeeded' then stored.state
+        when stored.erased and (stored.payload = '{}' or stored.errors -> -1 ->> 'code' = 'erased') then 'erased'
+        when stored.details_removed then 'details-removed'
+        when stored.outlived and not gaia.is_run_kept(stored.run) then 'outlived'
+        when stored.run is distinct from lifted_run and not goes_on_undoing
+            and gaia.run_cancel_reason(stored.run, stored.is_cleanup) is not null then 'run-cancelled'
         when is_named then null
-        when j.state = 'indeterminate' then j.state
-        when gaia.is_given_up(j) then case j.state when 'cancelled' then 'decided' else 'dropped' end
-        when gaia.may_have_run(j) then 'may-have-run' end;
-    other := case when reason = 'run-cancelled' then j.run end;
-    if reason is not null or j.steps = 0 then
+        when stored.state = 'indeterminate' then stored.state
+        when gaia.is_given_up(stored) then case stored.state when 'cancelled' then 'decided' else 'dropped' end
+        when gaia.may_have_run(stored) then 'may-have-run' end;
+    other := case when reason = 'run-cancelled' then stored.run end;
+    if reason is not null or stored.steps = 0 then
         return;
     end if;
-    for one in select * from gaia.step where key = j.key and subsystem = j.subsystem and state <> 'succeeded' order by number loop
-        if not is_named and gaia.is_thrown_again(j, one) then
-            select 'handled', one.name into reason, other;
+    for step in select * from gaia.steps_of(stored.subsystem, stored.key) where state <> 'succeeded' order by number loop
+        if not is_named and gaia.is_thrown_again(stored, step) then
+            select 'handled', step.name into reason, other;
             return;
         end if;
-        if one.name <> all (repeat) then
+        if step.name <> all (repeat) then
             reason := case
-                when one.state = 'started' then 'step-indeterminate'
-                when one.state = 'cancelled' and gaia.is_caught(one, j.steps) and not goes_on_undoing then 'undone' end;
+                when step.state = 'started' then 'step-indeterminate'
+                when step.state = 'cancelled' and gaia.is_caught(step, stored.steps) and not goes_on_undoing then 'undone' end;
             if reason is not null then
-                other := one.name;
+                other := step.name;
                 return;
             end if;
-            continue when gaia.is_caught(one, j.steps) or one.state = 'cancelled' and goes_on_undoing;
+            continue when gaia.is_caught(step, stored.steps) or step.state = 'cancelled' and goes_on_undoing;
         end if;
         select * into child from gaia.job
-        where subsystem = one.child_subsystem and key = one.child_key and state in ('discarded', 'cancelled');
+        where subsystem = step.child_subsystem and key = step.child_key and state in ('discarded', 'cancelled');
         continue when not found;
         if (gaia.own_objection(child, false, '{}', lifted_run)).reason is not null then
             select 'child', child.subsystem || '/' || child.key into reason, other;
@@ -116,57 +122,53 @@ begin
     end loop;
 end $$;
 
--- The jobs for whose failure an on_failure job has begun, such as a refund, each with that job. It finds them for the given jobs, and may
--- return others too. Jobs are written as SUBSYSTEM/KEY. The on_failure jobs in `repeat` do not count.
+-- When a job fails, an on_failure job can compensate for that, for example with a refund. Once it has begun, the failed job must not run
+-- again unasked. This returns the failed jobs, each with its on_failure job as `other`. It finds all of them among `jobs`, and can return
+-- more. The on_failure jobs in `repeat` do not count. Jobs are written as SUBSYSTEM/KEY.
 create or replace function gaia.compensated(jobs text[], repeat text[]) returns table (job text, other text)
 language sql stable as $$
     with recursive later (job, is_on_failure) as (
         select unnest(jobs), false
         union
-        select d.* from later n, lateral (
-            select subsystem || '/' || key, on_failure from gaia.dependency
-            where upstream_subsystem || '/' || upstream_key = n.job offset 0) d
+        select dependency.subsystem || '/' || dependency.key, dependency.on_failure from later, gaia.dependencies_on(later.job) dependency
     ), earlier (subsystem, key, other, is_first) as (
-        select j.subsystem, j.key, n.job, true from later n, lateral (
-            select subsystem, key from gaia.job j
-            where subsystem = split_part(n.job, '/', 1) and key = substr(n.job, strpos(n.job, '/') + 1) and gaia.has_begun(j)
-              and (attempt > 0 or steps > 0)
-            offset 0) j
-        where n.is_on_failure and n.job <> all (repeat)
+        -- From each on_failure job that has begun, walk back through the upstream jobs that have not succeeded.
+        select begun.subsystem, begun.key, later.job, true from later, gaia.job_named(later.job) begun
+        where later.is_on_failure and later.job <> all (repeat) and gaia.has_begun(begun) and (begun.attempt > 0 or begun.steps > 0)
         union
-        select d.*, n.other, false from earlier n, lateral (
-            select upstream_subsystem, upstream_key from gaia.dependency d
-            where subsystem = n.subsystem and key = n.key and (on_failure or not n.is_first)
-              and (select state <> 'succeeded' from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key)
-            offset 0) d
+        select upstream.subsystem, upstream.key, earlier.other, false
+        from earlier, gaia.dependencies_of(earlier.subsystem, earlier.key) dependency,
+            gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key) upstream
+        where (dependency.on_failure or not earlier.is_first) and upstream.state <> 'succeeded'
     )
     select subsystem || '/' || key, min(other) from earlier where not is_first group by 1
 $$;
 
--- The cancelled or dropped jobs that a job needs, as SUBSYSTEM/KEY. It would be cancelled again, unless they run again too.
+-- The cancelled or dropped jobs that a job depends on, as SUBSYSTEM/KEY. If the job ran again without them, it would be cancelled again.
 create or replace function gaia.lost_upstreams(the_subsystem text, the_key text) returns setof text
 language sql stable as $$
-    select upstream_subsystem || '/' || upstream_key from gaia.dependency d
-    where subsystem = the_subsystem and key = the_key and not always and not is_call and state <> 'met' and (
-        select (u.state = 'cancelled' or gaia.is_given_up(u)) and (d.plan_token <= u.waited_token) is not true
-        from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key)
-    offset 0
+    select upstream.subsystem || '/' || upstream.key
+    from gaia.dependencies_of(the_subsystem, the_key) dependency,
+        gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key) upstream
+    where not dependency.always and not dependency.is_call and dependency.state <> 'met'
+      and (upstream.state = 'cancelled' or gaia.is_given_up(upstream)) and (dependency.plan_token <= upstream.waited_token) is not true
 $$;
 
--- gaia.own_objection for a job that a retry begins with. It also objects if nobody needs the job.
-create or replace function gaia.first_objection(j gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
+-- Why a retry cannot begin with this job: a reason of gaia.own_objection, or that nobody needs the job.
+create or replace function gaia.first_objection(
+    job gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
 language plpgsql stable as $$
 begin
-    select * into reason, other from gaia.own_objection(j, is_named, repeat, lifted_run);
-    if reason is null and gaia.is_not_needed(j.state, j.errors) then
+    select * into reason, other from gaia.own_objection(job, is_named, repeat, lifted_run);
+    if reason is null and gaia.is_not_needed(job.state, job.errors) then
         reason := 'not-needed';
-    elsif reason is null and j.is_child and not is_named and not gaia.is_wanted(j, true) then
-        select 'caught', j.producer into reason, other;
+    elsif reason is null and job.is_child and not is_named and not gaia.is_wanted(job, true) then
+        select 'caught', job.producer into reason, other;
     end if;
 end $$;
 
--- Decides about these jobs, and about those that were cancelled only because of them. A job without a reason runs again. `repeat` has
--- steps of a named job, or else jobs. The other arguments are those of gaia.own_objection.
+-- Judges the given jobs, and the jobs that were cancelled only because of them. A job runs again if its `reason` is null. With `is_named`,
+-- `repeat` has steps of the one given job. Otherwise it has jobs, as SUBSYSTEM/KEY. See gaia.own_objection for the other arguments.
 create or replace function gaia.judge_retry(subsystems text[], keys text[], is_named boolean, repeat text[], lifted_run text)
 returns table (subsystem text, key text, reason text, other text)
 language plpgsql stable set enable_seqscan = off set enable_hashjoin = on set jit = off as $$
@@ -174,89 +176,90 @@ language plpgsql stable set enable_seqscan = off set enable_hashjoin = on set ji
 begin
     return query
     with recursive reached (subsystem, key, reason, other) as (
-        select n.subsystem, n.key, case when is_named or n.subsystem || '/' || n.key <> all (repeat) then v.reason end, v.other
-        from unnest(subsystems, keys) n (subsystem, key), lateral (
-            select o.* from gaia.job j, gaia.first_objection(j, is_named, repeat, lifted_run) o
-            where j.subsystem = n.subsystem and j.key = n.key offset 0) v
+        select given.subsystem, given.key,
+            case when is_named or given.subsystem || '/' || given.key <> all (repeat) then objection.reason end, objection.other
+        from unnest(subsystems, keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) stored,
+            gaia.first_objection(stored, is_named, repeat, lifted_run) objection
         union
-        select d.subsystem, d.key, v.reason, v.other
-        from reached n, lateral (
-            select subsystem, key from gaia.dependency
-            where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key and not is_call offset 0) d,
-            lateral (
-                select o.* from gaia.job j, gaia.own_objection(j, false, '{}', lifted_run) o
-                where j.subsystem = d.subsystem and j.key = d.key and j.state = 'cancelled' offset 0) v
-        where n.reason is null
+        select dependent.subsystem, dependent.key, objection.reason, objection.other
+        from reached, gaia.dependencies_on(reached.subsystem || '/' || reached.key) dependency,
+            gaia.job_by_key(dependency.subsystem, dependency.key) dependent,
+            gaia.own_objection(dependent, false, '{}', lifted_run) objection
+        where reached.reason is null and not dependency.is_call and dependent.state = 'cancelled'
     ), judged as materialized (
-        select distinct on (job) r.subsystem, r.key, job,
-            coalesce(r.reason, case when c.other is not null then 'compensated' end) as reason,
-            case when r.reason is null then c.other else r.other end as other
-        from (select *, subsystem || '/' || key as job from reached) r
-        left join gaia.compensated(array(select subsystem || '/' || key from reached where reason is null and not is_named), repeat) c
+        select distinct on (job) named.subsystem, named.key, job,
+            coalesce(named.reason, case when compensated.other is not null then 'compensated' end) as reason,
+            case when named.reason is null then compensated.other else named.other end as other
+        from (select *, subsystem || '/' || key as job from reached) named
+        left join gaia.compensated(array(select subsystem || '/' || key from reached where reason is null and not is_named), repeat)
             using (job)
-        order by job, r.reason nulls first
+        order by job, named.reason nulls first
     ), needs as materialized (
-        select n.job, upstream from judged n, gaia.lost_upstreams(n.subsystem, n.key) upstream where n.reason is null
+        select judged.job, upstream from judged, gaia.lost_upstreams(judged.subsystem, judged.key) upstream where judged.reason is null
     ), stuck (job, upstream) as (
+        -- If a job needs an upstream job that does not run again, it cannot run either. Neither can the jobs that need it.
         select * from needs where upstream not in (select job from judged where reason is null)
         union
         select needs.* from stuck join needs on needs.upstream = stuck.job
     )
-    select n.subsystem, n.key, coalesce(n.reason, case when s.upstream is not null then 'upstream' end), coalesce(s.upstream, n.other)
-    from judged n left join (select job, min(upstream) as upstream from stuck group by job) s using (job);
+    select subsystem, key, coalesce(reason, case when upstream is not null then 'upstream' end), coalesce(upstream, other)
+    from judged left join (select job, min(upstream) as upstream from stuck group by job) obstacle using (job);
 end $$;
 
--- What gaia.judge_retry says about this job alone. The reason is null if the job would run again. A caller with many jobs passes what
--- gaia.compensated says about them.
+-- What gaia.judge_retry would say about this job alone. The reason is null if the job would run again. To judge many jobs, call
+-- gaia.compensated once for all of them, and pass its jobs as `compensated`.
 create or replace function gaia.retry_objection(
-    j gaia.job, is_named boolean, compensated text[] default null, out reason text, out other text)
+    stored gaia.job, is_named boolean, compensated text[] default null, out reason text, out other text)
 language plpgsql stable as $$
+declare
+    job_name constant text := stored.subsystem || '/' || stored.key;
 begin
-    select * into reason, other from gaia.first_objection(j, is_named, '{}', null);
+    select * into reason, other from gaia.first_objection(stored, is_named, '{}', null);
     if reason is null then
-        select 'upstream', min(upstream) into reason, other from gaia.lost_upstreams(j.subsystem, j.key) upstream having count(*) > 0;
+        select 'upstream', min(lost) into reason, other from gaia.lost_upstreams(stored.subsystem, stored.key) lost having count(*) > 0;
     end if;
-    if reason is null and j.subsystem || '/' || j.key = any (compensated) then
+    if reason is null and job_name = any (compensated) then
         reason := 'compensated';
     elsif reason is null and not is_named and compensated is null then
-        select 'compensated', c.other into reason, other from gaia.compensated(array[j.subsystem || '/' || j.key], '{}') c
-        where c.job = j.subsystem || '/' || j.key;
+        select 'compensated', failed.other into reason, other from gaia.compensated(array[job_name], '{}') failed where job = job_name;
     end if;
 end $$;
 
--- Prepares the steps of a locked job for its next attempt. The named steps run again. So does each wait that has not succeeded, unless
--- the handler has caught that.
-create or replace function gaia.reopen_steps(j gaia.job, repeat text[]) returns void
+-- Prepares the steps of a locked job for its next attempt. The steps in `repeat` run again. A wait that has not succeeded runs again too,
+-- unless the handler has caught its failure.
+create or replace function gaia.reopen_steps(locked gaia.job, repeat text[]) returns void
 language plpgsql as $$
 declare
-    one gaia.step;
+    past gaia.step;
     revised text[] := '{}';
 begin
-    for one in
-        select * from gaia.step
-        where key = j.key and subsystem = j.subsystem and (name = any (repeat) or state in ('waiting', 'failed', 'timed-out', 'cancelled'))
+    for past in
+        select * from gaia.steps_of(locked.subsystem, locked.key)
+        where name = any (repeat) or state in ('waiting', 'failed', 'timed-out', 'cancelled')
     loop
-        if one.name <> all (repeat) and (gaia.is_caught(one, j.steps) or one.state = 'cancelled' and j.state <> 'cancelled') then
-            -- It stays caught, also if later steps are deleted here.
+        if past.name <> all (repeat) and (gaia.is_caught(past, locked.steps) or past.state = 'cancelled' and locked.state <> 'cancelled')
+        then
+            -- A step counts as caught if later steps exist, and this loop can delete those. With 0, it stays caught.
             update gaia.step set steps_before = 0
-            where key = j.key and subsystem = j.subsystem and name = one.name and gaia.is_caught(one, j.steps);
-        elsif one.kind in ('call', 'sleep') and one.state in ('waiting', 'again', 'failed', 'cancelled') then
+            where key = past.key and subsystem = past.subsystem and name = past.name and gaia.is_caught(past, locked.steps);
+        elsif past.kind in ('call', 'sleep') and past.state in ('waiting', 'again', 'failed', 'cancelled') then
             update gaia.step
             set state = case kind when 'call' then 'again' else 'waiting' end, output = null, finished_at = null, awaited_by = null,
                 steps_before = null, is_stopping = false
-            where key = j.key and subsystem = j.subsystem and name = one.name;
+            where key = past.key and subsystem = past.subsystem and name = past.name;
         else
-            delete from gaia.step where key = j.key and subsystem = j.subsystem and name = one.name;
-            -- The step would read the same signal again, so nobody could replace a bad one.
-            delete from gaia.signal where one.kind = 'signal' and key = j.key and subsystem = j.subsystem and read_by = one.name;
+            delete from gaia.step where key = past.key and subsystem = past.subsystem and name = past.name;
+            -- If its signal stayed, the step would read it again, and nobody could replace a bad one.
+            delete from gaia.signal where past.kind = 'signal' and key = past.key and subsystem = past.subsystem and read_by = past.name;
             -- A step that was interrupted keeps its key, so that the other service can still drop the repeat.
-            if one.kind in ('step', 'call') and one.state <> 'started' then
-                revised := revised || one.name;
+            if past.kind in ('step', 'call') and past.state <> 'started' then
+                revised := revised || past.name;
             end if;
         end if;
     end loop;
-    update gaia.job set revisions = gaia.with_revision(revisions, revised) where subsystem = j.subsystem and key = j.key and revised <> '{}';
-    perform gaia.count_steps(j.subsystem, j.key);
+    update gaia.job set revisions = gaia.with_revision(revisions, revised)
+    where subsystem = locked.subsystem and key = locked.key and revised <> '{}';
+    perform gaia.count_steps(locked.subsystem, locked.key);
 end $$;
 
 -- Runs these locked jobs again unless gaia.judge_retry objects, with the jobs that were cancelled because of them. Returns how many
@@ -268,98 +271,96 @@ language plpgsql as $$
 declare
     repeated_jobs constant text[] := case when is_named then '{}' else repeat end;
     -- For each of the given jobs, as SUBSYSTEM/KEY, its index in the arrays.
-    numbers constant jsonb := (select jsonb_object_agg(s || '/' || k, number) from unnest(subsystems, keys) with ordinality n (s, k, number));
+    numbers constant jsonb := (
+        select jsonb_object_agg(subsystem || '/' || key, number)
+        from unnest(subsystems, keys) with ordinality given (subsystem, key, number));
     chosen record;
     late record;
-    one gaia.job;
+    locked gaia.job;
+    is_repeated boolean;
 begin
     select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(payload) as payloads into chosen
     from (
-        select j.subsystem, j.key, case when not gaia.is_same_json(payloads[v.number], j.payload) then payloads[v.number] end as payload
+        select job.subsystem, job.key, case when not gaia.is_same_json(payloads[number], job.payload) then payloads[number] end as payload
         from (
+            -- The jobs are locked in this order.
             select subsystem, key, (numbers ->> (subsystem || '/' || key))::integer as number
-            from gaia.judge_retry(subsystems, keys, is_named, repeat, null) where reason is null order by subsystem, key offset 0
-        ) v, lateral (
-            -- Another transaction can have retried a job that was not locked yet.
-            select * from gaia.job where subsystem = v.subsystem and key = v.key and (state = 'cancelled' or v.number is not null and (
+            from gaia.judge_retry(subsystems, keys, is_named, repeat, null) where reason is null order by subsystem, key
+        ) judged, lateral (
+            -- Another transaction can have retried a job that was not locked yet, so check its state again.
+            select * from gaia.job
+            where subsystem = judged.subsystem and key = judged.key and (state = 'cancelled' or judged.number is not null and (
                 state = 'discarded' or state = 'indeterminate' and is_named
                 or state = 'succeeded' and subsystem || '/' || key = any (repeated_jobs)))
-            for no key update) j
-        order by v.number, j.created_at, j.subsystem, j.key
+            for no key update) job
+        order by number, job.created_at, job.subsystem, job.key
     ) ordered;
     if chosen.keys is null then
         return 0;
     end if;
 
-    for one in
-        select j.* from unnest(chosen.subsystems, chosen.keys) n (subsystem, key),
-            lateral (select * from gaia.job where subsystem = n.subsystem and key = n.key and steps > 0 offset 0) j
+    for locked in
+        select job.* from unnest(chosen.subsystems, chosen.keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
     loop
-        perform gaia.reopen_steps(one, case
-            when one.subsystem || '/' || one.key = any (repeated_jobs)
-                then array(select name from gaia.step where key = one.key and subsystem = one.subsystem)
-            when (one.subsystem, one.key) = (subsystems[1], keys[1]) then repeat else '{}' end);
+        is_repeated := locked.subsystem || '/' || locked.key = any (repeated_jobs);
+        if locked.steps > 0 then
+            perform gaia.reopen_steps(locked, case
+                when is_repeated then array(select name from gaia.steps_of(locked.subsystem, locked.key))
+                when (locked.subsystem, locked.key) = (subsystems[1], keys[1]) then repeat else '{}' end);
+        end if;
+        delete from gaia.discarded_job where subsystem = locked.subsystem and key = locked.key;
+        if is_repeated or not gaia.goes_on_undoing(locked) then
+            delete from gaia.cancellation where subsystem = locked.subsystem and key = locked.key;
+        end if;
+        -- The database may have lost steps of an attempt. With this retry, the operator says that the step in doubt did not run.
+        -- So that attempt did not get to later steps either.
+        if locked.steps_doubted and locked.state = 'indeterminate' then
+            update gaia.job set steps_doubted = false where subsystem = locked.subsystem and key = locked.key;
+        end if;
     end loop;
-
-    with named as materialized (
-        select given.*, stored.*
-        from unnest(chosen.subsystems, chosen.keys) given (subsystem, key), lateral (
-            select ctid as row_id, steps_doubted and state = 'indeterminate' as was_doubted,
-                is_undoing and state <> 'cancelled' and subsystem || '/' || key <> all (repeated_jobs) as goes_on_undoing
-            from gaia.job where subsystem = given.subsystem and key = given.key offset 0) stored
-    ), failures as (
-        delete from gaia.discarded_job
-        where ctid = any (array(select (select ctid from gaia.discarded_job where subsystem = n.subsystem and key = n.key) from named n))
-    ), cancellations as (
-        delete from gaia.cancellation
-        where ctid = any (array(
-            select (select ctid from gaia.cancellation where subsystem = n.subsystem and key = n.key) from named n where not goes_on_undoing))
-    )
-    -- The operator has said that a step in doubt did not run. So the attempt that the database has lost did not get to later steps.
-    update gaia.job set steps_doubted = false where ctid = any (array(select row_id from named where was_doubted));
-
     perform gaia.restart_jobs(chosen.subsystems, chosen.keys, gaia.new_error('retried', 'retried', note), chosen.payloads, repeated_jobs);
     perform gaia.wait_again(chosen.subsystems, chosen.keys), gaia.rejoin_groups(chosen.subsystems, chosen.keys);
 
-    -- A cancellation may still have been spreading from these jobs when they were judged.
+    -- The leader may have cancelled more dependents of these jobs since they were judged. Those run again too.
     select array_agg(subsystem) as subsystems, array_agg(key) as keys into late
     from (
-        select distinct d.* from unnest(chosen.subsystems, chosen.keys) n (subsystem, key), lateral (
-            select subsystem, key from gaia.dependency d
-            where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key and not is_call and not always
-              and (select state = 'cancelled' from gaia.job j where j.subsystem = d.subsystem and j.key = d.key)
-            offset 0) d) followers;
-    return cardinality(chosen.keys) + case when late.keys is null then 0 else gaia.run_again(late.subsystems, late.keys, false, '{}', note) end;
+        select distinct dependency.subsystem, dependency.key
+        from unnest(chosen.subsystems, chosen.keys) given (subsystem, key),
+            gaia.dependencies_on(given.subsystem || '/' || given.key) dependency,
+            gaia.job_by_key(dependency.subsystem, dependency.key) dependent
+        where not dependency.is_call and not dependency.always and dependent.state = 'cancelled') followers;
+    return cardinality(chosen.keys)
+        + case when late.keys is null then 0 else gaia.run_again(late.subsystems, late.keys, false, '{}', note) end;
 end $$;
 
--- Lets locked jobs wait again for the upstream jobs that they have not seen end, or that may run again. A job that runs only on failure is
--- judged again too.
+-- Makes locked jobs wait again for their upstream jobs. It reopens each dependency that is not met, or whose upstream job may run again.
+-- It reopens every on_failure dependency, because the failure may be gone.
 create or replace function gaia.wait_again(subsystems text[], keys text[]) returns void
 language plpgsql as $$
 declare
-    one record;
+    dependent record;
 begin
-    for one in
-        select n.* from unnest(subsystems, keys) n (subsystem, key)
-        where exists (select from gaia.dependency d where d.subsystem = n.subsystem and d.key = n.key offset 0)
-          and (select finished_at is null from gaia.job where subsystem = n.subsystem and key = n.key)
+    for dependent in
+        select * from unnest(subsystems, keys) given (subsystem, key)
+        where exists (select from gaia.dependencies_of(given.subsystem, given.key))
+          and (select finished_at is null from gaia.job where subsystem = given.subsystem and key = given.key)
     loop
-        update gaia.dependency d set state = 'waiting', progress = 'busy', since = now()
-        where subsystem = one.subsystem and key = one.key and not is_call
-          and (state <> 'met' or always and progress <> 'done' or (
-              select d.on_failure or u.finished_at is null from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key));
+        update gaia.dependency set state = 'waiting', progress = 'busy', since = now()
+        where subsystem = dependent.subsystem and key = dependent.key and not is_call
+          and (state <> 'met' or always and progress <> 'done'
+            or (select on_failure or finished_at is null from gaia.job where subsystem = upstream_subsystem and key = upstream_key));
         continue when not found;
-        -- A job that has ended wakes nobody again.
-        perform gaia.wake_dependencies(one.subsystem, one.key, array_agg(upstream_subsystem), array_agg(upstream_key))
-        from gaia.dependency d
-        where subsystem = one.subsystem and key = one.key and state = 'waiting' and (
-            select u.finished_at is not null from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key);
-        perform gaia.hold_back(one.subsystem, one.key);
+        -- An upstream job that has already ended will not wake its dependents again, so do that here.
+        perform gaia.wake_dependencies(dependent.subsystem, dependent.key, array_agg(upstream_subsystem), array_agg(upstream_key))
+        from gaia.dependency
+        where subsystem = dependent.subsystem and key = dependent.key and state = 'waiting'
+          and (select finished_at is not null from gaia.job where subsystem = upstream_subsystem and key = upstream_key);
+        perform gaia.hold_back(dependent.subsystem, dependent.key);
     end loop;
 end $$;
 
 -- Raises an error unless a retry of this job can take this payload and repeat these steps.
-create or replace function gaia.check_retry(j gaia.job, the_payload text, repeat text[]) returns void
+create or replace function gaia.check_retry(job gaia.job, the_payload text, repeat text[]) returns void
 language plpgsql stable as $$
 declare
     flaw text;
@@ -368,20 +369,19 @@ begin
         raise exception 'the payload of a job must be a JSON object' using errcode = 'invalid_parameter_value';
     end if;
     select min(case
-        when s.name is null or s.state in ('waiting', 'again') then format(
+        when step.name is null or step.state in ('waiting', 'again') then format(
             '%s/%s has no result of a step ''%s'', so there is nothing to repeat: a step without a result runs anyway; see: %s',
-            j.subsystem, j.key, left(n.name, 200), gaia.shell_command('gaia job steps %s', j.subsystem || '/' || j.key))
-        when s.state not in ('failed', 'cancelled') and not starts_with(s.child_key, 'call/') then format(
+            job.subsystem, job.key, left(given.name, 200), gaia.shell_command('gaia job steps %s', job.subsystem || '/' || job.key))
+        when step.state not in ('failed', 'cancelled') and not starts_with(step.child_key, 'call/') then format(
             'the step ''%s'' calls %s/%s by its key, and that job has succeeded; to do its work again, send a job with another key',
-            s.name, s.child_subsystem, s.child_key) end)
+            step.name, step.child_subsystem, step.child_key) end)
     into flaw
-    from unnest(repeat) n (name)
-    left join lateral (select * from gaia.step where key = j.key and subsystem = j.subsystem and name = n.name offset 0) s on true;
-    if flaw is null and j.is_undoing and j.state <> 'cancelled' and exists (
-        select from gaia.step where key = j.key and subsystem = j.subsystem and name = any (repeat) and state = 'cancelled') then
+    from unnest(repeat) given (name) left join gaia.steps_of(job.subsystem, job.key) step on step.name = given.name;
+    if flaw is null and gaia.goes_on_undoing(job)
+        and exists (select from gaia.steps_of(job.subsystem, job.key) where name = any (repeat) and state = 'cancelled') then
         flaw := 'the job has failed while it undid its steps; let it finish that with a retry, and then repeat its wait';
     end if;
-    if flaw is not null and j.state in ('discarded', 'cancelled', 'indeterminate') then
+    if flaw is not null and job.state in ('discarded', 'cancelled', 'indeterminate') then
         raise exception '%', flaw using errcode = 'invalid_parameter_value';
     end if;
 end $$;
@@ -395,16 +395,16 @@ create or replace function gaia.retry(the_subsystem text, the_key text, the_payl
 returns text
 language plpgsql as $$
 declare
-    j gaia.job;
+    locked gaia.job;
 begin
-    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
     if not found then
         return 'unknown';
     end if;
     repeat := coalesce(repeat, '{}');
-    perform gaia.check_retry(j, the_payload, repeat);
+    perform gaia.check_retry(locked, the_payload, repeat);
     if gaia.run_again(array[the_subsystem], array[the_key], true, repeat, concat_ws(
-        ', ', 'run again by an operator', case when not gaia.is_same_json(the_payload, j.payload) then 'with another payload' end,
+        ', ', 'run again by an operator', case when not gaia.is_same_json(the_payload, locked.payload) then 'with another payload' end,
         'repeating ''' || nullif(array_to_string(repeat[:10], ''', '''), '') || ''''), array[the_payload]) > 0 then
         return 'retried';
     end if;
@@ -413,149 +413,49 @@ begin
         where subsystem = the_subsystem and key = the_key);
 end $$;
 
--- The lines of a plan about the steps of a job that runs again, and about the children that it will call again.
-create or replace function gaia.step_lines(j gaia.job, repeat text[]) returns setof gaia.retry_line
-language plpgsql stable as $$
-declare
-    one gaia.step;
-    line gaia.retry_line;
-    child gaia.job;
-begin
-    for one in select * from gaia.step where j.steps > 0 and key = j.key and subsystem = j.subsystem order by number loop
-        -- The job goes on undoing its steps.
-        continue when one.state = 'cancelled' and j.state <> 'cancelled' and one.name <> all (repeat);
-        select * into child from gaia.job where subsystem = one.child_subsystem and key = one.child_key;
-        line.job := j.subsystem || '/' || j.key;
-        line.step := one.name;
-        line.action := case
-            when one.name = any (repeat) then 'repeat'
-            when gaia.is_caught(one, j.steps) then 'leave'
-            when one.state in ('succeeded', 'erased', 'too-large', 'removed') or child.state = 'succeeded' then 'keep' else 'run' end;
-        line.reason := case line.action when 'repeat' then one.state when 'leave' then 'caught' end;
-        return next line;
-        if line.action in ('run', 'repeat') and child.state in ('discarded', 'cancelled') then
-            return next (child.subsystem || '/' || child.key, null, 'run', null, null)::gaia.retry_line;
-            return query select * from gaia.step_lines(child, '{}');
-        end if;
-    end loop;
-end $$;
-
--- What gaia.retry would do. The first line is about the job itself.
-create or replace function gaia.retry_plan(the_subsystem text, the_key text, the_payload text default null, repeat text[] default '{}')
-returns setof gaia.retry_line
-language plpgsql stable as $$
-declare
-    j gaia.job;
-    one record;
-    line gaia.retry_line;
-begin
-    select * into j from gaia.job where subsystem = the_subsystem and key = the_key;
-    repeat := coalesce(repeat, '{}');
-    perform gaia.check_retry(j, the_payload, repeat);
-    for one in
-        select *, (subsystem, key) = (the_subsystem, the_key) as is_named
-        from gaia.judge_retry(array[the_subsystem], array[the_key], true, repeat, null) order by is_named desc, subsystem, key
-    loop
-        line := (one.subsystem || '/' || one.key, null, case when one.reason is null then 'run' else 'leave' end, one.reason, one.other);
-        if one.is_named and one.reason is null then
-            -- The decision that the operator overrides. If the work may then be done twice, the operator must confirm that.
-            line.reason := case
-                when j.state = 'indeterminate' then j.state
-                when gaia.may_have_run(j) then 'may-have-run'
-                when j.is_child and not gaia.is_wanted(j, true) then 'caught' end;
-            line.other := case when line.reason = 'caught' then j.producer end;
-            if line.reason is null then
-                select 'compensated', other into line.reason, line.other from gaia.compensated(array[line.job], '{}') where job = line.job;
-            end if;
-            line.action := case when line.reason is null then 'run' else 'repeat' end;
-            if line.reason is null and j.is_undoing and j.state <> 'cancelled' then
-                line.reason := 'undoing';
-            elsif line.reason is null then
-                select * into line.reason, line.other from gaia.retry_objection(j, false) o
-                where o.reason in ('decided', 'dropped') or o.reason = 'handled' and o.other <> all (repeat);
-            end if;
-        end if;
-        return next line;
-        if one.is_named and one.reason is null then
-            return query select * from gaia.step_lines(j, repeat);
-        end if;
-    end loop;
-end $$;
-
--- The jobs of a run that a retry decides about, the oldest first. Raises an error unless it can repeat the jobs in `repeat`.
+-- The jobs of a run that a retry must judge, the oldest first. Raises an error if a job in `repeat` cannot be repeated.
 create or replace function gaia.stopped_in_run(the_run text, repeat text[], out subsystems text[], out keys text[])
 language plpgsql stable as $$
 declare
     wrong text;
 begin
     perform gaia.check_run(the_run);
-    select job into wrong from unnest(repeat) job
+    select name into wrong from unnest(repeat) name
     where not exists (
-        select from gaia.job
-        where subsystem = split_part(job, '/', 1) and key = substr(job, strpos(job, '/') + 1) and run || '' = the_run and group_name is null
-          and not (is_child or erased or details_removed) and state in ('succeeded', 'discarded', 'cancelled')
-        offset 0);
+        select from gaia.job_named(name)
+        where run = the_run and group_name is null and not (is_child or erased or details_removed)
+          and state in ('succeeded', 'discarded', 'cancelled'));
     if found then
         raise exception 'cannot repeat ''%''; name a job of this run as SUBSYSTEM/KEY. It must have ended, still have its payload, '
             'have no group, and not be a called child', left(wrong, 250) using errcode = 'invalid_parameter_value';
     end if;
-    select array_agg(subsystem), array_agg(key) into subsystems, keys
-    from (
-        select subsystem, key from gaia.job
-        where run = the_run and (state in ('discarded', 'cancelled', 'indeterminate') or subsystem || '/' || key = any (repeat))
-        order by created_at, subsystem, key) j;
+    select array_agg(subsystem order by created_at, subsystem, key), array_agg(key order by created_at, subsystem, key)
+    into subsystems, keys
+    from gaia.job where run = the_run and (state in ('discarded', 'cancelled', 'indeterminate') or subsystem || '/' || key = any (repeat));
 end $$;
 
--- A job that must end before its run can be retried, as SUBSYSTEM/KEY. It was asked to stop, and would end as cancelled after the retry.
--- Or it is part of a clean-up that has begun, which must not run beside the others.
+-- A job that must end before its run can be retried, as SUBSYSTEM/KEY, or null. There are two kinds:
+-- - The job was asked to stop, and would end as cancelled after the retry.
+-- - The job is part of a clean-up that has begun, and a clean-up must not run beside the other jobs.
 create or replace function gaia.busy_job(the_run text) returns text
 language plpgsql stable as $$
 begin
     return (
-        select min(subsystem || '/' || key) from gaia.job j
-        where run = the_run and finished_at is null and (waits_for is distinct from 'jobs' or exists (
-            -- The job that has enqueued it has succeeded, and the leader is about to release it.
-            select from gaia.dependency d
-            where j.is_cleanup and d.subsystem = j.subsystem and d.key = j.key and d.plan_token is not null
-              and (select u.state = 'succeeded' from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key)
-            offset 0)
+        select min(subsystem || '/' || key) from gaia.job
+        where run = the_run and finished_at is null and (waits_for is distinct from 'jobs' or is_cleanup and exists (
+            -- A clean-up job counts although it waits, if the job that enqueued it has succeeded. The leader is about to release it.
+            select from gaia.dependencies_of(job.subsystem, job.key) dependency,
+                gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key) upstream
+            where dependency.plan_token is not null and upstream.state = 'succeeded')
         ) and (
             is_undoing
-            or state = 'running' and exists (select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0)
-            -- One without dependencies was enqueued or called by a clean-up job.
-            or is_cleanup and (gaia.has_begun(j)
-                or not exists (select from gaia.dependency d where d.subsystem = j.subsystem and d.key = j.key and d.always offset 0))));
+            or state = 'running' and exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
+            -- A clean-up job without an `always` dependency was enqueued or called by another clean-up job, so the clean-up has begun.
+            or is_cleanup and (gaia.has_begun(job) or not exists (select from gaia.dependencies_of(job.subsystem, job.key) where always))));
 end $$;
 
--- What gaia.retry_run would do.
-create or replace function gaia.retry_run_plan(run text, repeat text[] default '{}') returns setof gaia.retry_line
-language plpgsql stable set enable_seqscan = off set jit = off as $$
-#variable_conflict use_column
-declare
-    the_run constant text := retry_run_plan.run;
-begin
-    repeat := coalesce(repeat, '{}');
-    return query
-    with judged as materialized (
-        select j.whole, v.subsystem || '/' || v.key as job, v.reason, v.other, v.subsystem || '/' || v.key = any (repeat) as is_repeated
-        from gaia.stopped_in_run(the_run, repeat) s, gaia.judge_retry(s.subsystems, s.keys, false, repeat, the_run) v,
-            lateral (select j as whole from gaia.job j where subsystem = v.subsystem and key = v.key offset 0) j
-    )
-    select job, null::text, case when reason is not null then 'leave' when is_repeated then 'repeat' else 'run' end,
-        coalesce(reason, case
-            when not is_repeated then case when (whole).is_undoing and (whole).state <> 'cancelled' then 'undoing' end
-            when gaia.is_not_needed((whole).state, (whole).errors) then 'not-needed'
-            when (whole).is_cleanup and gaia.has_begun(whole) then 'clean-up' else (whole).state end), other
-    from judged
-    union
-    select l.* from judged n, gaia.step_lines(n.whole, '{}') l
-    where n.reason is null and not n.is_repeated and (n.whole).steps > 0 and l.step is not null and l.action in ('keep', 'leave')
-    union
-    select subsystem || '/' || key, null, 'keep', case when is_cleanup and not is_child then 'clean-up' end, null
-    from gaia.job where run = the_run and state = 'succeeded' and subsystem || '/' || key <> all (repeat);
-end $$;
-
--- Ends the cancellation of a run, and runs its discarded and cancelled jobs again, in the caller's transaction. It leaves decisions alone.
+-- Ends the cancellation of a run, and runs its discarded and cancelled jobs again, in the caller's transaction.
+-- A job that a person has cancelled or dropped stays as it is.
 -- The jobs in `repeat` run again with all their steps and with new idempotency keys, even if they have succeeded.
 --   select * from gaia.retry_run('import-may', repeat => '{shop/import-may/tidy}');
 -- `outcome` is 'retried'; 'unknown'; or 'busy' if nothing was changed, because `busy_job` must end first.
@@ -570,15 +470,15 @@ declare
 begin
     perform gaia.check_run(the_run);
     select 'retried', 0, false, coalesce(repeat, '{}') into outcome, retried, was_cancelled, repeat;
-    perform from gaia.run_cancellation where hash = gaia.run_hash(the_run) for update;
+    perform from gaia.run_cancellation where hash = gaia.text_hash(the_run) for update;
     if not found and not exists (select from gaia.job where run = the_run) then
         outcome := 'unknown';
         return;
     end if;
-    perform from gaia.job j
+    perform from gaia.job
     where run = the_run
       and (state in ('discarded', 'cancelled') or subsystem || '/' || key = any (repeat)
-           or finished_at is null and not gaia.has_begun(j) and (is_cleanup or repeat <> '{}'))
+           or finished_at is null and not gaia.has_begun(job) and (is_cleanup or repeat <> '{}'))
     order by subsystem, key
     for no key update;
     stopped := gaia.stopped_in_run(the_run, repeat);
@@ -588,16 +488,17 @@ begin
         return;
     end if;
 
-    delete from gaia.run_cancellation where hash = gaia.run_hash(the_run);
+    delete from gaia.run_cancellation where hash = gaia.text_hash(the_run);
     was_cancelled := found;
-    -- The run's requests to jobs that ran then, and have become indeterminate.
+    -- Cancelling the run has left a request for each job that was running. If such a job has become indeterminate, its request would
+    -- cancel it when an operator lets it go on.
     delete from gaia.cancellation where ctid = any (array(
-        select c.ctid from gaia.job j, lateral (select ctid, * from gaia.cancellation where subsystem = j.subsystem and key = j.key offset 0) c
-        where was_cancelled and j.run = the_run and not c.is_decision and not j.is_undoing));
+        select (select ctid from gaia.cancellation where subsystem = job.subsystem and key = job.key and not is_decision)
+        from gaia.job where was_cancelled and run = the_run and not is_undoing));
     retried := gaia.run_again(stopped.subsystems, stopped.keys, false, repeat, 'run again with its run');
-    -- Jobs that have not started wait for them again.
-    perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from gaia.job j
-    where retried > 0 and run = the_run and finished_at is null and not gaia.has_begun(j)
+    -- Jobs that have not started may depend on the jobs that now run again, and must wait for them.
+    perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from gaia.job
+    where retried > 0 and run = the_run and finished_at is null and not gaia.has_begun(job)
       and (repeat <> '{}' or is_cleanup and waits_for is distinct from 'jobs');
 end $$;
 

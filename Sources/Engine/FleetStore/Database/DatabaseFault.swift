@@ -37,4 +37,12 @@ package enum DatabaseFault {
             return [.failure(error)]
         }
     }
+
+    /// Whether a statement about another worker or subsystem can still succeed, so that a duty should go on with those. For example,
+    /// a feature's trigger has raised an error. False if the database is unreachable, read-only or out of resources.
+    package static func isLocal(_ error: any Error) -> Bool {
+        if isData(error) || isLock(error) { return true }
+        guard let error = error as? PostgresError, error.sqlState != nil else { return false }
+        return !error.isTransient || error.kind == .timeout
+    }
 }

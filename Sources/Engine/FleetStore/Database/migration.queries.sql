@@ -20,10 +20,11 @@ create table if not exists gaia.migration (
 select to_regclass('gaia.migration') is not null;
 
 -- name: migrationHistory
--- Through JSON, so that the table of an incompatible build gives nulls instead of an error.
-select name, (j ->> 'tables_hash')::int8, (j ->> 'functions_hash')::int8
-from gaia.migration m, to_jsonb(m) j
-order by j -> 'id';
+-- The schemas that were applied, oldest first. An incompatible build can have other columns in this table. Reading them through JSON
+-- then gives nulls instead of an error.
+select name, (fields ->> 'tables_hash')::int8, (fields ->> 'functions_hash')::int8
+from gaia.migration, to_jsonb(migration) fields
+order by fields -> 'id';
 
 -- name: migrationRecord
 -- Records a schema. Returns the statements that drop what it no longer defines, or defines with another signature. Everything else
@@ -33,17 +34,18 @@ with recorded as (
     insert into gaia.migration (name, namespace, tables_hash, functions_hash, signatures)
     values ($1, $2, $3, $4, array(
         select regexp_replace(coalesce(
-                'function ' || substring(d from '^function (.*?)\slanguage\s'),
-                substring(d from '^(?:recursive )?(view [\w.]+)'),
-                substring(d from 'trigger \w+') || substring(d from '\son\s+\w+\.\w+')),
+                'function ' || substring(definition from '^function (.*?)\slanguage\s'),
+                substring(definition from '^(?:recursive )?(view [\w.]+)'),
+                substring(definition from 'trigger \w+') || substring(definition from '\son\s+\w+\.\w+')),
             '\s+', ' ', 'g')
-        from regexp_split_to_table(regexp_replace(e'\n' || $5::text, '--[^\n]*', '', 'g'), '\ncreate (or replace )?') d
-        where d ~ '^(function|(recursive )?view|(constraint )?trigger) '))
+        from regexp_split_to_table(regexp_replace(e'\n' || $5::text, '--[^\n]*', '', 'g'), '\ncreate (or replace )?') definition
+        where definition ~ '^(function|(recursive )?view|(constraint )?trigger) '))
     returning signatures
 )
-select regexp_replace(s, '^(\w+) ([^(]*).*', 'drop \1 if exists \2')
-from unnest((select signatures from gaia.migration where name = $1 order by id desc limit 1)) with ordinality u (s, place), recorded r
-where s <> all (r.signatures)
+select regexp_replace(signature, '^(\w+) ([^(]*).*', 'drop \1 if exists \2')
+from unnest((select signatures from gaia.migration where name = $1 order by id desc limit 1))
+    with ordinality as previous (signature, place), recorded
+where signature <> all (recorded.signatures)
 order by place desc;
 
 -- name: migrationValidations

@@ -15,7 +15,8 @@
 create or replace function gaia.notify_at_commit() returns trigger
 language plpgsql as $$
 declare
-    -- The locks change every second, because `set constraints all immediate` can take one long before the commit.
+    -- With `set constraints all immediate`, a transaction takes its lock long before it commits, and would silence the others
+    -- meanwhile. So the locks change every second.
     place constant integer := tg_relid::integer # (date_part('second', clock_timestamp())::integer << 24);
 begin
     if pg_try_advisory_xact_lock(1195462193, place) then
@@ -29,7 +30,7 @@ end $$;
 -- PostgreSQL cannot replace a deferred trigger.
 drop trigger if exists notify on gaia.scheduled_job;
 create constraint trigger notify after insert or update of due_at on gaia.scheduled_job initially deferred
--- The leader's next poll would be too late for a short delay.
+-- A job with a delay of less than a second notifies too, because the leader's next poll would be too late for it.
 for each row when (new.due_at <= now() or new.reason = 'scheduled' and new.due_at < now() + interval '1 second')
 execute function gaia.notify_at_commit('gaia_scheduled_job');
 
@@ -41,7 +42,7 @@ drop trigger if exists notify on gaia.outbox;
 create constraint trigger notify after insert on gaia.outbox initially deferred
 for each row execute function gaia.notify_at_commit('gaia_outbox');
 
--- Also if the job does not run: a worker may be claiming it right now, or its message may wait in a paused queue.
+-- Workers hear of a cancellation even if the job does not run: one may be claiming it right now, or its message may be in a paused queue.
 drop trigger if exists notify on gaia.cancellation;
 create constraint trigger notify after insert or update of requested_at on gaia.cancellation initially deferred
 for each row execute function gaia.notify_at_commit('gaia_control');

@@ -10,6 +10,6 @@ order by id
 limit $2;
 
 -- name: outboxDelete
--- Deletes events that the broker has confirmed. It needs no term: they are published, whoever leads now.
+-- Deletes events that the broker has confirmed. No term is checked: the events are published, whoever leads now.
 -- $1 ids
 delete from gaia.outbox where id = any ($1::int8[]);

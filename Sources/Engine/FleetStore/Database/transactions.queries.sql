@@ -13,7 +13,7 @@ select set_config('lock_timeout', '1s', true);
 select set_config('synchronous_commit', 'off', true);
 
 -- name: writable
--- Whether new connections can write. Also true for a role without the right to write: its statements fail with a clearer error.
+-- Whether new connections can write. A role without the right to write gets true as well: its statements fail with a clearer error.
 select current_setting('transaction_read_only') = 'off'
     or not coalesce(has_table_privilege(to_regclass('gaia.worker'), 'insert'), false) as writable;
 

@@ -10,6 +10,19 @@ language sql stable as $$ select (extract(epoch from moment) * 1000000)::bigint 
 create or replace function gaia.moment(microseconds bigint) returns timestamptz
 language sql stable as $$ select timestamptz 'epoch' + microseconds * interval '1 microsecond' $$;
 
+-- Programs send and read durations as milliseconds.
+create or replace function gaia.from_ms(milliseconds double precision) returns interval
+language sql immutable as $$ select milliseconds * interval '1 millisecond' $$;
+create or replace function gaia.to_ms(span interval) returns bigint
+language sql immutable as $$ select (extract(epoch from span) * 1000)::bigint $$;
+
+create or replace function gaia.text_hash(value text) returns bytea
+language sql stable as $$ select sha256(convert_to(value, 'UTF8')) $$;
+
+-- The last of a job's errors, as its result shows it.
+create or replace function gaia.result_error(errors jsonb) returns jsonb
+language sql immutable as $$ select (errors -> -1) - array['at', 'lost'] $$;
+
 -- A command that a person can paste into a shell. It puts one quoted word at each %s, as `ShellCommand` does in Swift.
 create or replace function gaia.shell_command(template text, variadic words text[]) returns text
 language sql immutable as $$

@@ -50,7 +50,7 @@ package struct RecentFailures: Sendable {
 package struct DiscardedJob: Sendable {
     package let identity: JobIdentity
     package let type: String
-    /// The name of its subgroup.
+    /// The name of its subgroup. For a few seconds after its failure, the name of its cause.
     package let fingerprint: String
     package let kind: String
     package let code: String
@@ -72,7 +72,7 @@ package enum DiscardedSelection: Sendable {
     fileprivate var arguments: [PostgresValue] {
         switch self {
         case .group(let fingerprint): [.text(fingerprint), .null, .null]
-        case .job(let key, let subsystem): [.null, subsystem.map { .text($0) } ?? .null, .text(key)]
+        case .job(let key, let subsystem): [.null, .optional(subsystem), .text(key)]
         }
     }
 }
@@ -115,9 +115,7 @@ extension FleetStore {
     }
 
     package func indeterminateJobs(atMost limit: Int) async throws -> [JobIdentity] {
-        try await pool.execute(SQL.indeterminateJobs, [.limit(limit)]).map {
-            try JobIdentity(subsystem: $0.get(0), key: $0.get(1))
-        }
+        try await pool.execute(SQL.indeterminateJobs, [.limit(limit)]).map { try $0.identity() }
     }
 
     private func discardedGroups(named names: [String]) async throws -> [DiscardedGroup] {
@@ -128,19 +126,19 @@ extension FleetStore {
             )
             return try DiscardedGroup(
                 name: row.get("name"), type: row.get("type"), kind: row.get("kind"), code: row.get("code"),
-                host: row.get("host"), message: row.get("message"), count: row.get("jobs"),
-                first: row.get("first_at", as: PostgresTimestamp.self).iso8601,
-                last: row.get("last_at", as: PostgresTimestamp.self).iso8601,
-                trend: (Int64(0)..<24).reversed().map { Int(hours[$0] ?? 0) })
+                host: row.get("host"), message: row.get("message"), count: row.get("jobs"), first: row.time("first_at"),
+                last: row.time("last_at"), trend: (Int64(0)..<24).reversed().map { Int(hours[$0] ?? 0) })
         }
     }
 
-    /// Adds some of the latest changes to the counts of the causes.
+    /// Gives some newly discarded jobs their subgroups, and adds some of the latest changes to the counts of the causes.
     ///
     /// - Returns: whether more may be left.
     package func foldCauses() async throws -> Bool {
         let changesMax: Int32 = 5_000
-        return try await pool.execute(SQL.foldCauses, [.int32(changesMax)]).only().get(0, as: Int32.self) == changesMax
+        let hasUnassigned = try await pool.execute(SQL.assignSubgroups).only().get(0, as: Bool.self)
+        let folded = try await pool.execute(SQL.foldCauses, [.int32(changesMax)]).only().get(0, as: Int32.self)
+        return hasUnassigned || folded == changesMax
     }
 
     /// - Returns: oldest first.
@@ -156,8 +154,8 @@ extension FleetStore {
                 identity: JobIdentity(subsystem: try row.get("subsystem"), key: try row.get("key")),
                 type: try row.get("type"), fingerprint: try row.get("fingerprint"), kind: try row.get("kind"),
                 code: try row.get("code"), message: try row.get("message"),
-                attempt: Int(try row.get("attempt", as: Int32.self)), worker: try row.get("worker"),
-                at: try row.get("at", as: PostgresTimestamp.self).iso8601, payload: try row.get("payload"))
+                attempt: try row.get("attempt"), worker: try row.get("worker"),
+                at: try row.time("at"), payload: try row.get("payload"))
         }
     }
 
@@ -165,8 +163,7 @@ extension FleetStore {
     ///
     /// - Returns: how many.
     package func dropDiscarded(_ jobs: [JobIdentity]) async throws -> Int {
-        try await pool.execute(SQL.dropDiscarded, [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))])
-            .count
+        try await pool.execute(SQL.dropDiscarded, jobs.values).count
     }
 
     /// The fingerprints of causes, by the same rule as for discarded jobs. The texts come from messages and can contain U+0000,
@@ -186,12 +183,8 @@ extension FleetStore {
     package func states(of identities: [JobIdentity]) async throws -> [JobIdentity: JobState] {
         if identities.isEmpty { return [:] }
         var states: [JobIdentity: JobState] = [:]
-        for row in try await pool.execute(
-            SQL.jobStates, [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))])
-        {
-            let name: String = try row.get(2)
-            guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
-            states[JobIdentity(subsystem: try row.get(0), key: try row.get(1))] = state
+        for row in try await pool.execute(SQL.jobStates, identities.values) {
+            states[try row.identity()] = try JobState(stored: row.get(2))
         }
         return states
     }

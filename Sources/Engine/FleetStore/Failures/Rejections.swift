@@ -11,18 +11,12 @@ extension FleetStore {
         let job: [PostgresValue] = [.text(message.identity.subsystem), .text(message.identity.key)]
         let values: [PostgresValue] = [
             .text(message.type), message.payloads.map { .textArray($0) } ?? .null,
-            .int64(Int64(clamping: message.bytes)),
-            message.replyTo.map { .text($0) } ?? .null, message.correlationID.map { .text($0) } ?? .null,
+            .int64(Int64(clamping: message.bytes)), .optional(message.replyTo), .optional(message.correlationID),
             .text(message.failure.document(attempt: 0, worker: worker)),
         ]
         let rows = try await pool.pipeline([(SQL.lockJob, job), (SQL.refuse, job + values)])[1]
         guard let row = rows.first else { return nil }
-        let state = try JobState(final: row.get(0))
-        let result = JobResult(
-            identity: message.identity, type: message.type, state: state, attempt: Int(try row.get(1, as: Int32.self)),
-            finishedAt: try row.get(2, as: PostgresTimestamp.self).iso8601, output: try row.get(3),
-            error: state == .succeeded ? nil : try row.get(4))
-        return (result, try row.get(5))
+        return (try row.result(of: message.identity), try row.get("is_new"))
     }
 
     /// What happens to a message in `gaia.dead`.
@@ -35,14 +29,13 @@ extension FleetStore {
     /// Tells the jobs that wait for these jobs what happens to their messages. Call it before you acknowledge the messages.
     package func noteDeadLetters(_ change: DeadLetterChange, of jobs: [JobIdentity]) async throws {
         if jobs.isEmpty { return }
-        let names: [PostgresValue] = [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))]
         switch change {
         case .added:
-            try await pool.execute(SQL.deadLetterNote, names)
+            try await pool.execute(SQL.deadLetterNote, jobs.values)
             // A job that the ledger has is published again, but not at once: its next message may fail in the same way.
             try await noteMessages(of: jobs, for: .seconds(600))
-        case .dropped: try await pool.execute(SQL.deadLetterDrop, names)
-        case .retried(let since): try await pool.execute(SQL.deadLetterForget, names + [.timestamp(since)])
+        case .dropped: try await pool.execute(SQL.deadLetterDrop, jobs.values)
+        case .retried(let since): try await pool.execute(SQL.deadLetterForget, jobs.values + [.timestamp(since)])
         }
     }
 }

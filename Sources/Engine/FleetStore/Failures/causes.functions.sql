@@ -8,17 +8,19 @@ declare
 begin
     if strpos(payload, '"url"') > 0 or strpos(payload, '"host"') > 0 then
         begin
-            select coalesce(p ->> 'url', 'any://' || (p ->> 'host')) into target from cast(replace(payload, '\u0000', '?') as json) p;
+            select coalesce(parsed ->> 'url', 'any://' || (parsed ->> 'host')) into target
+            from cast(replace(payload, '\u0000', '?') as json) parsed;
         exception when data_exception or program_limit_exceeded or statement_too_complex then
             -- A job can be discarded because its payload is invalid.
             target := null;
         end;
     end if;
     return coalesce((
-        select regexp_replace(lower(m[1]), '\.*(:80|:443)?$', '')
-        from unnest(array[left(target, 2000), message]) with ordinality as t (text, position),
-            regexp_match(t.text, '://(?:[^/?#\s]*@)?(?![^/?#\s]*@)((?:[[:alnum:]_.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?)') m
-        where m is not null
+        select regexp_replace(lower(matched[1]), '\.*(:80|:443)?$', '')
+        from unnest(array[left(target, 2000), message]) with ordinality as source (text, position),
+            regexp_match(source.text,
+                '://(?:[^/?#\s]*@)?(?![^/?#\s]*@)((?:[[:alnum:]_.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?)') matched
+        where matched is not null
         order by position
         limit 1), '');
 end $$;
@@ -28,37 +30,37 @@ end $$;
 create or replace function gaia.message_pattern(message text) returns text
 language plpgsql immutable as $$
 declare
-    -- After such a key or such words, quoted text is a reason and not a value.
+    -- Quoted text is usually a value. After one of these labels, such as `error:`, it is a reason.
     label constant text := '(?:[{,(]\s*\w*(?:errors?|err|messages?|msg|reason|details?|title|description|code|type|status|cause)\s*[:=]'
         '|(?:error|exception|failure|\mmessage|\mreason)[:=(]|\mfailed\(|\m(?:said|says|answered|replied|responded with):?|^'
         '|\m[1-5][0-9][0-9]:)\s*\[?\s*$';
     complaint constant text := '(?:invalid|expired|blocked|denied|missing|exceeded|unknown|forbidden|declined|required|insufficient)';
-    -- A sentence has one of these words, and a value rarely has.
+    -- These words tell a sentence from a value, which rarely contains one.
     grammar constant text := '(?:is|are|was|were|has|have|had|does|did|not|no|cannot|can|could|must|too|already|failed)';
     person constant text := '(?:user|username|customer|account|tenant|member|employee|recipient|owner|student|mailbox|named)';
-    -- Words that stand where a name could, but are none.
+    -- These words can stand in the place of a name, but are not names.
     common constant text := '(?:' || grammar || '|access|account|address|agent|api|auth[a-z]*|bad|balance|card|credentials?|credit|data|'
         'e?mail|error|forbidden|gateway|id|input|internal|invalid|key|licen[cs]e|limit|login|name|number|password|payment|permissions?|'
         'plan|profile|quota|rate|record|request|role|server|service|session|status|subscription|the|this|timeout|token|unknown|your|'
         'un[a-z]+(?:ed|able))';
     capitalised constant text := '[A-ZÀ-Þ][A-Z]?[a-zß-ɏ]+(?:-?[A-ZÀ-Þ][a-zß-ɏ]+)?';
-    -- Without colours, and without the frames of a stack trace: Python's reason comes after them.
+    -- Remove colours, and the frames of a stack trace. Python puts the reason after the frames.
     rest text := left(regexp_replace(
         left(message, 2000), '\x1b\[[0-9;]*m|\n[ \t]+(?:at |File ")[^\n]*(?:\n    [^\n]*)*', ' ', 'g'), 1000);
-    -- Codes that look like values.
+    -- Error codes look like values, and would be removed below. So collect them first.
     codes constant text := array_to_string(array(
-        select array_to_string(m, '') from regexp_matches(rest,
+        select array_to_string(matched, '') from regexp_matches(rest,
             '(?:(?:"|err[a-z]*[_ ]?|exit |exited with |domain )code|errno|sqlstate|exit status|signal)"?[:= ]+"?(-?[0-9A-Z]*[0-9]+)\M'
             '|\m(?:status(?: code)?|http(?:/[0-9.]+)?|answered|returned)"?[:= ]+([1-5][0-9][0-9])\M'
             '|\m(?:error |ora-|curl: \()([a-z]{0,2}[0-9]{1,5})\M(?![.:/-][0-9])|occurred \((\w+)\)'
-            '|\.(\w+(?:error|exception))\M', 'gi') m), ' ');
+            '|\.(\w+(?:error|exception))\M', 'gi') matched), ' ');
     kept text := '';
     part text[];
     names text;
 begin
     rest := regexp_replace(rest, '<(?:style|script)[^<]*|</?[A-Za-z!?][^<>]*>', ' ', 'g');
     if rest ~ '["''`“‘]' then
-        -- The parts are quoted texts, with what comes before them. The last quote can be cut off.
+        -- In each part, [2] is a quoted text and [1] is the text before it. The last closing quote can be cut off.
         rest := translate(regexp_replace(rest, '(?<=\w)[''’](?=\w)', '', 'g'), '`“”‘’', '''""''''');
         for part in
             select regexp_matches(rest, '((?:[^"'']|(?<=\w)'')*)("(?:[^"\\]|\\.)*(?:"|\\?$)|(?<!\w)''[^'']*(?:''|$)|$)', 'g')
@@ -66,7 +68,7 @@ begin
             kept := kept || part[1];
             rest := substr(rest, length(part[1] || part[2]) + 1);
             continue when part[2] = '';
-            -- A key stays, for the value that follows.
+            -- Keep quoted text that is a reason. Also keep a JSON key, because it can be the label of the next quoted text.
             if rest ~ '^\s*:' and kept ~ '[{,]\s*$' or rest ~ '^\s*(?:[],;.()}]|$)' and (kept ~* label
                 or kept ~ '[:([,]\s*$' and (part[2] ~* complaint or part[2] ~* ('\m' || grammar || '\M') and part[2] ~ ' '))
             then
@@ -80,7 +82,7 @@ begin
     rest := regexp_replace(rest, '((?:\m|_)(?:id|name|key|user|customer|account|tenant)|\))=(?:[\w.@+-]+|\([^()]*\))', '\1 # ', 'g');
     -- Chinese and Japanese have no spaces around their values.
     rest := regexp_replace(rest, '[\u3000-\u9fff\uff00-\uffef]+', ' \& ', 'g');
-    -- Addresses and paths; words with digits; names of files and hosts; ids of letters; months and days.
+    -- Remove addresses and paths, words with digits, names of files and hosts, ids made of letters, and days and months.
     rest := regexp_replace(rest,
         '[^\s,;(){}]*[@/\\][^\s,;(){}]*|[\w.:+-]*[0-9][\w.:+-]*|[\w.-]+\.(?:[a-z]{2,4}|local|internal|example)\M'
         '|\m[a-z]+_[A-Za-z]*[a-z][A-Z][A-Za-z]*|\m[a-fA-F]{6,}\M|\m[a-f:]*::[a-f:]*\M'
@@ -89,42 +91,78 @@ begin
         '|\m(?:Jan(?:uary)?|Feb(?:ruary)?|Mar(?:ch)?|Apr(?:il)?|May|June?|July?|Aug(?:ust)?|(?:Sep|Oct|Nov|Dec)(?:[a-z]*ber)?)\M',
         ' # ', 'g');
     rest := regexp_replace(rest, '#\s+(?:[ap]m|ms|s|h|(?:milli)?sec(?:ond)?s?|min(?:ute)?s?|hours?|days?|[kmg]i?b|bytes?)\M', '#', 'gi');
-    -- Names: capitalised words within a sentence or as its subject, and the word after "user" and its like.
+    -- Remove names: capitalised words within a sentence or as its subject, and the word after "user", "customer" and so on.
     for names in
-        select coalesce(m[1], m[2]) from regexp_matches(rest,
+        select coalesce(matched[1], matched[2]) from regexp_matches(rest,
             '(?<=[a-z] |[a-z] \()(' || capitalised || '(?: (?:van |von |der? )?' || capitalised || ')*)(?!\w)'
-            '|\m(' || capitalised || '(?: ' || capitalised || ')+)(?= ' || grammar || '\M)', 'g') m
+            '|\m(' || capitalised || '(?: ' || capitalised || ')+)(?= ' || grammar || '\M)', 'g') matched
         union all
-        select coalesce(m[1], m[2]) from regexp_matches(rest,
+        select coalesce(matched[1], matched[2]) from regexp_matches(rest,
             '\m' || person || '[:=]? ?\m([\w.-]+)(?= ' || grammar || '\M)'
-            '|\m(?:such|unknown|for|no|of|find|invalid) ' || person || '[:=]? ?\m([\w.-]+)', 'gi') m
+            '|\m(?:such|unknown|for|no|of|find|invalid) ' || person || '[:=]? ?\m([\w.-]+)', 'gi') matched
     loop
-        -- In a title, all words are capitalised.
+        -- A title such as "Access Denied" is capitalised too, and must stay.
         if names !~* ('\m' || common || '\M|(?:error|exception)$') and names !~ '^[a-z]{4,}ed$|^[A-Z][a-z]{4,}ed$| [A-Z][a-z]{4,}ed$' then
             rest := regexp_replace(rest, '\m' || replace(regexp_replace(names, '^' || person || ' ', '', 'i'), '.', '\.') || '\M', '#');
         end if;
     end loop;
-    -- Without the plural's s, and without the end, where a long message was cut.
+    -- Remove the s of plurals. Keep only the first 60 words, because long messages are cut off at different words.
     rest := regexp_replace(lower(rest), 's\M', '', 'g');
     return codes || ' ' || array_to_string((array_remove(regexp_split_to_array(rest, '[\s!-@[-`{-~…]+'), ''))[:60], ' ');
 end $$;
 
--- The name of a subgroup. Its first 12 characters are the name of its cause.
-create or replace function gaia.fingerprint(type text, code text, host text, message text) returns text
-language sql immutable as $$
-    select left(encode(sha256(convert_to(type || chr(10) || code || chr(10) || host, 'UTF8')), 'hex'), 12)
-        || '-' || left(encode(sha256(convert_to(gaia.message_pattern(message), 'UTF8')), 'hex'), 8)
-$$;
+-- The name of a cause.
+create or replace function gaia.cause_name(type text, code text, host text) returns text
+language sql immutable as $$ select left(encode(gaia.text_hash(type || chr(10) || code || chr(10) || host), 'hex'), 12) $$;
+
+-- What the name of a subgroup adds to that of its cause.
+create or replace function gaia.subgroup_suffix(message text) returns text
+language sql immutable as $$ select '-' || left(encode(gaia.text_hash(gaia.message_pattern(message)), 'hex'), 8) $$;
+
+-- Gives newly discarded jobs their subgroups, for about 100 ms. Returns whether more may be left. The pattern of a message takes
+-- milliseconds, so the leader computes it, and not the transaction that discards the job.
+create or replace function gaia.assign_subgroups() returns boolean
+language plpgsql as $$
+declare
+    stop_at constant timestamptz := clock_timestamp() + interval '100 milliseconds';
+    jobs_max constant integer := 1000;
+    alike record;
+    assigned integer := 0;
+begin
+    for alike in
+        -- The job has the whole message. In a stack trace, the reason can come after the part that gaia.discarded_job has.
+        select coalesce(job.errors -> -1 ->> 'message', unassigned.message) as message, array_agg(unassigned.place) as places
+        from (
+            select ctid as place, * from gaia.discarded_job failure
+            -- If an erasure has changed the row since this statement began, we would still read the old message of its job.
+            where fingerprint = cause and xmin = (select xmin from gaia.discarded_job where subsystem = failure.subsystem and key = failure.key)
+            order by at limit jobs_max for update skip locked
+        ) unassigned
+        left join gaia.job_by_key(unassigned.subsystem, unassigned.key) job on true
+        group by 1
+    loop
+        update gaia.discarded_job set fingerprint = cause || (select gaia.subgroup_suffix(alike.message)) where ctid = any (alike.places);
+        assigned := assigned + cardinality(alike.places);
+        if clock_timestamp() > stop_at then
+            return true;
+        end if;
+    end loop;
+    return assigned = jobs_max;
+end $$;
 
 -- The jobs of a cause or a subgroup. The planner inlines it, so `order by at` uses the indexes.
 create or replace function gaia.discarded_with(group_name text) returns setof gaia.discarded_job
 language sql stable as $$
     select subsystem, key, type, fingerprint, cause, kind, code, host, message, attempt, worker, at, created_at
-    from (select *, cause as name from gaia.discarded_job union all select *, fingerprint from gaia.discarded_job) d
-    where name = group_name
+    from (
+        select *, cause as name, true as has_name from gaia.discarded_job
+        union all
+        select *, fingerprint, fingerprint <> cause from gaia.discarded_job
+    ) named
+    where name = group_name and has_name
 $$;
 
--- Lists a job whose state has changed, if an operator must look at it now.
+-- Call this when the state of a job has changed. If it is now discarded or indeterminate, this lists it for operators.
 create or replace function gaia.note_failure(job gaia.job, old_state text) returns void
 language plpgsql as $$
 declare
@@ -140,13 +178,13 @@ begin
     end if;
     if job.state = 'indeterminate' then
         insert into gaia.indeterminate_job (subsystem, key) values (job.subsystem, job.key) on conflict do nothing;
-    -- If an operator has decided this, no operator has to look at it.
+    -- A job that an operator has resolved as discarded needs no more attention.
     elsif job.state = 'discarded' and error ->> 'kind' is distinct from 'resolved' then
         -- A job that has never run has called no host.
         the_host := case error ->> 'attempt' when '0' then '' else gaia.failure_host(job.payload, the_message) end;
         insert into gaia.discarded_job (subsystem, key, type, fingerprint, kind, code, host, message, attempt, worker, created_at)
         values (
-            job.subsystem, job.key, the_type, gaia.fingerprint(the_type, the_code, the_host, coalesce(error ->> 'message', '')),
+            job.subsystem, job.key, the_type, gaia.cause_name(the_type, the_code, the_host),
             coalesce(error ->> 'kind', ''), the_code, the_host, the_message,
             coalesce((error ->> 'attempt')::integer, job.attempt), coalesce(error ->> 'worker', ''), job.created_at)
         on conflict (subsystem, key) do update
@@ -155,11 +193,12 @@ begin
     end if;
 end $$;
 
+-- Records each change of gaia.discarded_job in gaia.cause_change: -1 for the old row, and 1 for the new one.
 create or replace function gaia.note_cause_change() returns trigger language plpgsql as $$
 begin
     insert into gaia.cause_change (type, fingerprint, minute, jobs)
     select type, fingerprint, date_trunc('minute', at), jobs
-    from (values (old.type, old.fingerprint, old.at, -1), (new.type, new.fingerprint, new.at, 1)) as c (type, fingerprint, at, jobs)
+    from (values (old.type, old.fingerprint, old.at, -1), (new.type, new.fingerprint, new.at, 1)) as change (type, fingerprint, at, jobs)
     where type is not null;
     return null;
 end $$;
@@ -170,15 +209,16 @@ for each row execute function gaia.note_cause_change();
 create or replace function gaia.cause_rows(type text, fingerprint text, at timestamptz)
 returns table (parent text, name text, minute timestamptz)
 language sql immutable as $$
-    values ('', left(fingerprint, 12), 'infinity'), (type, left(fingerprint, 12), 'infinity'), (type, left(fingerprint, 12), at),
-        (left(fingerprint, 12), fingerprint, 'infinity'), (left(fingerprint, 12), fingerprint, at)
+    values ('', left(fingerprint, 12), 'infinity'), (type, left(fingerprint, 12), 'infinity'), (type, left(fingerprint, 12), at)
+    union all
+    select left(fingerprint, 12), fingerprint, unnest(array['infinity', at]) where length(fingerprint) > 12
 $$;
 
 -- What is still to be added to gaia.cause_count. Readers add it themselves, so counts are exact also without a leader.
 create or replace view gaia.cause_pending as
-select r.parent, r.name, r.minute, c.jobs
-from (select type, fingerprint, minute, sum(jobs)::int8 as jobs from gaia.cause_change group by 1, 2, 3) c,
-    gaia.cause_rows(c.type, c.fingerprint, c.minute) r;
+select target.parent, target.name, target.minute, change.jobs
+from (select type, fingerprint, minute, sum(jobs)::int8 as jobs from gaia.cause_change group by 1, 2, 3) change,
+    gaia.cause_rows(change.type, change.fingerprint, change.minute) target;
 
 -- Moves changes to gaia.cause_count, and returns how many.
 create or replace function gaia.fold_causes(changes_max integer) returns integer
@@ -188,18 +228,18 @@ declare
     emptied tid[];
 begin
     with taken as (
-        delete from gaia.cause_change where ctid = any (array(select ctid from gaia.cause_change limit changes_max)) returning *
+        delete from gaia.cause_change where id = any (array(select id from gaia.cause_change limit changes_max)) returning *
     ), counted as (
-        insert into gaia.cause_count as c (parent, name, minute, jobs)
-        select r.parent, r.name, r.minute, sum(t.jobs)
-        from (select type, fingerprint, minute, sum(jobs) as jobs from taken group by 1, 2, 3) t,
-            gaia.cause_rows(t.type, t.fingerprint, t.minute) r
+        insert into gaia.cause_count (parent, name, minute, jobs)
+        select target.parent, target.name, target.minute, sum(change.jobs)
+        from (select type, fingerprint, minute, sum(jobs) as jobs from taken group by 1, 2, 3) change,
+            gaia.cause_rows(change.type, change.fingerprint, change.minute) target
         group by 1, 2, 3
         order by 1, 2, 3
-        on conflict (parent, name, minute) do update set jobs = c.jobs + excluded.jobs
-        returning ctid, jobs
+        on conflict (parent, name, minute) do update set jobs = cause_count.jobs + excluded.jobs
+        returning ctid as place, jobs
     )
-    select (select count(*) from taken), array(select ctid from counted where jobs = 0) into folded, emptied;
+    select (select count(*) from taken), array(select place from counted where jobs = 0) into folded, emptied;
     delete from gaia.cause_count where ctid = any (emptied);
     return folded;
 end $$;

@@ -13,27 +13,26 @@ select from gaia.job where subsystem = $1 and key = $2 for no key update;
 -- $1 subsystem, $2 key, $3 type, $4 the payload as received and as it would be stored (null if it was too large to be read),
 -- $5 its bytes, $6 reply-to, $7 correlation id, $8 the error as JSON
 with seen as materialized (
-    select j.*, case
-            when j.state in ('scheduled', 'retrying') and j.not_before > now() then 'waiting'
-            when j.state = 'running' and not gaia.is_takeable(j) then 'running'
+    select job.*, case
+            when job.state in ('scheduled', 'retrying') and job.not_before > now() then 'waiting'
+            when job.state = 'running' and not gaia.is_takeable(job) then 'running'
             else 'ours'
         end as verdict
-    from gaia.job j
-    where j.subsystem = $1 and j.key = $2 and j.type = $3
-      and case when j.details_removed
-        then exists (select from unnest($4::text[]) given where gaia.repeats_removed(j.type, j.erased, j.payload_hash, given))
-        else j.payload = any ($4::text[]) or $4::text[] is null and octet_length(j.payload) = $5::int8
-        or case when j.erased and j.state in ('succeeded', 'cancelled') then gaia.repeats_erased(j.type, j.payload, $4[1]) end end
+    from gaia.job
+    where job.subsystem = $1 and job.key = $2 and job.type = $3
+      and case when job.details_removed
+        then exists (select from unnest($4::text[]) given where gaia.repeats_removed(job.type, job.erased, job.payload_hash, given))
+        else job.payload = any ($4::text[]) or $4::text[] is null and octet_length(job.payload) = $5::int8
+        or case when job.erased and job.state in ('succeeded', 'cancelled') then gaia.repeats_erased(job.type, job.payload, $4[1]) end end
     for no key update
 ), scheduled as (
-    -- It may have been published just before the database's clock went back. With a new time the row is not deleted, and the job
-    -- is published again.
-    update gaia.scheduled_job a
-    set due_at = a.due_at + interval '1 microsecond'
-    from seen s
-    where s.verdict = 'waiting' and a.subsystem = s.subsystem and a.key = s.key
+    -- A message can come before its job is due, if the database's clock went back after the leader published it. The leader does not
+    -- delete a row whose time has changed, so the job is published again.
+    update gaia.scheduled_job set due_at = scheduled_job.due_at + interval '1 microsecond'
+    from seen
+    where seen.verdict = 'waiting' and scheduled_job.subsystem = seen.subsystem and scheduled_job.key = seen.key
 ), sealed as (
-    update gaia.job set payload_hash = sha256(convert_to(job.payload, 'UTF8'))
+    update gaia.job set payload_hash = gaia.text_hash(job.payload)
     from seen
     where job.subsystem = seen.subsystem and job.key = seen.key and seen.verdict = 'ours' and seen.finished_at is null
     returning job.attempt
@@ -42,13 +41,13 @@ with seen as materialized (
         gaia.end_job($1, $2, 'discarded', error, publishes => false)::text
     from sealed, lateral (select $8::jsonb || jsonb_build_object('attempt', attempt, 'at', gaia.time_text(now()))) refusal (error)
 ), settled as (
-    -- No worker will settle its row in the backlog, so the leader must.
+    -- If the job has a row in the backlog that no worker has taken, no worker will settle it. So the leader must.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
     select $1, $2, now(), 'answer' from ended
     where exists (select from gaia.backlog where key = $2 and subsystem = $1 and taken_at is null)
     on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null
 ), noted as (
-    -- The job's own reply queue, since the message may be a repeat with another one.
+    -- The message may be a repeat with another reply queue. The job's own reply queue then becomes a waiter, and gets the result too.
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
     select $1, $2, reply_to, coalesce(correlation_id, key)
     from seen
@@ -56,18 +55,17 @@ with seen as materialized (
       and (reply_to, coalesce(correlation_id, key)) is distinct from ($6::text, coalesce($7::text, $2::text))
     on conflict do nothing
 )
-select coalesce(e.state, s.state) as state, s.attempt, coalesce(e.finished_at, s.finished_at) as finished_at, s.output,
-    ((coalesce(e.errors, s.errors) -> -1) - array['at', 'lost'])::text as error, e.state is not null as is_new
-from seen s
-left join ended e on true
-where s.verdict = 'ours';
+select coalesce(ended.state, seen.state) as state, seen.attempt, coalesce(ended.finished_at, seen.finished_at) as finished_at, seen.output,
+    gaia.result_error(coalesce(ended.errors, seen.errors))::text as error, $3::text as type, ended.state is not null as is_new
+from seen left join ended on true
+where seen.verdict = 'ours';
 
 -- name: deadLetterNote
 -- Notes that the messages of these jobs are dead-lettered, unless the ledger has the jobs.
 -- $1 subsystems, $2 keys
 insert into gaia.dead_letter (subsystem, key)
-select distinct subsystem, key from unnest($1::text[], $2::text[]) as m (subsystem, key)
-where not exists (select from gaia.job j where j.subsystem = m.subsystem and j.key = m.key offset 0)
+select distinct subsystem, key from unnest($1::text[], $2::text[]) as given (subsystem, key)
+where not exists (select from gaia.job_by_key(given.subsystem, given.key))
 order by subsystem, key
 on conflict (subsystem, key) do update set at = now(), dropped_at = null;
 
@@ -75,8 +73,8 @@ on conflict (subsystem, key) do update set at = now(), dropped_at = null;
 -- An operator deletes the dead-lettered messages of these jobs. Those that the broker has dead-lettered have no row yet.
 -- $1 subsystems, $2 keys
 insert into gaia.dead_letter (subsystem, key, dropped_at)
-select distinct subsystem, key, now() from unnest($1::text[], $2::text[]) as m (subsystem, key)
-where not exists (select from gaia.job j where j.subsystem = m.subsystem and j.key = m.key offset 0)
+select distinct subsystem, key, now() from unnest($1::text[], $2::text[]) as given (subsystem, key)
+where not exists (select from gaia.job_by_key(given.subsystem, given.key))
 order by subsystem, key
 on conflict (subsystem, key) do update set dropped_at = now();
 
@@ -91,21 +89,21 @@ delete from gaia.dead_letter where (subsystem, key) in (select * from unnest($1:
 with pending as materialized (
     select parent, name, sum(jobs) as jobs from gaia.cause_pending where minute = 'infinity' and parent = any ($1::text[]) group by 1, 2
 )
-select g.name
-from unnest($1::text[]) p (parent), lateral (
+select largest.name
+from unnest($1::text[]) given (parent), lateral (
     select name from (
-        -- Each name with pending changes can lose its rank to one without.
-        (select name, jobs from gaia.cause_count where parent = p.parent and minute = 'infinity' order by jobs desc, name
-            limit $2::int8 + $3::int8 + (select count(*) from pending where parent = p.parent))
+        -- Pending changes can move a name down the list. So read one more stored count for each name that has such changes.
+        (select name, jobs from gaia.cause_count where parent = given.parent and minute = 'infinity' order by jobs desc, name
+            limit $2::int8 + $3::int8 + (select count(*) from pending where parent = given.parent))
         union
-        select n.name, (select jobs from gaia.cause_count where parent = p.parent and name = n.name and minute = 'infinity')
-        from pending n where n.parent = p.parent
+        select name, (select jobs from gaia.cause_count where parent = given.parent and name = pending.name and minute = 'infinity')
+        from pending where parent = given.parent
         union all
-        select name, jobs from pending where parent = p.parent
-    ) c
+        select name, jobs from pending where parent = given.parent
+    ) counts
     group by name having sum(jobs) > 0
     order by sum(jobs) desc, name offset $2 limit $3
-) g;
+) largest;
 
 -- name: recentCauses
 -- The largest cause of each type in the last hour, then the largest others, each with the jobs of its type in that hour. It reads the
@@ -117,7 +115,7 @@ with counted as materialized (
 ), pending as materialized (select * from gaia.cause_change limit $2)
 select name, (sum(sum(jobs)) over (partition by parent))::int8 as type_jobs,
     greatest((select count(*) from counted), (select count(*) from pending)) < $2 as is_all
-from (table counted union all select type, left(fingerprint, 12), jobs from pending where minute > now() - interval '1 hour') c
+from (table counted union all select type, left(fingerprint, 12), jobs from pending where minute > now() - interval '1 hour') counts
 group by parent, name having sum(jobs) > 0
 order by row_number() over (partition by parent order by sum(jobs) desc, name) > 1, sum(jobs) desc, name
 limit $1;
@@ -130,12 +128,13 @@ select subsystem, key from gaia.indeterminate_job order by 1, 2 limit $1;
 -- Causes or subgroups that have jobs, the largest first. `ages` are hours before now, and `counts` the jobs of each.
 -- $1 names
 with pending as materialized (select * from gaia.cause_pending where name = any ($1::text[]))
-select n.name, l.type, l.kind, l.code, l.host, l.message, l.at as last_at, c.*,
-    (select at from gaia.discarded_with(n.name) order by at limit 1) as first_at
-from unnest($1::text[]) n (name),
+select given.name, latest.type, latest.kind, latest.code, latest.host, latest.message, latest.at as last_at, totals.*,
+    (select at from gaia.discarded_with(given.name) order by at limit 1) as first_at
+from unnest($1::text[]) given (name),
     lateral (
-        select *, case when n.name = cause then type else cause end as parent from gaia.discarded_with(n.name) order by at desc limit 1
-    ) l,
+        select *, case when given.name = cause then type else cause end as parent
+        from gaia.discarded_with(given.name) order by at desc limit 1
+    ) latest,
     lateral (
         select coalesce(sum(jobs) filter (where age is null), 0)::int8 as jobs,
             coalesce(array_agg(age) filter (where age is not null), '{}') as ages,
@@ -144,15 +143,18 @@ from unnest($1::text[]) n (name),
             select case when isfinite(minute) then greatest(0, floor(date_part('epoch', now() - minute) / 3600))::int8 end as age,
                 sum(jobs)::int8 as jobs
             from (
-                select minute, jobs from gaia.cause_count where parent = l.parent and name = n.name
+                select minute, jobs from gaia.cause_count where parent = latest.parent and name = given.name
                 union all
-                select minute, jobs from pending where parent = l.parent and name = n.name
-            ) m
+                select minute, jobs from pending where parent = latest.parent and name = given.name
+            ) by_minute
             where minute > now() - interval '24 hours'
             group by 1
-        ) h
-    ) c
-order by c.jobs desc, n.name;
+        ) by_hour
+    ) totals
+order by totals.jobs desc, given.name;
+
+-- name: assignSubgroups
+select gaia.assign_subgroups();
 
 -- name: foldCauses
 -- $1 the most changes
@@ -161,42 +163,37 @@ select gaia.fold_causes($1);
 -- name: discardedJobs
 -- Discarded jobs with the same cause, or one discarded job. Oldest first.
 -- $1 group or null, $2 subsystem or null, $3 key or null, $4 at most, $5 with payloads
-select d.subsystem, d.key, d.type, d.fingerprint, d.kind, d.code, d.message, d.attempt, d.worker, d.at,
-    case when $5 then (select payload from gaia.job j where j.subsystem = d.subsystem and j.key = d.key) else '' end as payload
+select subsystem, key, type, fingerprint, kind, code, message, attempt, worker, at,
+    case when $5 then (select payload from gaia.job where subsystem = discarded.subsystem and key = discarded.key) else '' end as payload
 from (
     (select * from gaia.discarded_with($1) order by at limit $4)
     union all
-    select * from gaia.discarded_job
-    where $3::text is not null and subsystem = coalesce($2::text, subsystem) and key = $3
-) d
-where exists (select from gaia.job j where j.subsystem = d.subsystem and j.key = d.key offset 0)
-order by d.at, d.subsystem, d.key
+    select * from gaia.discarded_job where $3::text is not null and subsystem = coalesce($2::text, subsystem) and key = $3
+) discarded
+where exists (select from gaia.job_by_key(discarded.subsystem, discarded.key))
+order by at, subsystem, key
 limit $4;
 
 -- name: dropDiscarded
 -- Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.
 -- $1 subsystems, $2 keys
 with named as materialized (
-    select * from unnest($1::text[], $2::text[]) as u (subsystem, key)
+    select * from unnest($1::text[], $2::text[]) as given (subsystem, key)
 ), locked as materialized (
-    select from named n
-    join gaia.job j on j.subsystem = n.subsystem and j.key = n.key
-    order by n.subsystem, n.key
-    for no key update of j
+    select from named join gaia.job using (subsystem, key) order by named.subsystem, named.key for no key update of job
 )
-delete from gaia.discarded_job d using named n
--- gaia.job is locked first.
-where d.subsystem = n.subsystem and d.key = n.key and (select count(*) from locked) >= 0
+delete from gaia.discarded_job using named
+-- The count always passes. It makes PostgreSQL lock the jobs before it deletes a row.
+where discarded_job.subsystem = named.subsystem and discarded_job.key = named.key and (select count(*) from locked) >= 0
 returning 1;
 
 -- name: fingerprints
 -- $1 types, $2 codes, $3 messages
-select gaia.fingerprint(type, code, '', message)
-from unnest($1::text[], $2::text[], $3::text[]) with ordinality as u (type, code, message, position)
+select gaia.cause_name(type, code, '') || gaia.subgroup_suffix(message)
+from unnest($1::text[], $2::text[], $3::text[]) with ordinality as given (type, code, message, position)
 order by position;
 
 -- name: jobStates
 -- The states of jobs. $1 subsystems, $2 keys
-select j.subsystem, j.key, j.state
-from unnest($1::text[], $2::text[]) as u (subsystem, key)
-join gaia.job j on j.subsystem = u.subsystem and j.key = u.key;
+select job.subsystem, job.key, job.state
+from unnest($1::text[], $2::text[]) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job;

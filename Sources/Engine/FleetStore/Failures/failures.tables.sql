@@ -8,24 +8,25 @@ create table gaia.discarded_job (
     subsystem text not null,
     key text not null,
     type text not null,
-    -- The names of its subgroup and its cause: see gaia.fingerprint.
+    -- The names of its subgroup and its cause. Until the leader has run gaia.assign_subgroups, both are the name of the cause.
     fingerprint text not null,
     cause text not null generated always as (left(fingerprint, 12)) stored,
     kind text not null,
     code text not null,
-    -- Empty if the job names none.
+    -- The host that the job has called, or empty.
     host text not null,
     message text not null,
     attempt integer not null,
     worker text not null,
     at timestamptz not null default now(),
-    -- The job's, for searches.
+    -- When the job was created. Searches sort by it.
     created_at timestamptz not null default now(),
     primary key (subsystem, key)
 );
 create index discarded_job_created on gaia.discarded_job (created_at, hashtextextended(key, hashtext(subsystem)));
 create index discarded_job_cause on gaia.discarded_job (cause, at);
 create index discarded_job_subgroup on gaia.discarded_job (fingerprint, at);
+create index discarded_job_unassigned on gaia.discarded_job (at) where fingerprint = cause;
 
 -- How many rows of gaia.discarded_job each cause and each subgroup has, in all and by minute. Only the leader writes it.
 create table gaia.cause_count (
@@ -40,7 +41,7 @@ create table gaia.cause_count (
 create index cause_count_largest on gaia.cause_count (parent, jobs desc, name) where minute = 'infinity';
 create index cause_count_recent on gaia.cause_count (minute) where length(name) = 12 and minute < 'infinity';
 
--- Changes of those counts that the leader has not folded yet. So no two jobs wait for the same row.
+-- Changes that the leader has not yet added to gaia.cause_count. If jobs updated the counts themselves, they would wait for each other.
 create table gaia.cause_change (
     id bigint generated always as identity primary key,
     type text not null,
@@ -49,7 +50,7 @@ create table gaia.cause_change (
     jobs integer not null
 ) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000);
 
--- Jobs in that state, so that alarms find them without a scan of all jobs.
+-- The indeterminate jobs, so that alarms find them without a scan of all jobs.
 create table gaia.indeterminate_job (subsystem text not null, key text not null, primary key (subsystem, key));
 
 -- Jobs whose message a worker or a dispatcher has moved to gaia.dead. They are not in gaia.job, so without this note the jobs that wait

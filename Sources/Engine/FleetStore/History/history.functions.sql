@@ -5,14 +5,16 @@
 --
 -- So a job that succeeds writes nothing for its history, and a process that is killed loses no failure.
 
+-- Adds two histograms. Each element is count * 256 + bucket.
 create or replace function gaia.add_buckets(these bigint[], those bigint[]) returns bigint[]
 language plpgsql immutable strict as $$
 begin
-    return array(select sum(b >> 8)::bigint << 8 | (b & 255) from unnest(these || those) b group by b & 255);
+    return array(select sum(packed >> 8)::bigint << 8 | (packed & 255) from unnest(these || those) packed group by packed & 255);
 end $$;
 create or replace aggregate gaia.sum_buckets(bigint[]) (sfunc = gaia.add_buckets, stype = bigint[]);
 
--- The entries that pages add to gaia.history, so that they need not wait for the leader. The limit is in `SQL.historyClock` too.
+-- The latest entries that the leader has not added to gaia.history yet. Readers add them, so that charts are up to date.
+-- `SQL.historyClock` has the same limit.
 create or replace view gaia.history_pending as select * from gaia.history_entry order by id desc limit 10000;
 
 -- Counts a job that has reached this state.
@@ -25,17 +27,17 @@ begin
         (state = 'cancelled')::integer, (state = 'indeterminate')::integer);
 end $$;
 
--- A subsystem keeps its latest 200 releases.
+-- Records the release of a worker for each of its subsystems. A subsystem keeps its latest 200 releases.
 create or replace function gaia.note_release() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    insert into gaia.release (subsystem, name) select distinct s, left(new.release, 200) from unnest(new.subsystems) s
-    order by s on conflict do nothing;
+    insert into gaia.release (subsystem, name) select distinct served, left(new.release, 200) from unnest(new.subsystems) served
+    order by served on conflict do nothing;
     if found then
         delete from gaia.release
-        where ctid = any (array(
-            select r.ctid from unnest(new.subsystems) s, lateral (
-                select ctid from gaia.release where subsystem = s order by at desc offset 200) r));
+        where (subsystem, name) in (
+            select surplus.* from unnest(new.subsystems) served, lateral (
+                select subsystem, name from gaia.release where subsystem = served order by at desc offset 200) surplus);
     end if;
     return null;
 end $$;

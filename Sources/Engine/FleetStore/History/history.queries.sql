@@ -1,20 +1,21 @@
 -- Writes and reads the history: see history.functions.sql. Times are seconds since 1970.
 
 -- name: addHistory
+-- Adds a process's counts, unless this report of it was added before.
 -- $1 sender, $2 report; then one array per column
 with sender as (
-    insert into gaia.history_sender as s (id, report) values ($1, $2)
-    on conflict (id) do update set report = excluded.report, at = now() where s.report < excluded.report
+    insert into gaia.history_sender (id, report) values ($1, $2)
+    on conflict (id) do update set report = excluded.report, at = now() where history_sender.report < excluded.report
     returning 1
 )
 insert into gaia.history_entry (
     at, type, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, wait_buckets, runs, run_s, run_buckets)
-select now() - age_ms * interval '1 millisecond', type, succeeded, retried, discarded, cancelled, indeterminate,
+select now() - gaia.from_ms(age_ms), type, succeeded, retried, discarded, cancelled, indeterminate,
     waits, wait_s, wait_buckets::int8[], runs, run_s, run_buckets::int8[]
 from unnest(
     $3::text[], $4::int8[], $5::int8[], $6::int8[], $7::int8[], $8::int8[], $9::int8[], $10::int8[], $11::float8[], $12::text[],
     $13::int8[], $14::float8[], $15::text[]
-) as e (type, age_ms, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, wait_buckets, runs, run_s, run_buckets)
+) as entry (type, age_ms, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, wait_buckets, runs, run_s, run_buckets)
 where exists (select from sender);
 
 -- name: foldHistory
@@ -22,8 +23,8 @@ where exists (select from sender);
 -- $1 term, $2 at most
 with taken as (
     delete from gaia.history_entry
-    where ctid = any (array(
-        select ctid from gaia.history_entry where exists (select from gaia.leader where term = $1)
+    where id = any (array(
+        select id from gaia.history_entry where exists (select from gaia.leader where term = $1)
         order by id limit $2::int4 for update skip locked))
     returning *
 ), minutes as (
@@ -34,38 +35,38 @@ with taken as (
     from taken
     group by 1, 2
 ), added as (
-    insert into gaia.history as h (
-        step_s, at, scope, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, runs, run_s, wait_buckets,
-        run_buckets)
+    insert into gaia.history as stored (
+        step_s, at, scope, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, runs, run_s, wait_buckets, run_buckets)
     select step_s, date_bin(step_s * interval '1 second', at, 'epoch'), scope, sum(succeeded), sum(retried), sum(discarded),
         sum(cancelled), sum(indeterminate), sum(waits), sum(wait_s), sum(runs), sum(run_s), gaia.sum_buckets(wait_buckets),
         gaia.sum_buckets(run_buckets)
     from minutes, unnest(array[60, 3600, 86400]) step_s,
-        lateral (select type union select split_part(type, '.', 1) union select '*') s (scope)
+        lateral (select type union select split_part(type, '.', 1) union select '*') scopes (scope)
     group by 1, 2, 3
     order by 1, 2, 3
     on conflict (step_s, at, scope) do update
-    set succeeded = h.succeeded + excluded.succeeded, retried = h.retried + excluded.retried,
-        discarded = h.discarded + excluded.discarded, cancelled = h.cancelled + excluded.cancelled,
-        indeterminate = h.indeterminate + excluded.indeterminate, waits = h.waits + excluded.waits,
-        wait_s = h.wait_s + excluded.wait_s, runs = h.runs + excluded.runs, run_s = h.run_s + excluded.run_s,
-        wait_buckets = coalesce(gaia.add_buckets(h.wait_buckets, excluded.wait_buckets), h.wait_buckets, excluded.wait_buckets),
-        run_buckets = coalesce(gaia.add_buckets(h.run_buckets, excluded.run_buckets), h.run_buckets, excluded.run_buckets)
+    set succeeded = stored.succeeded + excluded.succeeded, retried = stored.retried + excluded.retried,
+        discarded = stored.discarded + excluded.discarded, cancelled = stored.cancelled + excluded.cancelled,
+        indeterminate = stored.indeterminate + excluded.indeterminate, waits = stored.waits + excluded.waits,
+        wait_s = stored.wait_s + excluded.wait_s, runs = stored.runs + excluded.runs, run_s = stored.run_s + excluded.run_s,
+        wait_buckets = coalesce(gaia.add_buckets(stored.wait_buckets, excluded.wait_buckets), stored.wait_buckets, excluded.wait_buckets),
+        run_buckets = coalesce(gaia.add_buckets(stored.run_buckets, excluded.run_buckets), stored.run_buckets, excluded.run_buckets)
 )
 select count(*) from taken;
 
 -- name: retainHistory
--- Rows stay for twice the longest period that reads them.
--- $1 term, $2 at most, of each length
+-- Deletes old rows of minutes, hours and days. Each kind stays twice as long as the longest chart that shows it.
+-- $1 term, $2 rows of each kind at most
 with now_leading as (
     select from gaia.leader where term = $1
 ), gone as (
     delete from gaia.history
     where ctid = any (array(
-        select h.ctid
+        select row_id
         from (values (60, 49), (3600, 15 * 24), (86400, 181 * 24)) kept (step_s, hours)
         cross join lateral (
-            select ctid from gaia.history where step_s = kept.step_s and at < now() - kept.hours * interval '1 hour' limit $2::int4) h
+            select ctid as row_id from gaia.history where step_s = kept.step_s and at < now() - kept.hours * interval '1 hour'
+            limit $2::int4) expired
         where exists (select from now_leading)))
     returning 1
 ), senders as (
@@ -80,9 +81,9 @@ select now(), not exists (select from gaia.history_entry order by id desc offset
 -- name: historySeries
 -- Each row is found by its key, so the number of types does not matter.
 -- $1 scope, $2 length of the rows, $3 from, $4 until
-select h.at, succeeded, retried, discarded, cancelled, indeterminate, wait_buckets, wait_s, run_buckets, run_s
-from generate_series($3::int8, $4::int8 - 1, $2::int4) t
-cross join lateral (select * from gaia.history where step_s = $2 and at = to_timestamp(t) and scope = $1::text offset 0) h
+select at, succeeded, retried, discarded, cancelled, indeterminate, wait_buckets, wait_s, run_buckets, run_s
+from generate_series($3::int8, $4::int8 - 1, $2::int4) start
+cross join lateral (select * from gaia.history where step_s = $2 and at = to_timestamp(start) and scope = $1::text limit 1) stored
 union all
 select date_bin($2 * interval '1 second', at, 'epoch'), sum(succeeded)::int8, sum(retried)::int8, sum(discarded)::int8,
     sum(cancelled)::int8, sum(indeterminate)::int8, null, sum(wait_s), null, sum(run_s)
@@ -95,17 +96,18 @@ from gaia.history_pending
 where $1 in ('*', type, split_part(type, '.', 1)) and at >= to_timestamp($3) and at < to_timestamp($4) and waits + runs > 0;
 
 -- name: historyTotals
--- Ranges of rows that follow each other. $1 their lengths, $2 from, $3 until
+-- The sums of each type over a period. The period consists of consecutive ranges, and each is read from rows of one length.
+-- One element for each range: $1 the length of its rows, $2 from, $3 until
 select scope, sum(succeeded)::int8, sum(retried)::int8, sum(discarded)::int8, sum(cancelled)::int8, sum(indeterminate)::int8,
     sum(wait_s) / nullif(sum(waits), 0)::float8, sum(run_s) / nullif(sum(runs), 0)::float8
 from (
-    select h.*
-    from unnest($1::int4[], $2::int8[], $3::int8[]) r (step_s, since, until)
+    select stored.*
+    from unnest($1::int4[], $2::int8[], $3::int8[]) range (step_s, since, until)
     cross join lateral (
         select scope, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, runs, run_s
         from gaia.history
-        where step_s = r.step_s and at >= to_timestamp(r.since) and at < to_timestamp(r.until) and strpos(scope, '.') > 0
-        offset 0) h
+        where step_s = range.step_s and at >= to_timestamp(range.since) and at < to_timestamp(range.until) and strpos(scope, '.') > 0
+        offset 0) stored
     union all
     select type, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, runs, run_s
     from gaia.history_pending
@@ -115,7 +117,7 @@ group by scope
 order by scope collate "C";
 
 -- name: releases
--- A release that came to another subsystem earlier is not new to the fleet.
+-- The releases that have appeared in a scope since a time. For the whole fleet, a release appears with its first subsystem.
 -- $1 scope, $2 from
 select name, min(at)
 from gaia.release

@@ -42,7 +42,7 @@ create table gaia.history_entry (
     run_buckets bigint[]
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 
--- The last report of each process that counts jobs. So a report that is sent again is added once.
+-- The number of the last report of each process that counts jobs. With it, a report that is sent twice is added only once.
 create table gaia.history_sender (
     id bigint primary key,
     report bigint not null,

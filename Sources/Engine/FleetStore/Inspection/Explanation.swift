@@ -37,7 +37,7 @@ package struct JobDiagnostics: Sendable {
     package let messageSeenAt: String?
     package let isMessageLost: Bool
     package let owner: Owner?
-    /// Why the dispatcher will publish it: `scheduled`, `retry`, `recheck`, `answer` or `held`.
+    /// Why the dispatcher will publish it: `scheduled`, `retry`, `recheck` or `answer`.
     package let scheduledReason: String?
     package let isDue: Bool
     package let cancelRequest: (reason: String, at: String)?
@@ -64,12 +64,8 @@ extension FleetStore {
         let rows = try await pool.execute(
             SQL.explain, [.text(identity.subsystem), .text(identity.key), .int32(Self.livenessLockClass)])
         guard let row = rows.first else { return nil }
-        func time(_ column: String) throws -> String? {
-            try row.get(column, as: PostgresTimestamp?.self)?.iso8601
-        }
         func text(_ column: String) throws -> String? { try row.get(column) }
-        let name: String = try row.get("state")
-        guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
+        let state = try JobState(stored: row.get("state"))
         var owner: JobDiagnostics.Owner?
         if let name = try text("worker") {
             owner = JobDiagnostics.Owner(
@@ -77,7 +73,7 @@ extension FleetStore {
                 isNotStopping: try row.get("is_not_stopping"))
         }
         var pause: PauseRecord?
-        if let scope = try text("pause"), let since = try time("paused_at") {
+        if let scope = try text("pause"), let since = try row.optionalTime("paused_at") {
             pause = PauseRecord(scope: scope, reason: try text("pause_reason") ?? "", since: since)
         }
         var lock: JobDiagnostics.Lock?
@@ -85,24 +81,23 @@ extension FleetStore {
             lock = JobDiagnostics.Lock(name: name, holder: try text("lock_holder"), worker: try text("lock_worker"))
         }
         var cancelRequest: (reason: String, at: String)?
-        if let reason = try text("cancel_reason"), let at = try time("cancel_requested_at") {
+        if let reason = try text("cancel_reason"), let at = try row.optionalTime("cancel_requested_at") {
             cancelRequest = (reason, at)
         }
         return JobDiagnostics(
-            state: state, type: try row.get("type"), attempt: Int(try row.get("attempt", as: Int32.self)),
-            attemptsMax: Int(try row.get("attempts_max", as: Int32.self)), claimedAt: try time("claimed_at"),
-            finishedAt: try time("finished_at"), notBefore: try time("not_before"),
+            state: state, type: try row.get("type"), attempt: try row.get("attempt"),
+            attemptsMax: try row.get("attempts_max"), claimedAt: try row.optionalTime("claimed_at"),
+            finishedAt: try row.optionalTime("finished_at"), notBefore: try row.optionalTime("not_before"),
             wait: try row.get("wait_ms", as: Int64?.self).map { .milliseconds($0) },
             waitsForJobs: try row.get("waits_for_jobs", as: Bool?.self) ?? false,
-            stepWait: try text("step_wait"), deadlineAt: try time("deadline_at"),
-            isLate: try row.get("is_late", as: Bool?.self) ?? false,
-            crashes: Int(try row.get("crashes", as: Int16.self)),
-            isRepeatable: try row.get("repeatable"), messageSeenAt: try time("message_seen_at"),
+            stepWait: try text("step_wait"), deadlineAt: try row.optionalTime("deadline_at"),
+            isLate: try row.get("is_late", as: Bool?.self) ?? false, crashes: try row.get("crashes"),
+            isRepeatable: try row.get("repeatable"), messageSeenAt: try row.optionalTime("message_seen_at"),
             isMessageLost: try row.get("is_lost", as: Bool?.self) ?? false, owner: owner,
             scheduledReason: try text("scheduled_reason"), isDue: try row.get("is_due", as: Bool?.self) ?? false,
             cancelRequest: cancelRequest, pause: pause, awaitedLock: lock, heldLocks: try text("locks_held"),
             progress: try text("fraction").map { ($0, try text("note")) },
-            waiters: Int(try row.get("waiters", as: Int64.self)), replacedBy: try text("replaced_by"),
+            waiters: try row.get("waiters"), replacedBy: try text("replaced_by"),
             isUndoing: try row.get("is_undoing"), blocksGroup: try row.get("blocks_group"),
             place: try await place(of: identity))
     }

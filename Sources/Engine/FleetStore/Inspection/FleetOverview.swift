@@ -17,11 +17,11 @@ package struct FleetOverview: Sendable, Equatable {
 
     /// Nil if nobody holds the leader's lock.
     package var leader: Leader?
-    /// Rows of `gaia.scheduled_job`, how many of them are due, for how long the oldest has been due, and how many are held
-    /// because their type is paused.
+    /// Rows of `gaia.scheduled_job`, how many of them are due, and for how long the oldest has been due.
     package var scheduledJobs = 0
     package var overdue = 0
     package var overdueSeconds = 0.0
+    /// Paused jobs in the backlogs.
     package var held = 0
     /// Discarded jobs that are still listed.
     package var discardedJobs = 0
@@ -53,22 +53,18 @@ package struct FleetOverview: Sendable, Equatable {
 extension FleetStore {
     /// Takes the same time however many jobs there are.
     package func overview() async throws -> FleetOverview {
-        let row = try await pool.execute(
-            SQL.overview, [.int32(Self.leaderLockClass), .int64(Int64(FleetOverview.countMax))]
-        ).only()
-        func number(_ column: String) throws -> Int { Int(try row.get(column, as: Int64.self)) }
+        let row = try await pool.execute(SQL.overview, [.limit(FleetOverview.countMax)]).only()
         var overview = FleetOverview()
-        if try row.get("leads", as: Bool.self), let name = try row.get("name", as: String?.self) {
-            overview.leader = .init(
-                name: name, term: try row.get("term"), sinceSeconds: try row.get("since_seconds"))
+        if let record = try await leader(), record.leads {
+            overview.leader = .init(name: record.name, term: record.term, sinceSeconds: record.sinceSeconds)
         }
-        (overview.scheduledJobs, overview.overdue) = (try number("scheduled_jobs"), try number("overdue"))
-        (overview.overdueSeconds, overview.held) = (try row.get("overdue_seconds"), try number("held"))
-        (overview.discardedJobs, overview.workers) = (try number("discarded_jobs"), try number("workers"))
-        (overview.blockedJobs, overview.blockedJob) = (try number("blocked_jobs"), try row.get("blocked_job"))
-        overview.indeterminateJobs = try number("indeterminate_jobs")
+        (overview.scheduledJobs, overview.overdue) = (try row.get("scheduled_jobs"), try row.get("overdue"))
+        (overview.overdueSeconds, overview.held) = (try row.get("overdue_seconds"), try row.get("held"))
+        (overview.discardedJobs, overview.workers) = (try row.get("discarded_jobs"), try row.get("workers"))
+        (overview.blockedJobs, overview.blockedJob) = (try row.get("blocked_jobs"), try row.get("blocked_job"))
+        overview.indeterminateJobs = try row.get("indeterminate_jobs")
         overview.indeterminateJob = try row.get("indeterminate_job")
-        (overview.sessions, overview.sessionsMax) = (try number("sessions"), try number("sessions_max"))
+        (overview.sessions, overview.sessionsMax) = (try row.get("sessions"), try row.get("sessions_max"))
         (overview.isStandby, overview.isReadOnly) = (try row.get("is_standby"), try row.get("is_read_only"))
         overview.timelineChange = try TimelineChange(row)
         overview.lostMessages = try await queueRecords().map(\.lostJobs).reduce(0, +)

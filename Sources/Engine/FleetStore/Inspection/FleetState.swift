@@ -4,9 +4,10 @@ import PostgresClient
 package struct FleetState: Sendable, Equatable {
     /// Rows of `gaia.scheduled_job`: delayed jobs, retries, jobs that wait in a step, and jobs to publish again. An estimate above 10,000.
     package let scheduledJobs: Int
-    /// How many of them are due, for how long the oldest has been due, and how many are held because their type is paused.
+    /// How many of them are due, and for how long the oldest has been due.
     package let overdue: Int
     package let overdueSeconds: Double
+    /// Paused jobs in the backlogs, up to 10,000.
     package let held: Int
     /// Discarded jobs that are still listed.
     package let discardedJobs: Int
@@ -36,17 +37,16 @@ package struct FleetState: Sendable, Equatable {
 extension FleetStore {
     package func fleetState() async throws -> FleetState {
         let row = try await pool.execute(SQL.fleetState).only()
-        func number(_ column: String) throws -> Int { Int(try row.get(column, as: Int64.self)) }
         return FleetState(
-            scheduledJobs: try number("scheduled_jobs"), overdue: try number("overdue"),
-            overdueSeconds: try row.get("overdue_seconds"), held: try number("held"),
-            discardedJobs: try number("discarded_jobs"),
-            waitingJobs: try number("waiting_jobs"), blockedJobs: try number("blocked_jobs"),
-            workers: try number("workers"), workersLate: try number("workers_late"),
-            schedules: try number("schedules"), scheduleLateSeconds: try row.get("schedule_late_seconds"),
-            schedulesSkipping: try number("schedules_skipping"),
-            sessions: try number("sessions"), sessionsMax: try number("sessions_max"),
-            transactionSeconds: try row.get("transaction_seconds"), transactionIDs: try number("transaction_ids"),
-            ledgerBytes: try number("ledger_bytes"), timelineChanges: try number("timeline_changes"))
+            scheduledJobs: try row.get("scheduled_jobs"), overdue: try row.get("overdue"),
+            overdueSeconds: try row.get("overdue_seconds"), held: try row.get("held"),
+            discardedJobs: try row.get("discarded_jobs"),
+            waitingJobs: try row.get("waiting_jobs"), blockedJobs: try row.get("blocked_jobs"),
+            workers: try row.get("workers"), workersLate: try row.get("workers_late"),
+            schedules: try row.get("schedules"), scheduleLateSeconds: try row.get("schedule_late_seconds"),
+            schedulesSkipping: try row.get("schedules_skipping"),
+            sessions: try row.get("sessions"), sessionsMax: try row.get("sessions_max"),
+            transactionSeconds: try row.get("transaction_seconds"), transactionIDs: try row.get("transaction_ids"),
+            ledgerBytes: try row.get("ledger_bytes"), timelineChanges: try row.get("timeline_changes"))
     }
 }

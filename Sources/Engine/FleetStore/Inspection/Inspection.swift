@@ -97,15 +97,14 @@ package struct WorkerRecord: Sendable {
     }
 }
 
-/// The leading dispatcher, and the number of scheduled jobs.
+/// The dispatcher that leads, or that has led last.
 package struct LeaderRecord: Sendable {
     package let term: Int64
     package let name: String
     package let since: String
+    let sinceSeconds: Double
     /// Whether a dispatcher holds the leader's lock now.
     package let leads: Bool
-    package let scheduledJobs: Int
-    package let overdue: Int
 }
 
 extension FleetStore {
@@ -113,10 +112,7 @@ extension FleetStore {
     ///
     /// A user finds only that user's jobs. Others get at least the outline, so check ``JobRecord/level`` before you show it.
     package func job(_ key: String, subsystem: String?, for access: JobAccess) async throws -> [JobRecord] {
-        let rows = try await pool.execute(SQL.jobShow, [subsystem.map { .text($0) } ?? .null, .text(key)])
-        func time(_ row: PostgresRow, _ column: String) throws -> String? {
-            try row.get(column, as: PostgresTimestamp?.self)?.iso8601
-        }
+        let rows = try await pool.execute(SQL.jobShow, [.optional(subsystem), .text(key)])
         var records: [JobRecord] = []
         for row in rows {
             let worker = try row.get("worker", as: Int64?.self)
@@ -124,23 +120,21 @@ extension FleetStore {
             let queued = try row.get("queued_at", as: PostgresTimestamp?.self)
             var record = JobRecord(
                 identity: JobIdentity(subsystem: try row.get("subsystem"), key: try row.get("key")),
-                type: try row.get("type"), state: try row.get("state"),
-                attempt: Int(try row.get("attempt", as: Int32.self)),
-                attemptsMax: Int(try row.get("attempts_max", as: Int32.self)), token: try row.get("token"),
+                type: try row.get("type"), state: try row.get("state"), attempt: try row.get("attempt"),
+                attemptsMax: try row.get("attempts_max"), token: try row.get("token"),
                 worker: workerName ?? worker.map { "#\($0)" }, payload: try row.get("payload"),
                 replyTo: try row.get("reply_to"), correlationID: try row.get("correlation_id"),
                 subject: try row.get("subject"), producer: try row.get("producer"),
-                createdAt: try row.get("created_at", as: PostgresTimestamp.self).iso8601,
-                notBefore: try time(row, "not_before"), deadlineAt: try time(row, "deadline_at"),
-                expiresAt: try time(row, "expires_at"),
-                queuedAt: queued == .distantPast ? nil : queued?.iso8601, startedAt: try time(row, "started_at"),
+                createdAt: try row.time("created_at"),
+                notBefore: try row.optionalTime("not_before"), deadlineAt: try row.optionalTime("deadline_at"),
+                expiresAt: try row.optionalTime("expires_at"),
+                queuedAt: queued == .distantPast ? nil : queued?.iso8601, startedAt: try row.optionalTime("started_at"),
                 waited: try row.get("wait_us", as: Int64?.self).map { .microseconds($0) },
                 lacksPublishTime: queued == .distantPast,
-                claimedAt: try time(row, "claimed_at"), finishedAt: try time(row, "finished_at"),
+                claimedAt: try row.optionalTime("claimed_at"), finishedAt: try row.optionalTime("finished_at"),
                 output: try row.get("output"), errors: try row.get("errors"),
-                progress: try row.get("progress"), crashes: Int(try row.get("crashes", as: Int16.self)),
-                backoff: try row.get("backoff"),
-                priority: Int(try row.get("priority", as: Int16.self)), group: try JobGroup(row),
+                progress: try row.get("progress"), crashes: try row.get("crashes"), backoff: try row.get("backoff"),
+                priority: try row.get("priority"), group: try JobGroup(row),
                 replacedBy: try row.get("replaced_by"), run: try row.get("run"),
                 traceparent: try row.get("traceparent"), wait: try row.get("wait"),
                 areDetailsRemoved: try row.get("details_removed"))
@@ -157,7 +151,7 @@ extension FleetStore {
     /// Jobs by subsystem and state.
     package func jobCounts() async throws -> [(subsystem: String, state: String, jobs: Int)] {
         try await pool.execute(SQL.statusJobs).map { row in
-            (try row.get(0), try row.get(1), Int(try row.get(2, as: Int64.self)))
+            (try row.get(0), try row.get(1), try row.get(2, as: Int.self))
         }
     }
 
@@ -165,9 +159,8 @@ extension FleetStore {
     package func counts(subsystem: String) async throws -> [JobState: (jobs: Int, retries: Int)] {
         var counts: [JobState: (jobs: Int, retries: Int)] = [:]
         for row in try await pool.execute(SQL.counts, [.text(subsystem)]) {
-            let name: String = try row.get(0)
-            guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
-            counts[state] = (Int(try row.get(1, as: Int64.self)), Int(try row.get(2, as: Int64.self)))
+            let state = try JobState(stored: row.get(0))
+            counts[state] = (try row.get(1, as: Int.self), try row.get(2, as: Int.self))
         }
         return counts
     }
@@ -182,8 +175,8 @@ extension FleetStore {
             return WorkerRecord(
                 id: try row.get("id"), name: try row.get("name"), host: try row.get("host"),
                 processID: try row.get("process_id"), version: try row.get("version"), state: try row.get("state"),
-                subsystems: try row.get("subsystems"), slots: Int(try row.get("slots", as: Int32.self)),
-                busy: Int(try row.get("busy", as: Int32.self)), epoch: try row.get("epoch"),
+                subsystems: try row.get("subsystems"), slots: try row.get("slots"),
+                busy: try row.get("busy"), epoch: try row.get("epoch"),
                 leaseMilliseconds: try row.get("lease_ms"), leaseWholeMilliseconds: try row.get("lease_whole_ms"),
                 started: try row.get("started"), reported: try row.get("reported"), now: try row.get("now"),
                 lostSeconds: try row.get("lost_seconds"),
@@ -198,10 +191,8 @@ extension FleetStore {
     package func leader() async throws -> LeaderRecord? {
         try await pool.execute(SQL.statusLeader, [.int32(Self.leaderLockClass)]).first.map { row in
             LeaderRecord(
-                term: try row.get("term"), name: try row.get("name"),
-                since: try row.get("since", as: PostgresTimestamp.self).iso8601, leads: try row.get("leads"),
-                scheduledJobs: Int(try row.get("scheduled_jobs", as: Int64.self)),
-                overdue: Int(try row.get("overdue", as: Int64.self)))
+                term: try row.get("term"), name: try row.get("name"), since: try row.time("since"),
+                sinceSeconds: try row.get("since_seconds"), leads: try row.get("leads"))
         }
     }
 }

@@ -8,10 +8,22 @@ language sql stable as $$
         when 'step' then gaia.step_wait_of(the_subsystem, the_key) end
 $$;
 
--- The rows of gaia.scheduled_job. Above 10,000 it is PostgreSQL's estimate, because millions of jobs can sleep.
+-- How many jobs are scheduled. A job with a recheck is not: it runs.
+-- Above 10,000 it is PostgreSQL's estimate, because millions of jobs can sleep.
 create or replace function gaia.scheduled_count() returns bigint
 language sql stable as $$
     select case when count(*) < 10000 then count(*)
         else greatest(count(*), (select reltuples::bigint from pg_class where oid = 'gaia.scheduled_job'::regclass)) end
-    from (select from gaia.scheduled_job limit 10000) s
+    from (select from gaia.scheduled_job where reason <> 'recheck' limit 10000) sample
+$$;
+
+-- How many jobs are ready in the backlogs, and wait only because they are paused. The count stops at `at_most`.
+create or replace function gaia.paused_count(at_most bigint) returns bigint
+language sql stable as $$
+    select count(*) from (
+        select from gaia.backlog_clock clock, gaia.open_types(clock.subsystem) as open (type),
+            gaia.best_lanes(clock.subsystem, open.type, at_most) lane,
+            gaia.lane_jobs(clock.subsystem, lane.subject, lane.priority, lane.type, lane.head, at_most)
+        where array['*', clock.subsystem, open.type] && array(select scope from gaia.pause)
+        limit at_most) sample
 $$;

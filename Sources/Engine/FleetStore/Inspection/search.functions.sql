@@ -3,7 +3,8 @@
 -- A job's place in that order is its created_at, and then a hash of its name, because the jobs of one transaction have the same
 -- time. So a cursor names no job, and stays valid whichever index the next call reads.
 --
--- No index has the type or the state: an attempt would no longer update its row in place. A search reads the first of these that fits:
+-- No index has the type or the state, because an attempt could then not update its row in place. A search reads the first of these
+-- sources that fits:
 -- 1. all jobs of its run, key, cause, state or subject, if they are few;
 -- 2. the jobs of each of its subjects, if the subjects are few; else the discarded jobs, if it wants those; else all jobs.
 --    It reads them in order and in steps, until its time is over.
@@ -12,25 +13,24 @@
 create or replace recursive view gaia.job_subsystem (name) as
     (select subsystem from gaia.job order by subsystem limit 1)
     union all
-    select j.subsystem
-    from job_subsystem s
-    cross join lateral (select subsystem from gaia.job where subsystem > s.name order by subsystem limit 1) j;
+    select next.subsystem
+    from job_subsystem previous, lateral (select subsystem from gaia.job where subsystem > previous.name order by subsystem limit 1) next;
 
 -- Whether one of these types and subsystems, or '*', covers a job.
 create or replace function gaia.names_job(names text[], type text, subsystem text) returns boolean
 language sql immutable as $$ select '*' = any (names) or type = any (names) or subsystem = any (names) $$;
 
--- The job from which a result was copied at some time. Its type and its subject decide who can read the copy. If retention has deleted
--- that job, its subsystem stands for its type.
+-- A step can have a copy of another job's result. The type and the subject of that source job decide who can read the copy. If retention
+-- has deleted the job, or a later job has its key, the type is just the name of its subsystem.
 create or replace function gaia.source_of(the_subsystem text, the_key text, copied_at timestamptz, out type text, out subject text)
 language plpgsql stable as $$
 begin
-    select j.type, j.subject into type, subject from gaia.job j
-    where j.subsystem = the_subsystem and j.key = the_key and j.created_at <= coalesce(copied_at, 'infinity');
+    select job.type, job.subject into type, subject from gaia.job_by_key(the_subsystem, the_key) job
+    where created_at <= coalesce(copied_at, 'infinity');
     type := coalesce(type, the_subsystem);
 end $$;
 
--- The type of such a job, unless it is among the readable ones.
+-- The type of the job from which a result was copied, or null if that type is among the readable ones.
 create or replace function gaia.unreadable_type(readable text[], the_subsystem text, the_key text, copied_at timestamptz) returns text
 language sql stable as $$
     select type from gaia.source_of(the_subsystem, the_key, copied_at) where not gaia.names_job(readable, type, the_subsystem)
@@ -44,12 +44,12 @@ language sql stable as $$
     where not exists (
         select from (
             select generate_series(32, 1327) union all values (3585), (3713), (8364), (12354), (20013), (44032), (128512), (131072)
-        ) c (code)
+        ) sample (code)
         where start || chr(code) not between start and start || last)
     limit 1
 $$;
 
--- Queries for the subsystems and keys of some jobs. The jobs of each one include all that match the filter.
+-- Queries that can narrow a search. Each returns the subsystems and keys of all jobs that match the filter, and maybe of others.
 create or replace function gaia.job_lookups(filter jsonb, subject_test text) returns setof text
 language sql stable as $$
     select query from (values
@@ -63,20 +63,20 @@ language sql stable as $$
         (filter ->> 'state' in ('scheduled', 'retrying', 'waiting', 'sleeping', 'awaiting-signal', 'awaiting-call'),
             'select subsystem, key from gaia.scheduled_job
             union all select subsystem, key from gaia.dependency where state in (''waiting'', ''blocked'')')
-    ) l (applies, query)
+    ) lookup (applies, query)
     where applies
     union all
     select string_agg(format(
-        'select j.* from gaia.job_subsystem s, lateral (
-            select subsystem, key from gaia.job where subsystem = s.name and key between %L and %L offset 0) j
-        where %L in ('''', s.name)', start, last, split_part(filter ->> 'type', '.', 1)), ' union all ')
+        'select job.* from gaia.job_subsystem, lateral (
+            select subsystem, key from gaia.job where subsystem = name and key between %L and %L offset 0) job
+        where %L in ('''', name)', start, last, split_part(filter ->> 'type', '.', 1)), ' union all ')
     from unnest(array[filter ->> 'key', (filter -> 'access' ->> 'keyPrefix') || (filter ->> 'key')]) start, gaia.end_of_keys(start) last
     where filter ->> 'key' <> '' and start is not null
     having bool_and(last is not null)
 $$;
 
--- Returns the first matches after the place (after_time, after_hash), or one row without a job. Each row also tells how many matches
--- it has counted, and the place up to which it has read: null if nothing is left. It stops when it has counted `enough`.
+-- Returns the first matches after the place (after_time, after_hash), or one row without a job. The search stops when it has counted
+-- `enough` matches. Each row also has that count, and the place up to which the search has read: null if nothing is left.
 create or replace function gaia.search_jobs(
     filter jsonb, is_ascending boolean, after_time bigint, after_hash bigint, at_most integer, enough bigint, time_limit interval
 ) returns table (
@@ -127,13 +127,14 @@ declare
     subjects text[];
     size bigint;
     page jsonb := '[]';
-    one record;
+    result record;
 begin
     if after_time is not null and is_ascending = ((gaia.moment(after_time), after_hash) > (at_time, at_hash)) then
         at_time := gaia.moment(after_time);
         at_hash := after_hash;
     end if;
 
+    -- Build the conditions that a job must meet.
     is_readable := format('gaia.names_job(%L, type, subsystem)', array(select jsonb_array_elements_text(access -> 'readable')))
         || case when access ->> 'user' is null then '' else format(
             ' and subject is not distinct from %L and type <> all (%L)', access ->> 'user',
@@ -152,25 +153,26 @@ begin
             -- Only for a bulk cancel.
             when filter ->> 'state' = 'open' then 'state not in (''succeeded'', ''discarded'', ''cancelled'')'
             else 'state = %L' end)
-    ) c (name, condition)
+    ) criterion (name, condition)
     where filter ->> name <> '';
     test := concat_ws(' and ', test,
         case when filter ->> 'subject' <> '' then shows_subject end,
         case when not (access -> 'seesAll')::boolean then is_readable end,
         case when filter ->> 'state' = 'discarded' or filter ->> 'cause' <> '' then format(
-            'state = ''discarded'' and (select %L in ('''', d.cause, d.fingerprint) from gaia.discarded_job d
-                where d.subsystem = j.subsystem and d.key = j.key)', filter ->> 'cause') end);
+            'state = ''discarded'' and (select %L in ('''', cause, fingerprint) from gaia.discarded_by_key(job.subsystem, job.key))',
+            filter ->> 'cause') end);
 
+    -- Choose the source: a query for the next step of jobs.
     for lookup in
         select gaia.job_lookups(
             filter, case when start is not null then format('subject ~>=~ %L and subject ~<=~ %L', start, last_subject) end)
     loop
-        execute format('select count(*) from (%s limit %s) l', lookup, few_jobs + 1) into size;
+        execute format('select count(*) from (%s limit %s) found', lookup, few_jobs + 1) into size;
         continue when size > few_jobs;
         source := format(
-            'select * from (select distinct * from (%s) l) l (s, k), lateral (
-                select created_at, %s as hash, %s from gaia.job where subsystem = l.s and key = l.k offset 0) j
-            where %s', lookup, hash, fields, ahead);
+            'select created_at, %s as hash, %s
+            from (select distinct * from (%s) found) found (its_subsystem, its_key), gaia.job_by_key(its_subsystem, its_key)
+            where %s', hash, fields, lookup, ahead);
         step := few_jobs + 1;
         exit;
     end loop;
@@ -180,25 +182,26 @@ begin
             with recursive known (name) as (
                 (select subject from gaia.job where subject ~>=~ start and subject ~<=~ last_subject order by subject using ~<~ limit 1)
                 union all
-                select j.subject from known k, lateral (
-                    select subject from gaia.job where subject ~>~ k.name and subject ~<=~ last_subject
-                    order by subject using ~<~ limit 1) j)
+                select next.subject from known, lateral (
+                    select subject from gaia.job where subject ~>~ known.name and subject ~<=~ last_subject
+                    order by subject using ~<~ limit 1) next)
             select name from known limit few_subjects + 1);
         if cardinality(subjects) <= few_subjects then
-            select format('select * from (%s) j %s limit $4',
-                string_agg('(' || format(in_order, format('subject = %L', s)) || ')', ' union all '), ordering)
-            into source from unnest(subjects) s;
+            select format('select * from (%s) job %s limit $4',
+                string_agg('(' || format(in_order, format('subject = %L', name)) || ')', ' union all '), ordering)
+            into source from unnest(subjects) name;
         end if;
     end if;
     if source is null and (filter ->> 'state' = 'discarded' or filter ->> 'cause' <> '') then
         source := format(
-            'select d.created_at, d.hash, j.*
-            from (select created_at, %s as hash, subsystem, key from gaia.discarded_job where %s %s limit $4) d
-            left join lateral (select %s from gaia.job where subsystem = d.subsystem and key = d.key offset 0) j on true',
-            hash, ahead, ordering, fields);
+            'select discarded.created_at, hash, %s
+            from (select created_at, %s as hash, subsystem as its_subsystem, key as its_key
+                from gaia.discarded_job where %s %s limit $4) discarded
+            left join gaia.job_by_key(its_subsystem, its_key) on true', fields, hash, ahead, ordering);
     end if;
     source := coalesce(source, format(in_order, 'octet_length(key) >= 0'));
 
+    -- Read the source in steps.
     counted := 0;
     loop
         step_began := clock_timestamp();
@@ -207,40 +210,39 @@ begin
             execute format(
                 'select created_at from gaia.job where run = (select $1) and created_at %s $2 order by created_at %s limit 1',
                 case when is_ascending then '>=' else '<=' end, direction)
-            into one using filter ->> 'run', at_time;
-            if one.created_at is null then
+            into result using filter ->> 'run', at_time;
+            if result.created_at is null then
                 at_time := null;
                 exit;
-            elsif one.created_at <> at_time then
-                at_time := one.created_at + case when is_ascending then -1 else 1 end * interval '1 microsecond';
+            elsif result.created_at <> at_time then
+                at_time := result.created_at + case when is_ascending then -1 else 1 end * interval '1 microsecond';
                 at_hash := case when is_ascending then ~(1::bigint << 63) else 1::bigint << 63 end;
             end if;
         end if;
         execute format(
-            'with seen as materialized (select j.*, %s as matches from (%s) j)
-            select (select count(*) from seen) as size, (select count(*) from seen where matches) as matches, l.created_at, l.hash,
-                (select jsonb_agg(m %s) from (
+            'with seen as materialized (select job.*, %s as matches from (%s) job)
+            select (select count(*) from seen) as size, (select count(*) from seen where matches) as matches, last.created_at, last.hash,
+                (select jsonb_agg(shown %s) from (
                     select created_at, gaia.microseconds(created_at) as micros, hash, subsystem, key, type, attempt,
                         coalesce(gaia.wait_of(subsystem, key, waits_for), state) as state,
                         case when %4$s then subject end as subject
-                    from (select * from seen where matches %3$s limit $5) f) m) as page
-            from (select) one left join (select created_at, hash from seen order by created_at %5$s, hash %5$s limit 1) l on true',
+                    from (select * from seen where matches %3$s limit $5) matching) shown) as page
+            from (select) one left join (select created_at, hash from seen order by created_at %5$s, hash %5$s limit 1) last on true',
             test, source, ordering, shows_subject, case when is_ascending then 'desc' else 'asc' end)
-        into one using at_time, at_hash, end_time, step, at_most - jsonb_array_length(page);
-        counted := counted + one.matches;
-        page := page || coalesce(one.page, '[]');
-        at_time := case when one.size >= step then one.created_at end;
-        at_hash := one.hash;
+        into result using at_time, at_hash, end_time, step, at_most - jsonb_array_length(page);
+        counted := counted + result.matches;
+        page := page || coalesce(result.page, '[]');
+        at_time := case when result.size >= step then result.created_at end;
+        at_hash := result.hash;
         exit when at_time is null or counted >= enough or clock_timestamp() >= stop_at;
         step := case when clock_timestamp() - step_began < time_limit / 4 then least(500, step * 2) else step_min end;
     end loop;
 
     return query
-    select search_jobs.counted, gaia.microseconds(at_time), at_hash, m.micros, m.hash,
-        m.subsystem, m.key, m.type, m.state, m.attempt, m.subject
-    from (select) o
+    select search_jobs.counted, gaia.microseconds(at_time), at_hash, micros, job.hash, subsystem, key, type, state, attempt, subject
+    from (select) one
     left join rows from (jsonb_to_recordset(page) as (
         micros bigint, hash bigint, subsystem text, key text, type text, state text, attempt integer, subject text))
-        with ordinality m on true
-    order by m.ordinality;
+        with ordinality job on true
+    order by ordinality;
 end $$;

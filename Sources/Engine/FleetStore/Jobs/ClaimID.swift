@@ -20,8 +20,3 @@ extension [ClaimID] {
         [.textArray(map(\.identity.subsystem)), .textArray(map(\.identity.key)), .int64Array(map(\.token))]
     }
 }
-
-extension WorkerEpoch {
-    /// The first two parameters of most statements about a worker.
-    package var values: [PostgresValue] { [.int64(worker), .int32(epoch)] }
-}

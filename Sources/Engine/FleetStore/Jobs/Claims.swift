@@ -181,7 +181,7 @@ extension FleetStore {
         var answers = [ClaimAnswer?](repeating: nil, count: requests.count)
         let positions = positions(of: requests)
         for row in rows {
-            guard let position = positions[try JobIdentity(subsystem: row.get(0), key: row.get(1))] else { continue }
+            guard let position = positions[try row.identity()] else { continue }
             do {
                 answers[position] = try read(row, requests[position])
             } catch {
@@ -197,18 +197,17 @@ extension FleetStore {
             return .ended(
                 JobResult(
                     identity: job.identity, type: job.type.name, state: try JobState(final: state),
-                    attempt: Int(try row.get(2, as: Int32.self)),
+                    attempt: try row.get(2),
                     finishedAt: try row.get(9, as: PostgresTimestamp.self).iso8601, output: nil,
                     error: try row.get(10)))
         }
         let remaining = try row.get(5, as: Int64?.self)
         return .claimed(
             Ownership(
-                token: try row.get(4), attempt: Int(try row.get(2, as: Int32.self)),
-                attemptsMax: Int(try row.get(3, as: Int32.self)),
+                token: try row.get(4), attempt: try row.get(2), attemptsMax: try row.get(3),
                 remaining: remaining.map { .milliseconds($0) },
                 age: .milliseconds(try row.get(7, as: Int64.self)),
-                crashes: Int(try row.get(8, as: Int16.self)), hasSteps: try row.get(11), run: try row.get(12),
+                crashes: try row.get(8), hasSteps: try row.get(11), run: try row.get(12),
                 wait: try row.get(13, as: Int64?.self).map { .microseconds($0) },
                 revisions: try row.get("revisions", as: String?.self).map { try RawJSON($0) },
                 undoReason: try row.get("undo_reason", as: String?.self)))
@@ -230,20 +229,12 @@ extension FleetStore {
         return try Self.answers(to: requests, in: rows) { row, request in
             switch try row.get(2, as: String.self) {
             case "conflict": .conflict(type: try row.get(3))
-            case "finished": .finished(try Self.result(row, request.job.identity))
+            case "finished": .finished(try row.result(of: request.job.identity))
             case "running", "waiting": .parked
             case "fenced": .fenced
             default: .again
             }
         }.map { $0 ?? .again }
-    }
-
-    private static func result(_ row: PostgresRow, _ identity: JobIdentity) throws -> JobResult {
-        let state = try JobState(final: row.get(4))
-        return JobResult(
-            identity: identity, type: try row.get(3), state: state, attempt: Int(try row.get(5, as: Int32.self)),
-            finishedAt: try row.get(6, as: PostgresTimestamp.self).iso8601, output: try row.get(7),
-            error: state == .succeeded ? nil : try row.get(8))
     }
 
     /// Frees the keys of jobs that were discarded before any worker claimed them, by deleting these jobs. Leaves the others.
@@ -252,10 +243,7 @@ extension FleetStore {
     @discardableResult
     func freeKeys(of identities: [JobIdentity]) async throws -> Int {
         if identities.isEmpty { return 0 }
-        return Int(
-            try await lockingJobs(
-                SQL.freeKeys, [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))]
-            ).only().get(0, as: Int32.self))
+        return try await lockingJobs(SQL.freeKeys, identities.values).only().get(0)
     }
 
     private static func positions(of requests: [ClaimRequest]) -> [JobIdentity: Int] {
@@ -281,7 +269,7 @@ extension FleetStore {
         ]
     }
 
-    /// The same with deadlines and runs, as `SQL.claim`, `SQL.hold` and `SQL.storeJobs` expect them.
+    /// The same with deadlines and runs, as `SQL.claim` and `SQL.storeJobs` expect them.
     package static func columns(_ requests: [ClaimRequest]) -> [PostgresValue] {
         plainColumns(requests) + [
             .int64Array(requests.map { $0.job.deadline?.milliseconds }), .textArray(requests.map { $0.job.run }),
@@ -292,22 +280,4 @@ extension FleetStore {
 extension PostgresTimestamp {
     /// - Parameter milliseconds: since 1970.
     init(milliseconds: Int64) { self.init(microsecondsSinceUnixEpoch: milliseconds * 1_000) }
-}
-
-extension JobState {
-    /// - Throws: ``UnknownState`` unless `name` is a final state.
-    init(final name: String) throws {
-        guard let state = JobState(rawValue: name), state.isFinal else { throw UnknownState(name: name) }
-        self = state
-    }
-}
-
-/// The database contains a state that this program does not know, because a newer program wrote it.
-package struct UnknownState: Error, Sendable, CustomStringConvertible {
-    package let name: String
-    package var description: String {
-        "the database contains the unknown state '\(name)'; this program is older than the schema: upgrade it"
-    }
-
-    package init(name: String) { self.name = name }
 }

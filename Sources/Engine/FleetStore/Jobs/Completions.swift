@@ -95,19 +95,14 @@ extension FleetStore {
             [
                 Self.succeeding(completions, subsystems, keys)
                     ?? (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
-                (SQL.waiters, [subsystems, keys]),
+                (SQL.waiters, [keys]),
             ] + statements + Self.suspending(completions) + Self.awaitingLimits(completions))
-        var waiters: [JobIdentity: [Waiter]] = [:]
-        for row in results[1] {
-            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
-            waiters[identity, default: []].append(
-                Waiter(identity: identity, replyTo: try row.get(2), correlationID: try row.get(3)))
-        }
+        let waiters = try Self.waiters(in: results[1])
 
         var answers = [CompletionAnswer](repeating: .fenced, count: completions.count)
         var written = 0
         func note(_ row: PostgresRow, attempt: Int32, finishedAt: PostgresTimestamp?) throws {
-            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+            let identity = try row.identity()
             guard let position = positions[identity] else { return }
             let isFinal = completions[position].settlement.state.isFinal
             answers[position] = .settled(
@@ -119,7 +114,7 @@ extension FleetStore {
             let open = zip(completions, answers).filter { $1 == .fenced }.map(\.0)
             for row in try await readBack(open) {
                 // If the state is the one that we want to write, an earlier call wrote it and its answer was lost.
-                let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+                let identity = try row.identity()
                 guard let position = positions[identity],
                     completions[position].settlement.state.rawValue == (try row.get(2, as: String.self))
                 else { continue }
@@ -136,14 +131,12 @@ extension FleetStore {
 
     /// Asks the leader to publish the results of these jobs. Unfinished jobs are skipped.
     package func publishResults(of identities: [JobIdentity]) async throws {
-        try await pool.execute(
-            SQL.publishResults, [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))])
+        try await pool.execute(SQL.publishResults, identities.values)
     }
 
     /// The claims that an epoch has on these jobs.
     package func claims(of identities: [JobIdentity], by owner: WorkerEpoch) async throws -> [ClaimID] {
-        let named: [PostgresValue] = [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))]
-        return try await pool.execute(SQL.owned, owner.values + named).map(ClaimID.init)
+        try await pool.execute(SQL.owned, owner.values + identities.values).map(ClaimID.init)
     }
 
     /// The write names tokens, because it can reach the database late, after this epoch has claimed and started the jobs again.
@@ -166,14 +159,19 @@ extension FleetStore {
     /// The waiters of jobs that have ended.
     package func waiters(of identities: [JobIdentity]) async throws -> [Waiter] {
         if identities.isEmpty { return [] }
-        let rows = try await pool.execute(
-            SQL.waiters,
-            [.textArray(identities.map { $0.subsystem }), .textArray(identities.map { $0.key })])
-        return try rows.map { row in
-            Waiter(
-                identity: JobIdentity(subsystem: try row.get(0), key: try row.get(1)), replyTo: try row.get(2),
-                correlationID: try row.get(3))
+        var waiters = try Self.waiters(in: try await pool.execute(SQL.waiters, [.textArray(identities.map(\.key))]))
+        return identities.flatMap { waiters.removeValue(forKey: $0) ?? [] }
+    }
+
+    /// Reads the rows of `SQL.waiters`. A recheck is listed only if its job has no waiter, because it is deleted with the waiters.
+    private static func waiters(in rows: PostgresRows) throws -> [JobIdentity: [Waiter]] {
+        var waiters: [JobIdentity: [Waiter]] = [:]
+        for row in rows {
+            let identity = try row.identity()
+            waiters[identity, default: []].append(
+                Waiter(identity: identity, replyTo: try row.get(2), correlationID: try row.get(3)))
         }
+        return waiters.mapValues { $0.count == 1 ? $0 : $0.filter { $0.replyTo != nil } }
     }
 
     private func readBack(_ completions: [Completion]) async throws -> PostgresRows {
@@ -226,6 +224,9 @@ extension FleetStore {
 
     /// For a transaction that does more than complete jobs. It takes ``completeArguments(_:_:_:_:)``.
     package static let completeStatement = SQL.complete
+
+    /// The statements that claim and complete plain jobs, for a benchmark that runs them from C.
+    package static var claimAndCompleteSQL: (claim: String, complete: String) { (SQL.claimNew.sql, SQL.succeed.sql) }
 
     package static func completeArguments(
         _ completions: [Completion], _ subsystems: PostgresValue, _ keys: PostgresValue, _ worker: String

@@ -68,13 +68,6 @@ extension FleetStore {
         return answers
     }
 
-    /// The requests whose job is stored with another text of the same payload, with that text.
-    func withStoredPayloads(_ requests: [ClaimRequest]) async throws -> [ClaimRequest] {
-        try await existingJobs(requests.map { ($0.job, $0.payload) }).compactMap { index, job in
-            job.isSame ? job.payload.map { requests[index].withPayload($0) } : nil
-        }
-    }
-
     /// The stored jobs with the same keys, by index. Jobs without one are left out.
     func existingJobs(_ jobs: [(job: Job, payload: String)]) async throws -> [(index: Int, job: ExistingJob)] {
         if jobs.isEmpty { return [] }
@@ -85,9 +78,8 @@ extension FleetStore {
                 .textArray(jobs.map { $0.job.type.name }), .textArray(jobs.map(\.payload)),
             ]
         ).map { row in
-            let index = Int(try row.get(0, as: Int64.self)) - 1
-            let name: String = try row.get(1)
-            guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
+            let index = try row.get(0, as: Int.self) - 1
+            let state = try JobState(stored: row.get(1))
             let payload: String? = try row.get(3)
             let repeatsErased: Bool = try row.get(6)
             let isSame =

@@ -69,11 +69,6 @@ package enum ScheduleAnswer: Sendable, Equatable {
 }
 
 extension FleetStore {
-    /// Scheduled jobs that are due, oldest first.
-    package func due(atMost limit: Int) async throws -> [DueDelivery] {
-        try await readDueJobs(atMost: limit, payloadBytesMax: .max).deliveries
-    }
-
     /// Scheduled jobs that are due, oldest first. Rows that cannot become a message are returned separately, so that they do not
     /// hold up others.
     ///
@@ -86,7 +81,7 @@ extension FleetStore {
         var unreadable: [UnreadableDelivery] = []
         let values: [PostgresValue] = [.int32(Int32(limit)), .int64(Int64(payloadBytesMax)), .bool(isBacklogOnly)]
         for row in try await pool.execute(SQL.due, values) {
-            let identity = JobIdentity(subsystem: try row.get(0), key: try row.get(1))
+            let identity = try row.identity()
             do {
                 deliveries.append(try Self.delivery(row, identity, payloadBytesMax))
             } catch {
@@ -170,7 +165,7 @@ extension FleetStore {
                 .textArray(normalised.map(\.payload)), .textArray(normalised.map(\.flaw?.code)),
                 .textArray(normalised.map(\.flaw?.text)), .int64(term),
             ])
-        { payloads[JobIdentity(subsystem: try row.get(0), key: try row.get(1))] = try row.get(2, as: String?.self) }
+        { payloads[try row.identity()] = try row.get(2, as: String?.self) }
         return due.compactMap { delivery in
             guard delivery.needsNormalising else { return delivery }
             guard let payload = payloads[delivery.job.identity] else { return nil }
@@ -241,12 +236,11 @@ extension FleetStore {
     /// - Parameter key: the key of one job; nil for all jobs of the subsystem.
     package func postpone(_ subsystem: String, key: String? = nil, by pause: Duration, term: Int64) async throws {
         let batch = 10_000
-        let only: PostgresValue = if let key { .text(key) } else { .null }
         var count = batch
         while count == batch {
             let seconds = pause / .seconds(1)
             count = try await pool.execute(
-                SQL.postpone, [.int64(term), .text(subsystem), only, .double(seconds), .int64(Int64(batch))]
+                SQL.postpone, [.int64(term), .text(subsystem), .optional(key), .double(seconds), .int64(Int64(batch))]
             ).affectedRows
         }
     }
@@ -304,17 +298,15 @@ extension FleetStore {
         let named = Set(waiting.flatMap(\.after).compactMap { JobIdentity($0.job) })
         let upstream = requests.map(\.job.identity).filter(named.contains)
         if !upstream.isEmpty {
-            statements.append(
-                (SQL.withdrawDependents, [.textArray(upstream.map(\.subsystem)), .textArray(upstream.map(\.key))]))
+            statements.append((SQL.withdrawDependents, upstream.values))
         }
         let listCount = statements.count
         let grouped = requests.filter { $0.job.group != nil }.map(\.job.identity)
         if !grouped.isEmpty {
-            statements.append(
-                (SQL.reservePlaces, [.textArray(grouped.map(\.subsystem)), .textArray(grouped.map(\.key))]))
+            statements.append((SQL.reservePlaces, grouped.values))
         }
         let jobs = try await lockingJobs(statements).prefix(listCount).map { rows in
-            try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) }
+            try rows.map { try $0.identity() }
         }
         for (deleted, answer) in zip(jobs.dropFirst(), [ScheduleAnswer.cycle, .upstreamNotAdded]) {
             for job in deleted { undone[job] = answer }

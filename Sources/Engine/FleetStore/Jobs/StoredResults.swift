@@ -33,7 +33,7 @@ package struct DueResult: Sendable {
         }
         result = try JobResult(
             identity: identity, type: type, state: state, attempt: row.get("attempt"),
-            finishedAt: row.get("finished_at", as: PostgresTimestamp.self).iso8601, output: row.get("output"),
+            finishedAt: row.time("finished_at"), output: row.get("output"),
             error: state == .succeeded ? nil : row.get("error", as: String?.self))
         // A type that was damaged by hand must not hold back the result.
         if let type = try? JobType(validating: type) {
@@ -66,14 +66,8 @@ extension FleetStore {
         ]
         for row in try await pool.execute(SQL.noteRepeats, values) {
             let index = try row.get("number", as: Int.self) - 1
-            answers[index] = .waiting
-            guard let end = try row.get("finished_at", as: PostgresTimestamp?.self) else { continue }
-            let state = try JobState(final: row.get("state"))
-            answers[index] = .finished(
-                try JobResult(
-                    identity: jobs[index].identity, type: row.get("type"), state: state, attempt: row.get("attempt"),
-                    finishedAt: end.iso8601, output: row.get("output"),
-                    error: state == .succeeded ? nil : row.get("error", as: String?.self)))
+            let hasEnded = try row.get("finished_at", as: PostgresTimestamp?.self) != nil
+            answers[index] = try hasEnded ? .finished(row.result(of: jobs[index].identity)) : .waiting
         }
         return answers
     }

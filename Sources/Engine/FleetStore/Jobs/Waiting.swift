@@ -19,15 +19,12 @@ extension FleetStore {
 
     private func note(_ waiter: Waiter) async throws -> JobState? {
         guard let row = try await pool.execute(SQL.wait, Self.arguments(waiter)).first else { return nil }
-        let name: String = try row.get(0)
-        guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
-        return state
+        return try JobState(stored: row.get(0))
     }
 
     private static func arguments(_ waiter: Waiter) -> [PostgresValue] {
         [
-            .text(waiter.identity.subsystem), .text(waiter.identity.key),
-            waiter.replyTo.map(PostgresValue.text) ?? .null,
+            .text(waiter.identity.subsystem), .text(waiter.identity.key), .optional(waiter.replyTo),
             .text(waiter.correlationID),
         ]
     }

@@ -4,10 +4,10 @@
 --   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-17');
 --   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-18', delay => interval '5 minutes');
 --   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-19', group_name => 'customer-7', priority => 5);
--- Returns 'scheduled', or 'duplicate' if the same job exists already. A different job with the same key is an error:
--- unique_violation (23505). So is a malformed type or key, or a type that the fleet does not know: invalid_parameter_value
--- (22023). An unknown type is an error and not a warning, because hardly any program reads warnings, and the job would wait for
--- ever.
+-- Returns 'scheduled', or 'duplicate' if the same job exists already. Errors:
+-- - unique_violation (23505): a different job has the same key.
+-- - invalid_parameter_value (22023): the type or the key is malformed, or the fleet does not know the type. An unknown type is an error
+--   and not a warning, because hardly any program reads warnings, and the job would wait for ever.
 create or replace function gaia.enqueue(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
@@ -29,8 +29,7 @@ begin
         raise exception '%', refusal.cause using errcode = 'invalid_parameter_value', hint = refusal.hint;
     end if;
     return answer;
-end
-$$;
+end $$;
 
 -- Raises an error unless these options are valid. `Job.setOrder` in the program has the same rules.
 create or replace function gaia.check_order(
@@ -55,7 +54,7 @@ begin
 end $$;
 
 -- Has the result of a job sent to one more queue, now or when the job ends. It locks no job, because the caller's transaction can be long.
--- It runs with the owner's rights, for every role that can enqueue.
+-- The function runs with the owner's rights, because a role that can enqueue need not write gaia.waiter.
 create or replace function gaia.add_waiter(the_subsystem text, the_key text, the_queue text, the_id text) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -106,7 +105,8 @@ begin
     if expires_at not between '1970-01-01Z' and '9999-12-31Z' then
         raise exception 'expires_at must be between the years 1970 and 9999, or null for never' using errcode = 'invalid_parameter_value';
     end if;
-    if backoff !~ '^(fixed( [0-9]{1,9}(ms|s|m|h|d))|(exponential|linear)( [0-9]{1,9}(ms|s|m|h|d)){2}|schedule( [0-9]{1,9}(ms|s|m|h|d)){1,50})$' then
+    if backoff !~ ('^(fixed( [0-9]{1,9}(ms|s|m|h|d))|(exponential|linear)( [0-9]{1,9}(ms|s|m|h|d)){2}'
+        || '|schedule( [0-9]{1,9}(ms|s|m|h|d)){1,50})$') then
         raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
             hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m';
     end if;
@@ -135,14 +135,15 @@ begin
         returning true, finished_at is not null into made, has_ended;
         exit when made;
         continue when gaia.free_keys(array[the_subsystem], array[key]) > 0;
-        select j.* into existing from gaia.job j where j.subsystem = the_subsystem and j.key = key;
-        -- The other job may have been deleted meanwhile.
+        select * into existing from gaia.job where job.subsystem = the_subsystem and job.key = key;
+        -- If the job that had the key was deleted meanwhile, try the insert again.
         exit when found;
     end loop;
     if made then
-        -- Only a new job is refused: a repeat is a duplicate in any mode. An unknown type gets its own error.
+        -- The mode is checked only for a new job, because a repeat is a duplicate in any mode. An unknown type gets its own error.
         if (priority <> 0 or group_name is not null) and not gaia.is_fair(the_subsystem) and gaia.takes(type) then
-            raise exception 'a job with a % needs the mode fair; to switch: %', case when group_name is null then 'priority' else 'group' end,
+            raise exception 'a job with a % needs the mode fair; to switch: %',
+                case when group_name is null then 'priority' else 'group' end,
                 gaia.shell_command('gaia subsystem set %s --mode fair', the_subsystem) using errcode = 'invalid_parameter_value';
         end if;
         if delay > '0' and now() + delay >= expires_at then
@@ -152,7 +153,7 @@ begin
         if group_name is not null then
             perform gaia.reserve_places(array[the_subsystem], array[key]);
         end if;
-        -- The job of an erased person ends when it is stored.
+        -- A job for an erased person ends as soon as it is stored. The leader then publishes its result at once.
         delay := case when has_ended then '0' else delay end;
         insert into gaia.scheduled_job (subsystem, key, due_at, reason)
         values (the_subsystem, key, now() + delay, case when has_ended then 'answer' else 'scheduled' end);
@@ -167,30 +168,28 @@ begin
         is_same := false;
     end;
     if is_same then
-        if reply_to <> '' and (reply_to, coalesce(correlation_id, key))
-            is distinct from (existing.reply_to, coalesce(existing.correlation_id, key)) or reply_to <> '' and existing.finished_at is not null
+        -- The repeat needs its own reply if the job has already ended, or if the job's result goes elsewhere.
+        if reply_to <> '' and (existing.finished_at is not null
+            or (reply_to, coalesce(correlation_id, key)) is distinct from (existing.reply_to, coalesce(existing.correlation_id, key)))
         then
             perform gaia.add_waiter(the_subsystem, key, reply_to, coalesce(correlation_id, key));
         end if;
         return 'duplicate';
     end if;
     raise exception 'the key ''%'' belongs to another job of the subsystem %', key, the_subsystem
-        using errcode = 'unique_violation',
-        hint = 'use another key for this job';
+        using errcode = 'unique_violation', hint = 'use another key for this job';
 end $$;
 
 -- Whether another job can have this job's key. A job that was discarded before any worker claimed it has done nothing, so it does not
 -- use up its key, unless it still has a place in the backlog. An expired job keeps its key, so that a late repeat does not run.
-create or replace function gaia.is_free(j gaia.job) returns boolean
+create or replace function gaia.is_free(job gaia.job) returns boolean
 language sql stable as $$
-    select j.state = 'discarded' and j.claimed_at is null and not j.is_called and not gaia.is_in_backlog(j.subsystem, j.key)
-        and coalesce(j.errors -> -1 ->> 'code', '') not in ('expired', 'cycle')
+    select job.state = 'discarded' and job.claimed_at is null and not job.is_called and not gaia.is_in_backlog(job.subsystem, job.key)
+        and coalesce(job.errors -> -1 ->> 'code', '') not in ('expired', 'cycle')
 $$;
 
--- Deletes the jobs whose keys are free, with their other rows, and does not change any other job. Waiters and signals are deleted too:
--- they are not for the next job with this key. Returns how many jobs were deleted.
--- It runs with the rights of the schema's owner, since every role that can enqueue needs it.
--- It deletes the dependencies of the jobs too.
+-- Deletes those of these jobs whose keys are free, and returns their number. Their dependencies, waiters, signals and other rows go too,
+-- because they are not meant for the next job with the key. Every role that can enqueue needs this, so it has the owner's rights.
 create or replace function gaia.free_keys(subsystems text[], keys text[]) returns integer
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -198,15 +197,14 @@ declare
     the_keys text[];
 begin
     -- All jobs are locked first, as in all statements: see "The order of locks" in docs/architecture.md.
-    select array_agg(l.subsystem), array_agg(l.key) into the_subsystems, the_keys
+    select array_agg(subsystem), array_agg(key) into the_subsystems, the_keys
     from (
-        select j.subsystem, j.key
-        from unnest(subsystems, keys) as u (subsystem, key)
-        join gaia.job j on j.subsystem = u.subsystem and j.key = u.key
-        where gaia.is_free(j)
-        order by j.subsystem, j.key
-        for update of j
-    ) l;
+        select job.subsystem, job.key
+        from unnest(subsystems, keys) as given (subsystem, key) join gaia.job using (subsystem, key)
+        where gaia.is_free(job)
+        order by job.subsystem, job.key
+        for update of job
+    ) locked;
     if the_keys is null then
         return 0;
     end if;

@@ -1,20 +1,17 @@
 -- The rules that all statements about jobs share.
 
--- Adds an error to a job's errors. Of more than 50 it keeps the first 49 and the last: some jobs fail without end, such as one
--- that is throttled every minute, and each update copies them all.
+-- Adds an error to a job's errors. Some jobs fail without end, such as one that is throttled every minute, and each update copies all
+-- their errors. So at most 50 are kept: after that, the second oldest makes room for the new one.
 create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb
 language sql immutable as $$
     select case when jsonb_array_length(errors) < 50 then errors || error else (errors - 1) || error end
 $$;
 
-create or replace function gaia.run_hash(the_run text) returns bytea
-language sql stable as $$ select sha256(convert_to(the_run, 'UTF8')) $$;
-
--- Why a job is cancelled with its run, or null. It is strict, so PostgreSQL does not call it for a job without a run.
+-- The reason of the request that cancels a job with its run, or null. The function is strict, so a job without a run costs no call.
 create or replace function gaia.run_cancel_reason(the_run text, is_cleanup boolean) returns text
 language plpgsql stable strict as $$
 begin
-    return (select reason from gaia.run_cancellation where hash = gaia.run_hash(the_run) and (includes_cleanup or not is_cleanup));
+    return (select reason from gaia.run_cancellation where hash = gaia.text_hash(the_run) and (includes_cleanup or not is_cleanup));
 end $$;
 
 -- An error that no attempt has reported. gaia.end_job and gaia.restart_jobs add the attempt.
@@ -37,35 +34,35 @@ language sql stable as $$
             when 'expired' then 'expired' when 'step' then 'step.indeterminate' else 'worker-lost' end,
         'message', case cause
             when 'cancelled' then coalesce(
-                (select c.reason from gaia.cancellation c where c.subsystem = the_subsystem and c.key = the_key),
+                (select reason from gaia.cancellation where subsystem = the_subsystem and key = the_key),
                 gaia.run_cancel_reason(the_run, false), 'cancelled')
-            when 'indeterminate' then
-                'its worker was lost while it ran, and the job must not be repeated'
+            when 'indeterminate' then 'its worker was lost while it ran, and the job must not be repeated'
             when 'step' then (
-                select format('the step ''%s'' has begun, has no result, and must not be repeated', min(s.name))
-                from gaia.step s where s.key = the_key and s.subsystem = the_subsystem and s.state = 'started')
-            when 'discarded' then
-                'its worker was lost three times, the last time while it ran only this job'
+                select format('the step ''%s'' has begun, has no result, and must not be repeated', min(name))
+                from gaia.step where key = the_key and subsystem = the_subsystem and state = 'started')
+            when 'discarded' then 'its worker was lost three times, the last time while it ran only this job'
             when 'deadline' then 'the job did not finish before its deadline'
             when 'expired' then 'the job expired before a worker started it'
             else 'its worker was lost while it ran' end,
         'attempt', the_attempt,
-        'worker', coalesce((select w.name from gaia.worker w where w.id = lost_worker), ''),
+        'worker', coalesce((select name from gaia.worker where id = lost_worker), ''),
         'at', gaia.time_text(now()))
 $$;
 
--- Whether a job can start: it is queued, it is due, or its worker was lost.
-create or replace function gaia.is_takeable(j gaia.job) returns boolean
+-- Whether a job can start: it is queued, it is due, or its worker was lost. A job from SQL also needs its normalised payload.
+create or replace function gaia.is_takeable(job gaia.job) returns boolean
 language sql stable as $$
-    select j.payload_hash is not null and case j.state
+    select job.payload_hash is not null and case job.state
         when 'queued' then true
-        when 'running' then not gaia.epoch_lives(j.worker, j.epoch)
-        else j.finished_at is null and j.not_before <= now() end
+        when 'running' then not gaia.epoch_lives(job.worker, job.epoch)
+        else job.finished_at is null and job.not_before <= now() end
 $$;
 
 -- Whether a worker has claimed a job since it was stored or retried.
-create or replace function gaia.has_begun(j gaia.job) returns boolean
-language sql immutable as $$ select j.state = 'running' or coalesce(j.claimed_at >= coalesce(j.retried_at, j.claimed_at), false) $$;
+create or replace function gaia.has_begun(job gaia.job) returns boolean
+language sql immutable as $$
+    select job.state = 'running' or coalesce(job.claimed_at >= coalesce(job.retried_at, job.claimed_at), false)
+$$;
 
 -- Whether the ledger has this job, and the job has not reached a final state. It locks nothing.
 create or replace function gaia.is_unfinished(the_subsystem text, the_key text) returns boolean

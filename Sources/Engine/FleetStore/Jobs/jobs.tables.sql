@@ -4,14 +4,21 @@
 -- For example, a worker receives the message of api/order-17. Its claim inserts the row as 'running', with the token 1. When the handler
 -- returns, the completion makes it 'succeeded'. A repeat of the message finds that row, and only gets the stored result.
 
+-- PostgreSQL parses the check constraints of a table again for every statement, but it caches those of a domain. So gaia.job has only
+-- domains. The tests add a constraint for the columns that each state needs: see `LedgerAssertions`.
+create domain gaia.job_state as text check (
+    value in ('scheduled', 'queued', 'running', 'retrying', 'succeeded', 'discarded', 'cancelled', 'indeterminate'));
+create domain gaia.wait_reason as text check (value in ('jobs', 'step'));
+-- A text that fits into a property of an AMQP message.
+create domain gaia.short_string as text check (octet_length(value) <= 255);
+
 -- State and claim change with every attempt, so no index contains them. The fill factor leaves free space, so that an update
 -- stays on its page. Jobs that must be found by time are in gaia.scheduled_job.
 create table gaia.job (
     subsystem text not null,
     key text not null,
     type text not null,
-    state text not null check (state in
-        ('scheduled', 'queued', 'running', 'retrying', 'succeeded', 'discarded', 'cancelled', 'indeterminate')),
+    state gaia.job_state not null,
 
     attempt integer not null default 0,
     -- 0 until the first claim if the producer left it to the type.
@@ -46,19 +53,19 @@ create table gaia.job (
     payload text not null,
     -- SHA-256 of the payload, to compare repeats. Null until the payload is normalised; until then nobody can claim the job.
     payload_hash bytea,
-    reply_to text,
-    correlation_id text,
-    subject text,
-    traceparent text,
-    producer text,
+    reply_to gaia.short_string,
+    correlation_id gaia.short_string,
+    subject gaia.short_string,
+    traceparent gaia.short_string,
+    producer gaia.short_string,
     -- The name of its run. Jobs that it enqueues or calls inherit it.
     run text,
-    -- Whether it waits only for ends and failures, or comes from such a job. Cancelling its run spares it.
+    -- A clean-up job waits only for other jobs to end or fail, or was created by a clean-up job. It runs even if its run is cancelled.
     is_cleanup boolean not null default false,
 
     created_at timestamptz not null default now(),
     -- What a waiting job waits for, unless that is only a time: see states.functions.sql.
-    waits_for text,
+    waits_for gaia.wait_reason,
     -- When a waiting job is due. 'infinity' if only `waits_for` can end its wait.
     not_before timestamptz,
     -- When a delayed job was first due.
@@ -75,7 +82,7 @@ create table gaia.job (
     queued_at timestamptz,
     started_at timestamptz,
     claimed_at timestamptz,
-    -- Its age counts from here: from its first claim, and again from each step that ends. Null until the next claim after a wait.
+    -- The job's age counts from here: from its first claim, and again from each step that ends. Null until the next claim after a wait.
     aged_from timestamptz,
     -- When an operator ran the job again.
     retried_at timestamptz,
@@ -90,19 +97,19 @@ create table gaia.job (
     -- The progress that the handler last reported.
     progress jsonb,
 
-    -- About its rows in gaia.step: the highest number, how many are 'started', and the size of their outputs.
+    -- A summary of the job's rows in gaia.step: the highest number, how many are 'started', and the size of their outputs.
     steps integer not null default 0,
     steps_started integer not null default 0,
     step_bytes bigint not null default 0,
-    -- Retries have given these a new idempotency key: the job, named '', and steps. For example {"label": 518302941}.
+    -- The steps to which a retry has given a new idempotency key, such as {"label": 518302941}. The name '' stands for the job itself.
     revisions jsonb,
     -- The token of the last attempt that has ended to wait in a step.
     waited_token bigint,
-    -- It was cancelled while it waited in a step, and runs once more to undo its steps.
+    -- The job was cancelled while it waited in a step, and runs once more to undo its steps.
     is_undoing boolean not null default false,
     -- The database may have lost steps of an attempt: see gaia.job_changed.
     steps_doubted boolean not null default false,
-    -- Whether a step of another job has called it, and whether such a call has created it. Then it belongs to its callers.
+    -- Whether a step of another job has called it, and whether such a call has created it. A child belongs to its callers.
     is_called boolean not null default false,
     is_child boolean not null default false,
 
@@ -116,34 +123,19 @@ create table gaia.job (
     -- How often retention has looked at the job and kept it. If others still needed it, its time counts from `postponed_to`.
     reviews smallint,
     postponed_to timestamptz,
-    -- Its own time is over. It stays until that is true for all jobs of its run.
+    -- The job's own retention time is over, but it stays until that is true for all jobs of its run.
     outlived boolean not null default false,
-    -- Which time of its type applies next: see retention.functions.sql. A job that can run again keeps its details.
+    -- Which retention time of its type applies next: see retention.functions.sql. A job that can run again keeps its details.
     kept_as text collate "C" generated always as (case
         when state = 'discarded' then 'discarded'
         when details_removed or state = 'cancelled' and run is not null then 'succeeded'
         else 'details' end) stored,
-    -- Retention looks at the job when that time has passed since this one. Before the first look, a completion does not change it.
+    -- The retention time of `kept_as` counts from here. Until retention first looks at the job, a completion does not change this column.
     kept_from timestamptz generated always as (case
         when reviews is null then least(created_at, finished_at)
         when state in ('succeeded', 'discarded', 'cancelled') then greatest(finished_at, postponed_to) end) stored,
 
-    primary key (subsystem, key),
-    -- Each state has the columns that programs rely on.
-    constraint job_complete check (case state
-        when 'running' then num_nulls(worker, epoch, claimed_at, payload_hash) = 0
-        when 'queued' then payload_hash is not null
-        when 'retrying' then num_nulls(not_before, payload_hash) = 0
-        when 'scheduled' then not_before is not null
-        -- Finished. A job from SQL can end before its payload is normalised, and then has no hash.
-        else finished_at is not null end
-        and (not details_removed or state in ('succeeded', 'cancelled'))
-        and case when waits_for is null then not_before < 'infinity'
-            else waits_for in ('jobs', 'step', 'resume') and state in ('scheduled', 'retrying') end),
-    -- These are sent as AMQP short strings.
-    constraint job_texts check (
-        coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
-            octet_length(traceparent), octet_length(producer)), 0) <= 255)
+    primary key (subsystem, key)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
 
 -- A claim compresses a large payload, and lz4 does that faster than the default method.
@@ -160,7 +152,7 @@ create index job_kept on gaia.job (type collate "C", kept_as, kept_from) where k
 create index job_subject on gaia.job (subject text_pattern_ops, created_at, hashtextextended(key, hashtext(subsystem)))
     where subject is not null;
 create index job_run on gaia.job (run text_pattern_ops, created_at, subsystem, key) where run is not null;
--- With this condition, no statement about one run can use it.
+-- For listing recent runs. The condition differs from that of job_run, so that a statement about one run cannot use this index.
 create index job_run_recent on gaia.job (created_at, run) where run <> '';
 create index job_expiring on gaia.job (expires_at) where expires_at is not null;
 create index job_people on gaia.job using gin (people) where people is not null;
@@ -171,23 +163,20 @@ create table gaia.scheduled_job (
     key text not null,
     -- 'infinity' if the job waits for something other than a time.
     due_at timestamptz not null,
-    -- 'scheduled': a delayed job, or one from SQL. 'retry': the next attempt. 'recheck': stands in for a delivery that was parked
-    -- because the job was running. 'answer': the job has ended, and the leader publishes its result. 'held': the type is
-    -- paused.
-    reason text not null check (reason in ('scheduled', 'retry', 'recheck', 'answer', 'held')),
+    -- 'scheduled': a delayed job, or one from SQL. 'retry': the next attempt. 'recheck': the job runs, and this row stands in for its
+    -- message, which was acknowledged. That happens to a repeat, and to the message of a long job. 'answer': the job has ended, and the
+    -- leader publishes its result.
+    reason text not null check (reason in ('scheduled', 'retry', 'recheck', 'answer')),
     -- Only for 'recheck': the epoch that runs the job. When that epoch ends, the row is due at once.
     worker bigint,
     epoch integer,
-    -- Only for 'held': the job's type. With it, the leader finds the jobs of a resumed type without reading those that stay paused.
-    type text,
-    primary key (subsystem, key),
+    primary key (key, subsystem),
     constraint scheduled_job_owner check ((worker is null) = (epoch is null)),
     constraint scheduled_job_time check (due_at > '-infinity')
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index scheduled_job_due on gaia.scheduled_job (due_at);
-create index scheduled_job_worker on gaia.scheduled_job (worker) where worker is not null;
+create index scheduled_job_worker on gaia.scheduled_job (worker, epoch, due_at) where worker is not null;
 create index scheduled_job_answer on gaia.scheduled_job (due_at) where reason = 'answer';
-create index scheduled_job_held on gaia.scheduled_job (type) where reason = 'held';
 
 -- Further queues that get the result of a job: those of repeats that arrived while it ran.
 create table gaia.waiter (
@@ -196,5 +185,5 @@ create table gaia.waiter (
     reply_to text not null,
     correlation_id text not null,
     created_at timestamptz not null default now(),
-    primary key (subsystem, key, reply_to, correlation_id)
+    primary key (key, subsystem, reply_to, correlation_id)
 );

@@ -1,83 +1,71 @@
 -- How the result of a job is published, and who gets it.
 
 -- name: readBack
--- After a commit whose answer was lost: which completions took effect? Only the owner of a claim can have ended the job.
+-- The answer to a commit was lost. Returns the completions that took effect: their jobs still have this claim, but no longer run.
 -- $1 subsystems, $2 keys, $3 tokens, $4 workers, $5 epochs
-select j.subsystem, j.key, j.state, j.attempt, j.finished_at
-from gaia.job j
-join unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[]) as o (subsystem, key, token, worker, epoch)
-  on j.subsystem = o.subsystem and j.key = o.key and j.token = o.token and j.worker = o.worker and j.epoch = o.epoch
-where j.state <> 'running';
+select job.subsystem, job.key, job.state, job.attempt, job.finished_at
+from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[]) as claim (subsystem, key, token, worker, epoch),
+    gaia.job_by_key(claim.subsystem, claim.key) job
+where (job.token, job.worker, job.epoch) = (claim.token, claim.worker, claim.epoch) and job.state <> 'running';
 
 -- name: waiters
--- The waiters of finished jobs. This runs in the completion's transaction, but with a new snapshot. So it sees every repeat that
--- was parked before. A job without waiters but with a recheck is returned too: the recheck is deleted after the
--- result was published, because it may stand in for the only delivery that is left.
--- $1 subsystems, $2 keys
-with found as (
-    select * from unnest($1::text[], $2::text[]) as f (subsystem, key)
-)
-select w.subsystem, w.key, w.reply_to, w.correlation_id
-from gaia.waiter w
-join found f on w.subsystem = f.subsystem and w.key = f.key
+-- The waiters and the rechecks of the jobs with these keys, in any subsystem. This runs in the completion's transaction, but with a new
+-- snapshot. So it sees every repeat that was parked before. A recheck is returned without a reply queue. It may stand in for the only
+-- delivery that is left, so `SQL.answered` deletes it only after the result was published.
+-- $1 keys
+select subsystem, key, reply_to, correlation_id from gaia.waiter where key = any ($1::text[])
 union all
-select g.subsystem, g.key, null, ''
-from gaia.scheduled_job g
-join found f on g.subsystem = f.subsystem and g.key = f.key
-where g.reason = 'recheck'
-  and not exists (select from gaia.waiter w where w.subsystem = g.subsystem and w.key = g.key);
+select subsystem, key, null, '' from gaia.scheduled_job where key = any ($1::text[]) and reason = 'recheck';
 
 -- name: answered
--- The broker has confirmed the results for these waiters. Deletes the waiters and the rechecks of their jobs. It waits for no lock, so
--- it needs no order. A locked waiter is being deleted, and a locked recheck at worst repeats the result. It must not lock the jobs
--- `for key share`: see "The order of locks" in docs/architecture.md.
+-- The broker has confirmed the results for these waiters. Deletes the waiters and the rechecks of their jobs. Locked rows are skipped, so
+-- no order of locks is needed: a locked waiter is being deleted anyway, and a locked recheck at worst repeats the result.
+-- Do not lock the jobs `for key share` here: see "The order of locks" in docs/architecture.md.
 -- $1 subsystems, $2 keys, $3 reply-to, $4 correlation ids
 with answered as materialized (
-    select * from unnest($1::text[], $2::text[], $3::text[], $4::text[]) as a (subsystem, key, reply_to, correlation_id)
+    select * from unnest($1::text[], $2::text[], $3::text[], $4::text[]) as given (subsystem, key, reply_to, correlation_id)
+    -- If an operator has retried the job meanwhile, its rows are for the new attempt.
+    where not gaia.is_unfinished(subsystem, key)
 ), rechecks as (
     delete from gaia.scheduled_job
     where ctid = any (array(
-        select g.ctid from answered a
-        cross join lateral (
-            select ctid from gaia.scheduled_job where subsystem = a.subsystem and key = a.key and reason = 'recheck'
-            for update skip locked) g))
+        select locked.* from answered, lateral (
+            select ctid from gaia.scheduled_job where subsystem = answered.subsystem and key = answered.key and reason = 'recheck'
+            for update skip locked) locked))
 )
 delete from gaia.waiter
 where ctid = any (array(
-    select w.ctid from answered a
-    cross join lateral (
+    select locked.* from answered, lateral (
         select ctid from gaia.waiter
-        where subsystem = a.subsystem and key = a.key and reply_to = a.reply_to and correlation_id = a.correlation_id
-        for update skip locked) w));
+        where (subsystem, key, reply_to, correlation_id) = (answered.subsystem, answered.key, answered.reply_to, answered.correlation_id)
+        for update skip locked) locked));
 
 -- name: wait
 -- Adds a waiter for the end of a job. The job's row is locked meanwhile, so either the job's completion sees the waiter, or this
 -- statement sees the completion. No row: there is no such job.
 -- $1 subsystem, $2 key, $3 reply-to, $4 correlation id
 with seen as (
-    select j.state from gaia.job j where j.subsystem = $1 and j.key = $2 for share of j
+    select state from gaia.job where subsystem = $1 and key = $2 for share
 ), noted as (
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
     select $1, $2, $3, $4
-    where not exists (
-        select from seen where state in ('succeeded', 'discarded', 'cancelled', 'indeterminate'))
+    where not exists (select from seen where state in ('succeeded', 'discarded', 'cancelled', 'indeterminate'))
     on conflict do nothing
 )
 select state from seen;
 
 -- name: unwait
+-- Removes a waiter.
 -- $1 subsystem, $2 key, $3 reply-to, $4 correlation id
 delete from gaia.waiter where subsystem = $1 and key = $2 and reply_to = $3 and correlation_id = $4;
 
 -- name: publishResults
 -- A worker that was cut off returned these messages, and its requests may have ended their jobs. The next worker would publish the
--- results, but the broker can lose the messages first.
+-- results, but the broker can lose the messages first. So this has the leader publish the results of the jobs that have ended.
 -- $1 subsystems, $2 keys
-select gaia.publish_now(n.subsystem, n.key)::text
-from (select * from unnest($1::text[], $2::text[]) as n (subsystem, key) order by subsystem, key) n
-cross join lateral (
-    select from gaia.job j where j.subsystem = n.subsystem and j.key = n.key and j.finished_at is not null for no key update
-) finished;
+select gaia.publish_now(returned.subsystem, returned.key)::text
+from (select * from unnest($1::text[], $2::text[]) as given (subsystem, key) order by subsystem, key) returned, lateral (
+    select from gaia.job where subsystem = returned.subsystem and key = returned.key and finished_at is not null for no key update) ended;
 
 -- name: resultsDue
 -- Jobs that have ended and whose stored result must be published, oldest first, each with everybody who waits for it. A row that an
@@ -85,69 +73,64 @@ cross join lateral (
 -- $1 term, $2 at most
 with due as materialized (
     select subsystem, key, due_at
-    from gaia.scheduled_job s
+    from gaia.scheduled_job scheduled
     where reason = 'answer' and due_at <= now() and exists (select from gaia.leader where term = $1)
-      -- A row that has changed since the start of this statement would get the job's old result.
-      and due_at + interval '0' = (select v.due_at from gaia.scheduled_job v where v.subsystem = s.subsystem and v.key = s.key)
+      -- The lock returns the newest version of a row, but its job is read as of the start of this statement. So a row that has changed
+      -- since then is left out: it would get the job's old result.
+      and due_at = (select due_at from gaia.scheduled_job where subsystem = scheduled.subsystem and key = scheduled.key)
     order by due_at
     limit $2
     for share skip locked
 )
-select a.subsystem, a.key, a.due_at, j.type, j.state, j.attempt, j.finished_at, j.output,
-    ((j.errors -> -1) - array['at', 'lost'])::text as error, j.correlation_id, j.subject, j.traceparent,
-    (extract(epoch from now() - j.finished_at) * 1000)::int8 as age_ms,
-    -- Also a taken row: its worker may be settling it right now, without having seen the end of the job.
-    exists (select from gaia.backlog b where b.key = a.key and b.subsystem = a.subsystem offset 0) as is_in_backlog,
-    coalesce(w.queues, '{}') as reply_queues, coalesce(w.ids, '{}') as reply_ids
-from due a
-left join lateral (
-    select * from gaia.job where subsystem = a.subsystem and key = a.key and finished_at is not null offset 0
-) j on true
+select due.subsystem, due.key, due.due_at, job.type, job.state, job.attempt, job.finished_at, job.output,
+    gaia.result_error(job.errors)::text as error, job.correlation_id, job.subject, job.traceparent,
+    gaia.to_ms(now() - job.finished_at) as age_ms,
+    -- A 'taken' row of the backlog counts too: its worker may be settling it right now, without having seen the end of the job.
+    exists (select from gaia.backlog_by_key(due.subsystem, due.key)) as is_in_backlog,
+    coalesce(replies.queues, '{}') as reply_queues, coalesce(replies.ids, '{}') as reply_ids
+from due
+left join gaia.job_by_key(due.subsystem, due.key) job on job.finished_at is not null
 cross join lateral (
     select array_agg(reply_to) as queues, array_agg(correlation_id) as ids
     from (
-        select j.reply_to, coalesce(j.correlation_id, a.key) as correlation_id where j.reply_to is not null
+        select job.reply_to, coalesce(job.correlation_id, due.key) as correlation_id where job.reply_to is not null
         union
-        select reply_to, correlation_id from gaia.waiter where subsystem = a.subsystem and key = a.key
+        select reply_to, correlation_id from gaia.waiter where subsystem = due.subsystem and key = due.key
     ) everybody
-) w
-order by a.due_at;
+) replies
+order by due.due_at;
 
 -- name: resultsPublished
--- Ends a round of `SQL.resultsDue`. A result that the broker has confirmed has no pause: its scheduled row and the waiters that got it
--- are deleted. The others are due again after their pause. A row with a new time stays as it is, because the job was retried.
--- This statement waits for no lock, so it needs no order.
+-- Ends a round of `SQL.resultsDue`. If the broker has confirmed a result, its pause is null. Then its scheduled row and the waiters that
+-- got it are deleted. The other results are due again after their pause. A row whose time has changed stays, because its job was retried.
+-- Locked rows are skipped, so no order of locks is needed.
 -- $1 term; $2 subsystems, $3 keys, $4 due times, $5 pauses in ms
 -- One element for each reply: $6 subsystems, $7 keys, $8 reply-to, $9 correlation ids
 with unchanged as materialized (
-    select p.*, exists (
-        select from gaia.job j where j.subsystem = p.subsystem and j.key = p.key and j.finished_at is null offset 0) as is_open
-    from unnest($2::text[], $3::text[], $4::timestamptz[], $5::int8[]) as p (subsystem, key, due_at, pause_ms)
-    cross join lateral (
+    select given.*, exists (select from gaia.job_by_key(given.subsystem, given.key) job where job.finished_at is null) as is_open
+    from unnest($2::text[], $3::text[], $4::timestamptz[], $5::int8[]) as given (subsystem, key, due_at, pause_ms), lateral (
         select from gaia.scheduled_job
-        where subsystem = p.subsystem and key = p.key and due_at + interval '0' = p.due_at and reason || '' = 'answer'
-        for update skip locked
-    ) a
+        where subsystem = given.subsystem and key = given.key and due_at + interval '0' = given.due_at and reason || '' = 'answer'
+        for update skip locked) locked
     where exists (select from gaia.leader where term = $1)
 ), kept as (
-    -- A job that has not ended has no result, so it is published as a job. Somebody has changed it by hand.
-    update gaia.scheduled_job a
-    set due_at = now() + coalesce(u.pause_ms, 0) * interval '1 millisecond',
-        reason = case when u.is_open then 'scheduled' else 'answer' end
-    from unchanged u
-    where a.subsystem = u.subsystem and a.key = u.key and (u.is_open or u.pause_ms is not null)
+    -- If somebody has changed a job by hand, it may not have ended after all. It then has no result, so it is published as a job.
+    update gaia.scheduled_job
+    set due_at = now() + gaia.from_ms(coalesce(pause_ms, 0)), reason = case when is_open then 'scheduled' else 'answer' end
+    from unchanged
+    where scheduled_job.subsystem = unchanged.subsystem and scheduled_job.key = unchanged.key and (is_open or pause_ms is not null)
 ), done as (
-    delete from gaia.scheduled_job a using unchanged u
-    where a.subsystem = u.subsystem and a.key = u.key and not u.is_open and u.pause_ms is null
-    returning a.subsystem, a.key
+    delete from gaia.scheduled_job using unchanged
+    where scheduled_job.subsystem = unchanged.subsystem and scheduled_job.key = unchanged.key and not is_open and pause_ms is null
+    returning scheduled_job.subsystem, scheduled_job.key
 ), waiters as (
     delete from gaia.waiter
     where ctid = any (array(
-        select w.ctid from unnest($6::text[], $7::text[], $8::text[], $9::text[]) as a (subsystem, key, reply_to, correlation_id)
-        cross join lateral (
+        select locked.*
+        from unnest($6::text[], $7::text[], $8::text[], $9::text[]) as reply (subsystem, key, reply_to, correlation_id), lateral (
             select ctid from gaia.waiter
-            where subsystem = a.subsystem and key = a.key and reply_to = a.reply_to and correlation_id = a.correlation_id
-              and (a.subsystem, a.key) in (select * from done)
-            for update skip locked) w))
+            where (subsystem, key, reply_to, correlation_id) = (reply.subsystem, reply.key, reply.reply_to, reply.correlation_id)
+              and (reply.subsystem, reply.key) in (select * from done)
+            for update skip locked) locked))
 )
 select count(*) as done from done;

@@ -39,8 +39,6 @@ package struct LimitRules: Sendable {
 /// A worker's request for units of a rate.
 package struct UnitsRequest: Sendable, Equatable {
     package let name: String
-    /// The name of the rule: the same name, or a pattern.
-    package let rule: String
     /// The units that the first waiting job still needs; 0 if no job waits.
     package var first: Double
     /// How long that job can wait for them.
@@ -50,9 +48,8 @@ package struct UnitsRequest: Sendable, Equatable {
     /// Units that are returned.
     package var unused: Double
 
-    package init(name: String, rule: String, first: Double, wait: Duration, more: Double, unused: Double) {
+    package init(name: String, first: Double, wait: Duration, more: Double, unused: Double) {
         self.name = name
-        self.rule = rule
         self.first = first
         self.wait = wait
         self.more = more
@@ -67,7 +64,7 @@ package enum UnitsAnswer: Sendable, Equatable {
     /// The first waiting job would have to wait this long, which is more than it can.
     case busy(pause: Duration)
     case closed(pause: Duration)
-    /// The rule no longer exists.
+    /// The name no longer has a rate.
     case unlimited
     /// The requesting epoch has ended.
     case fenced
@@ -76,15 +73,13 @@ package enum UnitsAnswer: Sendable, Equatable {
 /// A worker's report and request for permits of a name.
 package struct PermitsRequest: Sendable, Equatable {
     package let name: String
-    package let rule: String
     /// How many it uses now.
     package let used: Int
     /// How many it wants.
     package let wanted: Int
 
-    package init(name: String, rule: String, used: Int, wanted: Int) {
+    package init(name: String, used: Int, wanted: Int) {
         self.name = name
-        self.rule = rule
         self.used = used
         self.wanted = wanted
     }
@@ -152,7 +147,7 @@ extension FleetStore {
             SQL.limitTake,
             [
                 .int64(owner.worker), .int32(owner.epoch), .textArray(requests.map { $0.name }),
-                .textArray(requests.map { $0.rule }), .doubleArray(requests.map { $0.first }),
+                .doubleArray(requests.map { $0.first }),
                 .doubleArray(requests.map { $0.wait.inMilliseconds }), .doubleArray(requests.map { $0.more }),
                 .doubleArray(requests.map { $0.unused }),
             ])
@@ -190,7 +185,7 @@ extension FleetStore {
             SQL.limitShare,
             [
                 .int64(owner.worker), .int32(owner.epoch), .int64(turn), .textArray(requests.map { $0.name }),
-                .textArray(requests.map { $0.rule }), .int32Array(requests.map { Int32($0.used) }),
+                .int32Array(requests.map { Int32($0.used) }),
                 .int32Array(requests.map { Int32($0.wanted) }),
             ])
         var answers: [ExactText: PermitsAnswer] = [:]
@@ -198,7 +193,7 @@ extension FleetStore {
             let word: String = try row.get(1)
             answers[try row.get(0, as: String.self)] =
                 switch word {
-                case "share": .share(Int(try row.get(2, as: Int32.self)))
+                case "share": .share(try row.get(2, as: Int.self))
                 case "unlimited": .unlimited
                 case "late": .late
                 case "fenced": .fenced
@@ -271,9 +266,8 @@ extension FleetStore {
         try await pool.execute(SQL.limitList, [.int32(Int32(Self.limitsListedMax))]).map { row in
             LimitRecord(
                 name: try row.get(0), rate: try row.get(1), burst: try row.get(2),
-                concurrency: try row.get(3, as: Int32?.self).map(Int.init),
-                held: Int(try row.get(4, as: Int64.self)), short: Int(try row.get(5, as: Int64.self)),
-                waiting: Int(try row.get(9, as: Int64.self)), warning: try row.get(10),
+                concurrency: try row.get(3, as: Int32?.self).map(Int.init), held: try row.get(4), short: try row.get(5),
+                waiting: try row.get(9), warning: try row.get(10),
                 used: try row.get(6), closedUntil: try row.get(7, as: PostgresTimestamp?.self)?.iso8601,
                 reason: try row.get(8))
         }

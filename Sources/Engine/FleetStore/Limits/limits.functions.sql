@@ -1,220 +1,251 @@
 -- Limits that the whole fleet shares, by name: rates, concurrency, and names that are closed for a while.
 --
--- Rates are token buckets. A bucket stores the time up to which its units are granted. The answer to a request says when its
--- units become available, which may be a moment from now. So requests get their units in order, and no worker has to ask again.
--- If a worker dies, only the units that it had requested are lost.
+-- The handlers of all workers ask for limits through gaia.limit_take and gaia.limit_share. gaia.pick applies limits before a job
+-- starts: see Backlog/limited.functions.sql. All of them find a name's rule with gaia.limit_of, and use the same buckets.
 --
--- Concurrency is limited by permits: each worker reports how many it uses and wants, and the answer says how many it can use.
--- Its permits end with its epoch, like its locks.
+-- A rate is a token bucket. A request can get units that become available only a moment later, and the answer says when. So requests get
+-- their units in order, and no worker has to ask again. If a worker dies, only the units that it had requested are lost.
+--
+-- A concurrency is a number of permits. Each worker reports how many it uses and wants, and the answer says how many it can use.
+-- A worker's permits end with its epoch.
 
--- How many names of one pattern have a bucket each. All further names share one.
+-- A name and the patterns that match it, in their order of precedence: for a.b.c, these are a.b.c, a.b.* and a.*.
+create or replace function gaia.limit_patterns(the_name text) returns text[]
+language plpgsql immutable as $$
+declare
+    parts constant text[] := string_to_array(the_name, '.');
+begin
+    return the_name || array(select array_to_string(parts[:kept], '.') || '.*' from generate_series(cardinality(parts) - 1, 1, -1) kept);
+end $$;
+
+-- The rule that applies to a name, all null if there is none, and until when the name is closed.
+-- A job that starts takes a whole unit, so `burst` is at least 1. `exact_burst` is the value that was set.
+create or replace function gaia.limit_of(the_name text) returns table (
+    name text, rate double precision, burst double precision, exact_burst double precision, concurrency integer, closed_until timestamptz)
+language plpgsql stable rows 1 as $$
+declare
+    patterns constant text[] := gaia.limit_patterns(the_name);
+begin
+    select rule.name, rule.rate, greatest(rule.burst, 1), rule.burst, rule.concurrency into name, rate, burst, exact_burst, concurrency
+    from gaia.limit_rule rule where rule.name = any (patterns) order by array_position(patterns, rule.name) limit 1;
+    closed_until := (select max(until) from gaia.limit_closed closed where closed.name = any (patterns) and until > clock_timestamp());
+    return next;
+end $$;
+
+-- How many units a bucket has at a moment, given its columns `ahead` and `at`. If they are null, the bucket has no row and is full.
+-- The result is below 0 if units have been granted in advance.
+create or replace function gaia.bucket_units(
+    ahead double precision, at timestamptz, rate double precision, burst double precision, moment timestamptz) returns double precision
+language sql immutable as $$ select least(burst, (greatest(0, date_part('epoch', moment - at)) - ahead) * rate) $$;
+
+-- The value of a bucket's column `recent` at a later moment.
+create or replace function gaia.bucket_recent(recent double precision, at timestamptz, moment timestamptz) returns double precision
+language sql immutable as $$ select recent * exp(-least(600, greatest(0, date_part('epoch', moment - at))) / 10) $$;
+
+-- Puts `returned` units back into a bucket, and then takes `units` out of it, even if it has fewer.
+create or replace function gaia.spend_units(
+    the_name text, the_rule text, rate double precision, burst double precision, units double precision, returned double precision,
+    moment timestamptz) returns void
+language plpgsql as $$
+begin
+    insert into gaia.limit_bucket as bucket (name, rule, ahead, at, recent)
+    values (the_name, the_rule, (units - burst) / rate, moment, units)
+    on conflict (name) do update
+    set rule = the_rule, at = moment,
+        ahead = (units - least(burst, gaia.bucket_units(bucket.ahead, bucket.at, rate, burst, moment) + returned)) / rate,
+        recent = greatest(0, gaia.bucket_recent(bucket.recent, bucket.at, moment) + units - returned);
+end $$;
+
+-- How many names of one pattern can have a bucket each. All further names share one bucket, which has the name of the pattern.
 create or replace function gaia.limit_names_max() returns integer language sql immutable as 'select 10000';
--- How many rules there can be. Each worker keeps all of them in memory.
-create or replace function gaia.limit_rules_max() returns integer language sql immutable as 'select 10000';
 
--- For fleet workers: requests units for many names in one call. For each name: the units that the first waiting job needs and how
--- long it can wait for them, how many more units are welcome, and how many unused units are returned. Answers: 'granted'
--- (`units`, the first of which is available in `ahead_ms`, or has been for that long if it is below 0; the others follow at the
--- rate), 'busy' (the first job would have to wait too long: `pause_ms`), 'closed' (for `pause_ms`), 'unlimited' (the rule no
--- longer exists), 'fenced' (the epoch has ended).
-create or replace function gaia.limit_take(
-    of_worker bigint, of_epoch integer, names text[], rules text[], firsts double precision[],
-    waits_ms double precision[], mores double precision[], unused double precision[])
-returns table (
-    name text, answer text, units double precision, ahead_ms double precision, rate double precision,
-    pause_ms double precision)
-language plpgsql as $$
-#variable_conflict use_column
-declare
-    -- How many seconds ahead units are granted beyond those that a job waits for already. If the worker dies, these are lost.
-    horizon constant double precision := 0.2;
-    asked record;
-    rule gaia.limit_rule;
-    bucket gaia.limit_bucket;
-    moment timestamptz;
-    passed double precision;
-    room double precision;
-begin
-    if not gaia.lock_lives(of_worker, of_epoch, null) then
-        return query select n, 'fenced', 0::float8, 0::float8, 0::float8, 0::float8 from unnest(names) as n;
-        return;
-    end if;
-    -- All calls use the same order, so that two of them cannot deadlock.
-    for asked in
-        select a.* from unnest(names, rules, firsts, waits_ms, mores, unused)
-            as a (name, rule, first, wait_ms, more, unused)
-        order by a.name
-    loop
-        name := asked.name;
-        units := 0;
-        ahead_ms := 0;
-        pause_ms := 0;
-        select r.* into rule from gaia.limit_rule r where r.name = asked.rule and r.rate is not null;
-        if not found then
-            answer := 'unlimited';
-            rate := 0;
-            return next;
-            continue;
-        end if;
-        rate := rule.rate;
-        if not rule.is_rate_used then
-            update gaia.limit_rule set is_rate_used = true
-            where name = (select r.name from gaia.limit_rule r where r.name = rule.name for no key update skip locked);
-        end if;
-        bucket := gaia.limit_bucket_of(asked.name, rule);
-        -- Read after the wait for the row's lock; an earlier time could be before the bucket's.
-        moment := clock_timestamp();
-        passed := greatest(0, extract(epoch from moment - bucket.at));
-        bucket.ahead := greatest(bucket.ahead - passed - asked.unused / rule.rate, -rule.burst / rule.rate);
-        select extract(epoch from max(c.until) - moment) * 1000 into pause_ms
-        from gaia.limit_closed c where c.name in (asked.name, asked.rule) and c.until > moment;
-        if pause_ms is not null then
-            answer := 'closed';
-        elsif bucket.ahead + asked.first / rule.rate > asked.wait_ms / 1000 and asked.first > 0 then
-            answer := 'busy';
-            pause_ms := (bucket.ahead + asked.first / rule.rate) * 1000;
-        else
-            answer := 'granted';
-            pause_ms := 0;
-            ahead_ms := bucket.ahead * 1000;
-            -- At most half of what is available, so that some is left for the next request. If no job waits, only saved-up units.
-            room := (case when asked.first > 0 then horizon else 0 end - bucket.ahead) * rule.rate - asked.first;
-            units := asked.first + least(asked.more, greatest(0, floor(room / 2)));
-            bucket.ahead := bucket.ahead + units / rule.rate;
-        end if;
-        if units > 0 or asked.unused > 0 then
-            update gaia.limit_bucket b
-            set ahead = bucket.ahead, at = moment, rule = asked.rule,
-                recent = greatest(0, b.recent * exp(-least(passed, 600) / 10) + units - asked.unused)
-            where b.name = bucket.name;
-        end if;
-        return next;
-    end loop;
-end
-$$;
-
--- The bucket of a name, locked by the caller's transaction.
-create or replace function gaia.limit_bucket_of(of_name text, of_rule gaia.limit_rule) returns gaia.limit_bucket
+-- Locks the bucket of a name, to the end of the transaction. If there is none, it creates a full one.
+create or replace function gaia.lock_bucket(the_name text, the_rule text, rate double precision, burst double precision)
+returns gaia.limit_bucket
 language plpgsql as $$
 declare
     bucket gaia.limit_bucket;
-    its_name text := of_name;
 begin
-    select b.* into bucket from gaia.limit_bucket b where b.name = of_name for update;
+    select * into bucket from gaia.limit_bucket where name = the_name for update;
     if found then
         return bucket;
     end if;
-    if of_name <> of_rule.name and (
-        select count(*) from (
-            select from gaia.limit_bucket b where b.rule = of_rule.name limit gaia.limit_names_max()) as known)
-        >= gaia.limit_names_max()
-    then
-        its_name := of_rule.name;
+    if the_name <> the_rule and exists (select from gaia.limit_bucket where rule = the_rule offset gaia.limit_names_max() - 1) then
+        the_name := the_rule;
     end if;
-    insert into gaia.limit_bucket (name, rule, ahead, at)
-    values (its_name, of_rule.name, -of_rule.burst / of_rule.rate, clock_timestamp())
+    insert into gaia.limit_bucket (name, rule, ahead, at) values (the_name, the_rule, -burst / rate, clock_timestamp())
     on conflict do nothing;
-    select b.* into strict bucket from gaia.limit_bucket b where b.name = its_name for update;
+    select * into strict bucket from gaia.limit_bucket where name = the_name for update;
     return bucket;
-end
-$$;
+end $$;
 
--- For fleet workers: reports and requests permits for many names in one call. For each name: how many permits the worker uses
--- now, and how many it wants. Answers: 'share' (it can use `permits`; if it uses more, it returns them as soon as it can),
--- 'unlimited', 'late' (a later report of the same worker was handled first), 'fenced' (the epoch has ended).
---
--- If the workers want more permits than there are, each gets an equal share, and what some do not need goes to the others. If
--- there are more workers than permits, they take turns.
-create or replace function gaia.limit_share(
-    of_worker bigint, of_epoch integer, of_turn bigint, names text[], rules text[], uses integer[], wants integer[])
-returns table (name text, answer text, permits integer)
+-- A worker requests units of many names in one call. For each name, it says how many units its first waiting job needs, how long that job
+-- can wait, how many more units are welcome, and how many unused units it returns. The answers:
+-- - 'granted': it has `units`. They become available at `rate`, beginning in `ahead_ms`. If that is below 0, they have already begun.
+-- - 'busy': the first job would have to wait for `pause_ms`, which is too long.
+-- - 'closed': the name is closed for `pause_ms`.
+-- - 'unlimited': the name has no rate.
+-- - 'fenced': the worker's epoch has ended.
+create or replace function gaia.limit_take(
+    the_worker bigint, the_epoch integer, names text[], firsts double precision[], waits_ms double precision[], mores double precision[],
+    unused double precision[])
+returns table (name text, answer text, units double precision, ahead_ms double precision, rate double precision, pause_ms double precision)
 language plpgsql as $$
 #variable_conflict use_column
 declare
+    -- While a job waits, the worker's other jobs can get units up to this many seconds in advance. If the worker dies, these are lost.
+    horizon constant double precision := 0.2;
     asked record;
-    mine gaia.limit_permit;
-    in_all integer;
-    is_used boolean;
-    others record;
-    left_over integer;
-    fair integer;
-    is_short boolean;
-    short timestamptz;
-    demand record;
+    rule record;
+    bucket gaia.limit_bucket;
     moment timestamptz;
+    available double precision;
+    spare double precision;
 begin
-    if not gaia.lock_lives(of_worker, of_epoch, null) then
-        return query select n, 'fenced', 0 from unnest(names) as n;
+    if not gaia.epoch_lives(the_worker, the_epoch) then
+        return query select unnest(names), 'fenced', 0::float8, 0::float8, 0::float8, 0::float8;
         return;
     end if;
+    -- All calls lock the buckets in the same order, so that two of them cannot deadlock.
     for asked in
-        select a.* from unnest(names, rules, uses, wants) as a (name, rule, used, wanted)
-        order by hashtext(a.name), a.name
+        select * from unnest(names, firsts, waits_ms, mores, unused) as given (name, first, wait_ms, more, returned) order by given.name
     loop
+        select * into rule from gaia.limit_of(asked.name);
         name := asked.name;
-        permits := 0;
-        answer := 'unlimited';
-        -- One transaction at a time can change a name. The bytes of the lock class spell "GAID".
-        perform pg_advisory_xact_lock(1195460932, hashtext(asked.name));
+        rate := coalesce(rule.rate, 0);
+        units := 0;
+        ahead_ms := 0;
+        pause_ms := 0;
+        if rule.rate is null then
+            answer := 'unlimited';
+            return next;
+            continue;
+        end if;
+        update gaia.limit_rule set is_rate_used = true
+        where name = (select name from gaia.limit_rule where name = rule.name and not is_rate_used for no key update skip locked);
+        bucket := gaia.lock_bucket(asked.name, rule.name, rate, rule.exact_burst);
+        -- We read the clock after the wait for the lock. An earlier time could be before the bucket's own.
         moment := clock_timestamp();
-        select r.concurrency, r.is_concurrency_used into in_all, is_used from gaia.limit_rule r where r.name = asked.rule;
-        if in_all is null then
-            delete from gaia.limit_permit p where p.name = asked.name and p.worker = of_worker;
-            return next;
-            continue;
-        end if;
-        if not is_used then
-            update gaia.limit_rule set is_concurrency_used = true
-            where name = (select r.name from gaia.limit_rule r where r.name = asked.rule for no key update skip locked);
-        end if;
-        select p.* into mine from gaia.limit_permit p where p.name = asked.name and p.worker = of_worker;
-        -- The epoch can have ended during the wait for the lock.
-        if (mine.epoch, mine.turn) >= (of_epoch, of_turn) then
-            answer := 'late';
-            return next;
-            continue;
-        end if;
-        if mine.epoch is distinct from of_epoch then
-            mine.held := 0;
-            mine.short_since := null;
-        end if;
-        select coalesce(sum(p.held), 0) as held, count(*) filter (where p.wanted > 0) as number into others
-        from gaia.limit_permit p
-        where p.name = asked.name and p.worker <> of_worker and gaia.lock_lives(p.worker, p.epoch, null);
-        left_over := in_all - others.held;
-        fair := greatest(1, in_all / greatest(1, others.number + case when asked.wanted > 0 then 1 else 0 end));
-        short := coalesce(mine.short_since, moment);
-        -- What other workers lack of their share: all of them, and those that have lacked it for longer than this one. A worker
-        -- that has not reported for a second hangs, so nothing is reserved for it.
-        select coalesce(sum(least(p.wanted, fair) - p.held), 0) as lacking,
-            coalesce(sum(least(p.wanted, fair) - p.held) filter (where coalesce(p.short_since, p.told_at) < short), 0) as lacking_longer
-        into demand
-        from gaia.limit_permit p
-        where p.name = asked.name and p.worker <> of_worker and p.held < least(p.wanted, fair)
-          and p.told_at > moment - interval '1 second' and gaia.lock_lives(p.worker, p.epoch, null);
-        answer := 'share';
-        permits := greatest(
-            0, least(asked.wanted, fair, left_over - demand.lacking_longer), least(asked.wanted, left_over - demand.lacking));
-        is_short := greatest(asked.used, permits) < least(asked.wanted, fair);
-        if asked.wanted = 0 and asked.used = 0 then
-            delete from gaia.limit_permit p where p.name = asked.name and p.worker = of_worker;
+        available := least(rule.exact_burst, gaia.bucket_units(bucket.ahead, bucket.at, rate, rule.exact_burst, moment) + asked.returned);
+        if rule.closed_until > moment then
+            answer := 'closed';
+            pause_ms := extract(epoch from rule.closed_until - moment) * 1000;
+        elsif asked.first > 0 and (asked.first - available) / rate * 1000 > asked.wait_ms then
+            answer := 'busy';
+            pause_ms := (asked.first - available) / rate * 1000;
         else
-            insert into gaia.limit_permit as p (name, worker, epoch, turn, held, wanted, told_at, short_since)
-            values (asked.name, of_worker, of_epoch, of_turn, greatest(asked.used, permits), asked.wanted, moment,
-                case when is_short then short end)
-            on conflict (name, worker) do update
-            set epoch = excluded.epoch, turn = excluded.turn, held = excluded.held, wanted = excluded.wanted,
-                told_at = excluded.told_at, short_since = excluded.short_since;
+            answer := 'granted';
+            ahead_ms := -available / rate * 1000;
+            spare := available - asked.first + case when asked.first > 0 then horizon * rate else 0 end;
+            -- The worker gets at most half of the spare units, so that some are left for the next request.
+            units := asked.first + least(asked.more, greatest(0, floor(spare / 2)));
         end if;
-        -- Notify the others if permits became free for them, or if this worker now lacks some that they could return.
-        if demand.lacking > 0 and greatest(asked.used, permits) < mine.held
-            or is_short and mine.short_since is null and others.held > 0 then
-            perform pg_notify('gaia_limit', asked.name);
+        if units > 0 or asked.returned > 0 then
+            perform gaia.spend_units(bucket.name, rule.name, rate, rule.exact_burst, units, asked.returned, moment);
         end if;
         return next;
     end loop;
-end
-$$;
+end $$;
+
+-- One transaction at a time can change the permits of a name. This takes that lock. The bytes of the lock class spell "GAID".
+create or replace function gaia.lock_permits(the_name text) returns void
+language plpgsql as $$
+begin
+    perform pg_advisory_xact_lock(1195460932, hashtext(the_name));
+end $$;
+
+-- A worker reports how many permits of one name it uses, and how many it wants. The answers are those of gaia.limit_share.
+--
+-- If the workers want more permits than there are, each gets an equal share, and what some do not need goes to the others. If there are
+-- more workers than permits, they take turns.
+create or replace function gaia.share_permits(
+    the_worker bigint, the_epoch integer, the_turn bigint, the_name text, uses integer, wants integer, out answer text, out permits integer)
+language plpgsql as $$
+declare
+    moment timestamptz;
+    rule record;
+    previous gaia.limit_permit;
+    others record;
+    fair_share integer;
+    in_line_since timestamptz;
+    holds integer;
+    is_short boolean;
+    lack record;
+begin
+    perform gaia.lock_permits(the_name);
+    moment := clock_timestamp();
+    permits := 0;
+    select * into rule from gaia.limit_of(the_name);
+    if rule.concurrency is null then
+        delete from gaia.limit_permit where name = the_name and worker = the_worker;
+        answer := 'unlimited';
+        return;
+    end if;
+    update gaia.limit_rule set is_concurrency_used = true
+    where name = (select name from gaia.limit_rule where name = rule.name and not is_concurrency_used for no key update skip locked);
+    select * into previous from gaia.limit_permit where name = the_name and worker = the_worker;
+    -- While we waited for the lock, the worker can have sent a later report, even from its next epoch.
+    if (previous.epoch, previous.turn) >= (the_epoch, the_turn) then
+        answer := 'late';
+        return;
+    end if;
+    if previous.epoch is distinct from the_epoch then
+        previous := null;
+    end if;
+    select coalesce(sum(held), 0) as held, count(*) filter (where wanted > 0) as wanting into others
+    from gaia.limit_permit where name = the_name and worker <> the_worker and gaia.epoch_lives(worker, epoch);
+    fair_share := greatest(1, rule.concurrency / greatest(1, others.wanting + case when wants > 0 then 1 else 0 end));
+    in_line_since := coalesce(previous.short_since, moment);
+    -- How many permits the other workers lack of their shares: all workers, and those that have waited longer than this one.
+    -- A worker that has not reported for a second probably hangs, so we reserve nothing for it.
+    select coalesce(sum(least(wanted, fair_share) - held), 0) as of_all,
+        coalesce(sum(least(wanted, fair_share) - held) filter (where coalesce(short_since, told_at) < in_line_since), 0) as of_earlier
+    into lack
+    from gaia.limit_permit
+    where name = the_name and worker <> the_worker and held < least(wanted, fair_share) and told_at > moment - interval '1 second'
+      and gaia.epoch_lives(worker, epoch);
+    answer := 'share';
+    -- For its own share, the worker comes after those that have waited longer. For more than that, it comes after all others.
+    permits := greatest(
+        0, least(wants, fair_share, rule.concurrency - others.held - lack.of_earlier),
+        least(wants, rule.concurrency - others.held - lack.of_all));
+    holds := greatest(uses, permits);
+    is_short := holds < least(wants, fair_share);
+    if wants = 0 and uses = 0 then
+        delete from gaia.limit_permit where name = the_name and worker = the_worker;
+    else
+        insert into gaia.limit_permit (name, worker, epoch, turn, held, wanted, told_at, short_since)
+        values (the_name, the_worker, the_epoch, the_turn, holds, wants, moment, case when is_short then in_line_since end)
+        on conflict (name, worker) do update
+        set epoch = excluded.epoch, turn = excluded.turn, held = excluded.held, wanted = excluded.wanted,
+            told_at = excluded.told_at, short_since = excluded.short_since;
+    end if;
+    -- Notify the others if permits became free for them, or if this worker now lacks some that they could return.
+    if lack.of_all > 0 and holds < previous.held or is_short and previous.short_since is null and others.held > 0 then
+        perform pg_notify('gaia_limit', the_name);
+    end if;
+end $$;
+
+-- A worker reports on the permits of many names in one call. `the_turn` numbers its reports. The answers:
+-- - 'share': it can use `permits`. If it uses more now, it returns them as soon as it can.
+-- - 'unlimited': the name has no concurrency.
+-- - 'late': a later report of the same worker was handled first.
+-- - 'fenced': the worker's epoch has ended.
+create or replace function gaia.limit_share(
+    the_worker bigint, the_epoch integer, the_turn bigint, names text[], uses integer[], wants integer[])
+returns table (name text, answer text, permits integer)
+language plpgsql as $$
+begin
+    if not gaia.epoch_lives(the_worker, the_epoch) then
+        return query select unnest(names), 'fenced', 0;
+        return;
+    end if;
+    -- All calls lock the names in the same order, so that two of them cannot deadlock.
+    return query
+    select asked.name, share.answer, share.permits
+    from (select * from unnest(names, uses, wants) as given (name, used, wanted) order by hashtext(given.name), given.name) asked,
+        gaia.share_permits(the_worker, the_epoch, the_turn, asked.name, asked.used, asked.wanted) share;
+end $$;
 
 -- When a worker's epoch ends, its permits are free.
 create or replace function gaia.limit_sweep() returns trigger
@@ -222,41 +253,41 @@ language plpgsql as $$
 declare
     freed text;
 begin
-    for freed in
-        delete from gaia.limit_permit p where p.worker = old.id and p.epoch <= old.epoch
-        returning p.name
-    loop
+    for freed in delete from gaia.limit_permit where worker = old.id and epoch <= old.epoch returning name loop
         perform pg_notify('gaia_limit', freed);
     end loop;
     return null;
-end
-$$;
+end $$;
 create or replace trigger worker_limits after update of epoch on gaia.worker
 for each row when (old.epoch <> new.epoch) execute function gaia.limit_sweep();
 
-create or replace function gaia.limit_check_name(of_name text, what text) returns void
+revoke execute on function
+    gaia.spend_units, gaia.limit_names_max, gaia.lock_bucket, gaia.limit_take, gaia.lock_permits, gaia.share_permits, gaia.limit_share,
+    gaia.limit_sweep
+from public;
+
+create or replace function gaia.limit_check_name(the_name text) returns void
 language plpgsql immutable as $$
 begin
-    if of_name is null or octet_length(of_name) not between 1 and 200 or of_name ~ '[\x01-\x20\x7f]'
-        or replace(regexp_replace(of_name, '\.\*$', ''), '*', '') <> regexp_replace(of_name, '\.\*$', '') then
-        raise exception '''%'' is not a valid name of a %', of_name, what using errcode = 'invalid_parameter_value',
-            hint = 'use 1 to 200 bytes without spaces, such as api.host.example.org; a pattern ends in .*, such as api.host.*';
+    if the_name is null or octet_length(the_name) not between 1 and 200 or regexp_replace(the_name, '\.\*$', '') ~ '[\x01-\x20\x7f*]' then
+        raise exception '''%'' is not a valid name of a limit', the_name using errcode = 'invalid_parameter_value',
+            hint = 'use 1 to 200 bytes without spaces, such as smtp.example.org; a pattern ends in .*, such as smtp.*';
     end if;
-end
-$$;
+end $$;
 
 -- Why a limit can never have an effect, or null.
-create or replace function gaia.limit_flaw(of_name text, has_rate boolean, has_concurrency boolean) returns text
-language sql immutable as $$
+create or replace function gaia.limit_flaw(rule gaia.limit_rule) returns text
+language sql stable as $$
     select case
-        when of_name ~ '^subsystem\.' and of_name !~ '^subsystem\.[^.]+$' then 'the limit of a subsystem is called subsystem.SUBSYSTEM'
-        when of_name ~ '^type\.' and of_name !~ '\.(v[0-9]+|\*)$' then 'the limit of a type is called type.TYPE, as in type.api.request.v1'
-        when of_name ~ '^subject\.[^.*]*$' then 'the limit of a subject is called subject.SUBSYSTEM.SUBJECT, or subject.SUBSYSTEM.* for each'
-        when of_name ~ '^api\.breaker\.' then 'circuit breakers only close this name; to limit calls, use api.host.HOST'
-        when has_concurrency and (of_name in ('api.all', 'network.bytes') or of_name ~ '^network\.host\.')
-        then 'this name has only a rate; for a concurrency, use '
-            || case of_name when 'api.all' then 'subsystem.api or api.host.HOST' else 'network.connections' end
-        when has_rate and of_name = 'network.connections' then 'this name has only a concurrency; for a rate, use network.host.HOST'
+        when rule.name ~ '^subsystem\.' and rule.name !~ '^subsystem\.[^.]+$' then 'the limit of a subsystem is called subsystem.SUBSYSTEM'
+        when rule.name ~ '^type\.' and rule.name !~ '\.(v[0-9]+|\*)$'
+        then 'the limit of a type is called type.TYPE, as in type.mail.send.v1'
+        when rule.name ~ '^subject\.[^.*]*$'
+        then 'the limit of a subject is called subject.SUBSYSTEM.SUBJECT, or subject.SUBSYSTEM.* for each'
+        else (
+            select min(advice) from gaia.known_limit known
+            where known.name = any (gaia.limit_patterns(rule.name))
+              and (rule.rate is not null and not has_rate or rule.concurrency is not null and not has_concurrency))
     end
 $$;
 
@@ -273,140 +304,129 @@ begin
     if part[1] in ('subsystem', 'type', 'subject') and part[2] is not null then
         return case
             when part[2] = '*' then null
-            when not exists (select from gaia.subsystem s where s.name = part[2])
+            when not exists (select from gaia.subsystem where name = part[2])
             then format('no effect so far: there is no subsystem ''%s''; see: gaia subsystem list', part[2])
             -- A subsystem without known types accepts any type.
             when part[1] = 'type' and (
-                select not bool_or(rule.name = any (gaia.limit_patterns('type.' || t.name)))
-                from gaia.job_type t where split_part(t.name, '.', 1) = part[2])
+                select not bool_or(rule.name = any (gaia.limit_patterns('type.' || name)))
+                from gaia.job_type where split_part(name, '.', 1) = part[2])
             then format('no effect so far: there is no type ''%s''; see: gaia types', substr(rule.name, 6)) end;
     end if;
-    if unused = '' or rule.name ~ '^(api\.(all$|host\.|\*$)|network\.(bytes$|connections$|host\.|\*$))' then
+    -- Handlers will ask for a known name, even if none has done so yet. The rule, the known name or both can be patterns.
+    if unused = '' or exists (
+        select from gaia.known_limit where name = any (gaia.limit_patterns(rule.name)) or rule.name = any (gaia.limit_patterns(name)))
+    then
         return null;
     end if;
     return format('no effect so far: no handler has asked for %s of this name', unused) || case
-        when exists (select from gaia.subsystem s where s.name = bare) then '; to limit the subsystem, use the name subsystem.' || bare
+        when exists (select from gaia.subsystem where name = bare) then '; to limit the subsystem, use the name subsystem.' || bare
         when bare ~ '\.v[0-9]+$' then '; to limit the type, use the name type.' || bare
         else '' end;
-end
-$$;
+end $$;
 
 -- The functions from here on are for operators and services. They run with the rights of the schema's owner. A role can call them
 -- only if it was granted that: grant execute on function gaia.limit_set to …
 
 -- Sets or changes a limit. A null leaves that part as it is, and 0 removes it. If you set a rate without a burst, the burst is a
 -- tenth of a second's worth, but at least 1. A limit that can never have an effect is refused.
---   select gaia.limit_set('api.host.*', rate => 10);
---   select gaia.limit_set('network.connections', concurrency => 200);
+--   select gaia.limit_set('smtp.*', rate => 10);
+--   select gaia.limit_set('subsystem.video', concurrency => 8);
 create or replace function gaia.limit_set(
-    name text, rate double precision default null, burst double precision default null,
-    concurrency integer default null)
-returns void
+    name text, rate double precision default null, burst double precision default null, concurrency integer default null) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
-#variable_conflict use_column
 declare
+    -- Each worker keeps all rules in memory.
+    rules_max constant integer := 10000;
     rule gaia.limit_rule;
     is_new_rate boolean;
     flaw text;
 begin
-    perform gaia.limit_check_name(limit_set.name, 'limit');
-    if limit_set.rate < 0 or limit_set.rate > 1e12 or (limit_set.rate > 0 and limit_set.rate < 1e-6)
-        or limit_set.rate = 'NaN' or limit_set.burst <= 0 or limit_set.burst > 1e15 or limit_set.burst = 'NaN'
-        or limit_set.concurrency < 0 or limit_set.concurrency > 1000000 then
+    perform gaia.limit_check_name(name);
+    if rate <> 0 and rate not between 1e-6 and 1e12 or burst <= 0 or burst > 1e15 or concurrency not between 0 and 1000000 then
         raise exception 'rate must be 0.000001 to 10^12 per second, burst above 0, concurrency 1 to 1,000,000; 0 removes it'
             using errcode = 'invalid_parameter_value';
     end if;
+    -- One transaction at a time can set limits, so that their count stays true.
     perform pg_advisory_xact_lock(1195460932, 0);
-    select r.* into rule from gaia.limit_rule r where r.name = limit_set.name for update;
-    if not found and (select count(*) from gaia.limit_rule) >= gaia.limit_rules_max() then
-        raise exception 'there are already % limits, which is the maximum', gaia.limit_rules_max()
-            using errcode = 'program_limit_exceeded',
-            hint = 'use a pattern such as api.host.* for many names';
+    select * into rule from gaia.limit_rule where limit_rule.name = limit_set.name for update;
+    if not found and (select count(*) from gaia.limit_rule) >= rules_max then
+        raise exception 'there are already % limits, which is the maximum', rules_max
+            using errcode = 'program_limit_exceeded', hint = 'use a pattern such as smtp.* for many names';
     end if;
-    -- The same rate again must not reset a burst that was set later.
-    is_new_rate := limit_set.rate is not null and limit_set.rate is distinct from rule.rate;
-    rule.rate := nullif(coalesce(limit_set.rate, rule.rate), 0);
-    rule.concurrency := nullif(coalesce(limit_set.concurrency, rule.concurrency), 0);
+    -- An operator can set a rate, then a burst, and then the same rate again. That must not reset the burst.
+    is_new_rate := rate is not null and rate is distinct from rule.rate;
+    rule.name := name;
+    rule.rate := nullif(coalesce(rate, rule.rate), 0);
+    rule.concurrency := nullif(coalesce(concurrency, rule.concurrency), 0);
     rule.burst := case
         when rule.rate is null then null
-        when limit_set.burst is not null then limit_set.burst
+        when burst is not null then burst
         when not is_new_rate then rule.burst
         else greatest(1, rule.rate / 10) end;
     if rule.rate is null and rule.concurrency is null then
-        raise exception 'the limit ''%'' would have neither a rate nor a concurrency', limit_set.name
-            using errcode = 'invalid_parameter_value',
-            hint = 'set one of them, or remove the limit';
+        raise exception 'the limit ''%'' would have neither a rate nor a concurrency', name
+            using errcode = 'invalid_parameter_value', hint = 'set one of them, or remove the limit';
     end if;
-    if rule.rate is null and limit_set.burst is not null then
-        raise exception 'a burst needs a rate, and the limit ''%'' has none', limit_set.name
-            using errcode = 'invalid_parameter_value';
+    if rule.rate is null and burst is not null then
+        raise exception 'a burst needs a rate, and the limit ''%'' has none', name using errcode = 'invalid_parameter_value';
     end if;
-    flaw := gaia.limit_flaw(limit_set.name, rule.rate is not null, rule.concurrency is not null);
+    flaw := gaia.limit_flaw(rule);
     if flaw is not null then
-        raise exception 'the limit ''%'' would have no effect: %', limit_set.name, flaw using errcode = 'invalid_parameter_value';
+        raise exception 'the limit ''%'' would have no effect: %', name, flaw using errcode = 'invalid_parameter_value';
     end if;
-    insert into gaia.limit_rule as r (name, rate, burst, concurrency)
-    values (limit_set.name, rule.rate, rule.burst, rule.concurrency)
-    on conflict (name) do update
-    set rate = excluded.rate, burst = excluded.burst, concurrency = excluded.concurrency, set_at = now()
-    where (r.rate, r.burst, r.concurrency) is distinct from (excluded.rate, excluded.burst, excluded.concurrency);
+    insert into gaia.limit_rule as stored (name, rate, burst, concurrency)
+    values (rule.name, rule.rate, rule.burst, rule.concurrency)
+    on conflict on constraint limit_rule_pkey do update
+    set rate = excluded.rate, burst = excluded.burst, concurrency = excluded.concurrency
+    where (stored.rate, stored.burst, stored.concurrency) is distinct from (excluded.rate, excluded.burst, excluded.concurrency);
     if found then
         perform pg_notify('gaia_limit', '');
     end if;
-end
-$$;
+end $$;
 
 -- Removes a limit. Returns false if there was none.
 create or replace function gaia.limit_remove(name text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    delete from gaia.limit_rule r where r.name = limit_remove.name;
+    delete from gaia.limit_rule where limit_rule.name = limit_remove.name;
     if not found then return false; end if;
-    -- gaia.pick must not wait for the caller's transaction, so its buckets are left to retention.
-    delete from gaia.limit_bucket b where b.rule = limit_remove.name and b.name !~ '^(subsystem|type|subject)\.';
+    -- The caller can keep its transaction open, and gaia.pick must not wait for it. So we leave the buckets of the pick to retention.
+    delete from gaia.limit_bucket bucket where bucket.rule = limit_remove.name and bucket.name !~ '^(subsystem|type|subject)\.';
     perform nextval('gaia.limit_removal');
     perform pg_notify('gaia_limit', '');
     return true;
-end
-$$;
+end $$;
 
--- Closes a name, or all names that match a pattern, for a while. A name that is already closed for longer stays so.
+-- Closes a name, or all names that match a pattern, for a while. If the name is already closed for longer, nothing changes.
 create or replace function gaia.limit_close(name text, pause interval, reason text default '') returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
-#variable_conflict use_column
 begin
-    perform gaia.limit_check_name(limit_close.name, 'limit');
-    if limit_close.pause is null or limit_close.pause not between interval '1 millisecond' and interval '1 day' then
-        raise exception 'the pause must be 1 ms to 1 day, not %', coalesce(limit_close.pause::text, 'null')
-            using errcode = 'invalid_parameter_value';
+    perform gaia.limit_check_name(name);
+    if pause is null or pause not between interval '1 millisecond' and interval '1 day' then
+        raise exception 'the pause must be 1 ms to 1 day, not %', coalesce(pause::text, 'null') using errcode = 'invalid_parameter_value';
     end if;
-    insert into gaia.limit_closed as c (name, until, reason)
-    values (limit_close.name, clock_timestamp() + limit_close.pause, left(coalesce(limit_close.reason, ''), 200))
-    on conflict (name) do update
+    insert into gaia.limit_closed as closed (name, until, reason)
+    values (limit_close.name, clock_timestamp() + pause, left(coalesce(limit_close.reason, ''), 200))
+    on conflict on constraint limit_closed_pkey do update
     set until = excluded.until, reason = excluded.reason,
-        since = case when c.until > clock_timestamp() then c.since else now() end
-    where c.until < excluded.until;
+        since = case when closed.until > clock_timestamp() then closed.since else now() end
+    where closed.until < excluded.until;
     if found then
         perform pg_notify('gaia_limit', '');
     end if;
-end
-$$;
+end $$;
 
 -- Opens a name that was closed. Returns false if it was not closed.
 create or replace function gaia.limit_open(name text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
-    was timestamptz;
+    closed_until timestamptz;
 begin
-    delete from gaia.limit_closed c where c.name = limit_open.name returning c.until into was;
-    if was is null or was <= clock_timestamp() then return false; end if;
+    delete from gaia.limit_closed where limit_closed.name = limit_open.name returning until into closed_until;
+    if closed_until is null or closed_until <= clock_timestamp() then return false; end if;
     perform nextval('gaia.limit_removal');
     perform pg_notify('gaia_limit', '');
     return true;
-end
-$$;
+end $$;
 
-revoke execute on function
-    gaia.limit_names_max, gaia.limit_rules_max, gaia.limit_take, gaia.limit_bucket_of, gaia.limit_share, gaia.limit_sweep,
-    gaia.limit_check_name, gaia.limit_set, gaia.limit_remove, gaia.limit_close, gaia.limit_open
-from public;
+revoke execute on function gaia.limit_check_name, gaia.limit_set, gaia.limit_remove, gaia.limit_close, gaia.limit_open from public;

@@ -2,22 +2,22 @@
 
 -- name: limitRules
 -- The limits that each worker keeps in memory: the rules, and the closed names with the remaining time.
--- $1 the most of each
-(select r.name, r.rate, r.burst, r.concurrency, null::float8 as closed_ms from gaia.limit_rule r order by r.name limit $1)
+-- $1 the most rows of each kind
+(select name, rate, burst, concurrency, null::float8 as closed_ms from gaia.limit_rule order by name limit $1)
 union all
-(select c.name, null, null, null, (extract(epoch from c.until - clock_timestamp()) * 1000)::float8
-from gaia.limit_closed c where c.until > clock_timestamp() order by c.until desc limit $1);
+(select name, null, null, null, (extract(epoch from until - clock_timestamp()) * 1000)::float8
+from gaia.limit_closed where until > clock_timestamp() order by until desc limit $1);
 
 -- name: limitTake
 -- Units of rates for the jobs that wait in one worker.
--- $1 worker, $2 epoch; one array per column: $3 name, $4 rule, $5 units that the first waiting job still needs,
--- $6 how long it can wait in ms, $7 further units that are welcome, $8 units returned
-select name, answer, units, ahead_ms, rate, pause_ms from gaia.limit_take($1, $2, $3, $4, $5, $6, $7, $8);
+-- $1 worker, $2 epoch; one array per column: $3 name, $4 units that the first waiting job still needs, $5 how long it can wait in ms,
+-- $6 further units that are welcome, $7 units returned
+select name, answer, units, ahead_ms, rate, pause_ms from gaia.limit_take($1, $2, $3, $4, $5, $6, $7);
 
 -- name: limitShare
 -- Permits for the jobs that run and wait in one worker.
--- $1 worker, $2 epoch, $3 turn; one array per column: $4 name, $5 rule, $6 used, $7 wanted
-select name, answer, permits from gaia.limit_share($1, $2, $3, $4, $5, $6, $7);
+-- $1 worker, $2 epoch, $3 turn; one array per column: $4 name, $5 used, $6 wanted
+select name, answer, permits from gaia.limit_share($1, $2, $3, $4, $5, $6);
 
 -- name: limitSet
 -- $1 name, $2 rate, $3 burst, $4 concurrency
@@ -25,7 +25,7 @@ select gaia.limit_set($1, $2, $3, $4)::text;
 
 -- name: limitWarning
 -- $1 name
-select gaia.limit_warning(r) from gaia.limit_rule r where r.name = $1;
+select gaia.limit_warning(rule) from gaia.limit_rule rule where name = $1;
 
 -- name: limitRemove
 -- $1 name
@@ -34,8 +34,8 @@ select gaia.limit_remove($1) as removed;
 -- name: limitClose
 -- Closes names for a while. All calls use the same order, so that two of them cannot deadlock.
 -- $1 names, $2 for how many ms, $3 why
-select count(gaia.limit_close(c.name, c.pause_ms * interval '1 millisecond', $3)::text) as closed
-from (select * from unnest($1::text[], $2::int8[]) as c (name, pause_ms) order by 1) c;
+select count(gaia.limit_close(name, gaia.from_ms(pause_ms), $3)::text) as closed
+from (select * from unnest($1::text[], $2::int8[]) as given (name, pause_ms) order by name) sorted;
 
 -- name: limitOpen
 -- $1 name
@@ -45,54 +45,49 @@ select gaia.limit_open($1) as opened;
 -- For `gaia limit list`: the limits, names that are closed, and names that are in use or that jobs wait for.
 -- $1 the most rows
 with permit as (
-    select p.name, sum(p.held) filter (where gaia.lock_lives(p.worker, p.epoch, null)) as held,
-        sum(greatest(0, p.wanted - p.held)) filter (where gaia.lock_lives(p.worker, p.epoch, null)) as short
-    from gaia.limit_permit p
-    group by p.name
+    select name, sum(held) filter (where gaia.epoch_lives(worker, epoch)) as held,
+        sum(greatest(0, wanted - held)) filter (where gaia.epoch_lives(worker, epoch)) as short
+    from gaia.limit_permit
+    group by name
 ), bucket as (
-    select b.name, b.rule, b.recent * exp(-least(600, greatest(0, extract(epoch from clock_timestamp() - b.at))) / 10) / 10 as used
-    from gaia.limit_bucket b
+    select name, rule, gaia.bucket_recent(recent, at, now()) / 10 as used from gaia.limit_bucket
 ), running as (
     -- The jobs that count against the limits of subsystems, types and subjects.
-    select n.name, count(*) as held
-    from gaia.backlog b
-    cross join lateral (values (null, null), (b.type, null), (null, b.subject)) as scope (type, subject)
-    cross join lateral gaia.limit_name(b.subsystem, scope.type, scope.subject) as n (name)
-    where b.taken_at is not null and scope.subject is distinct from ''
-    group by n.name
+    select applied.name, count(*) as held
+    from gaia.backlog entry, gaia.limits_of_job(entry.subsystem, entry.type, entry.subject) applied
+    where entry.taken_at is not null
+    group by applied.name
 ), known as (
-    select r.name from gaia.limit_rule r
-    union select p.name from permit p
-    union select b.name from bucket b where b.used > 0.001 and exists (select from gaia.limit_rule r where r.name = b.rule)
-    union select c.name from gaia.limit_closed c where c.until > clock_timestamp()
-    union select w.name from gaia.limit_wait w where exists (select from gaia.backlog b where b.limit_name = w.name and b.state = 'limited')
-    union select n.name from running n where exists (select from gaia.limit_rule r where r.name = any (gaia.limit_patterns(n.name)))
+    select name from gaia.limit_rule
+    union select name from permit
+    union select name from bucket where used > 0.001 and exists (select from gaia.limit_rule where limit_rule.name = bucket.rule)
+    union select name from gaia.limit_closed where until > clock_timestamp()
+    union select name from gaia.limit_wait where exists (select from gaia.backlog where limit_name = limit_wait.name and state = 'limited')
+    union select name from running where exists (select from gaia.limit_rule where name = any (gaia.limit_patterns(running.name)))
 )
-select k.name, r.rate, r.burst, r.concurrency, coalesce(p.held, n.held, 0)::int8 as held, coalesce(p.short, 0)::int8 as short,
-    coalesce(b.used, 0)::float8 as used,
-    case when c.until > clock_timestamp() then c.until end as closed_until,
-    case when c.until > clock_timestamp() then c.reason end as reason,
+select listed.name, rule.rate, rule.burst, rule.concurrency, coalesce(permit.held, running.held, 0)::int8 as held,
+    coalesce(permit.short, 0)::int8 as short, coalesce(bucket.used, 0)::float8 as used,
+    case when closed.until > clock_timestamp() then closed.until end as closed_until,
+    case when closed.until > clock_timestamp() then closed.reason end as reason,
     (select count(*) from (
-        select from gaia.backlog j where j.limit_name = k.name and j.state = 'limited'
+        select from gaia.backlog where limit_name = listed.name and state = 'limited'
         union all
-        select from gaia.backlog j
-        where k.name ~ '^(subsystem|type)\.[^*]*$' and j.subsystem = split_part(k.name, '.', 2) and j.state = 'ready'
-          and (k.name like 'subsystem.%' or j.type = substr(k.name, 6))
+        select from gaia.backlog
+        where listed.name ~ '^(subsystem|type)\.[^*]*$' and subsystem = split_part(listed.name, '.', 2) and state = 'ready'
+          and (listed.name like 'subsystem.%' or type = substr(listed.name, 6))
         union all
-        select from gaia.backlog j
-        where k.name like 'subject.%' and j.subsystem = split_part(k.name, '.', 2) and j.state = 'ready'
-          and j.subject = substring(k.name from '^subject\.[^.]*\.(.+)$')
-        limit 100000) j) as waiting,
-    case when r.name is not null then gaia.limit_warning(r) end as warning
-from (
-    select k.name from known k order by not exists (select from gaia.limit_rule r where r.name = k.name), k.name limit $1
-) k
-left join running n on n.name = k.name
-left join gaia.limit_rule r on r.name = k.name
-left join permit p on p.name = k.name
-left join bucket b on b.name = k.name
-left join gaia.limit_closed c on c.name = k.name
-order by r.name is null, k.name;
+        select from gaia.backlog
+        where listed.name like 'subject.%' and subsystem = split_part(listed.name, '.', 2) and state = 'ready'
+          and subject = substring(listed.name from '^subject\.[^.]*\.(.+)$')
+        limit 100000) entry) as waiting,
+    case when rule.name is not null then gaia.limit_warning(rule.*) end as warning
+from (select name from known order by not exists (select from gaia.limit_rule where limit_rule.name = known.name), name limit $1) listed
+left join running on running.name = listed.name
+left join gaia.limit_rule rule on rule.name = listed.name
+left join permit on permit.name = listed.name
+left join bucket on bucket.name = listed.name
+left join gaia.limit_closed closed on closed.name = listed.name
+order by rule.name is null, listed.name;
 
 -- name: limitOwned
 -- The names whose permits an epoch uses or wants, with the number of its last report.
@@ -100,7 +95,7 @@ order by r.name is null, k.name;
 select name, turn from gaia.limit_permit where worker = $1 and epoch = $2;
 
 -- name: limitReturn
--- Frees permits, unless the worker has reported on them again.
+-- Frees the permits that limitOwned has found, unless the worker has sent a new report on them since.
 -- $1 worker, $2 epoch, $3 names, $4 numbers of the reports
 delete from gaia.limit_permit
 where worker = $1 and epoch = $2 and (name, turn) in (select * from unnest($3::text[], $4::int8[]));

@@ -12,14 +12,22 @@ create table gaia.limit_rule (
     burst double precision,
     -- How many jobs can hold a permit at the same time.
     concurrency integer,
-    set_at timestamptz not null default now(),
-    -- Whether a handler has ever asked for units of it, and for a permit.
+    -- Whether a handler has ever asked for units of this rule, and for a permit.
     is_rate_used boolean not null default false,
     is_concurrency_used boolean not null default false,
     constraint limit_rule_some check (num_nonnulls(rate, concurrency) > 0 and (rate is null) = (burst is null)),
     -- A single rule with a rate of 0 would make every request for any limit fail.
     constraint limit_rule_range check (
         coalesce(rate >= 1e-6 and rate <= 1e12 and burst > 0 and burst <= 1e15, true) and coalesce(concurrency > 0, true))
+);
+
+-- The names and patterns that the program's own handlers ask for, and whether they ask for units of a rate, for permits, or for both.
+-- `gaia migrate` fills this table. gaia.limit_set refuses a part that they never ask for, and gives the advice.
+create table gaia.known_limit (
+    name text primary key,
+    has_rate boolean not null,
+    has_concurrency boolean not null,
+    advice text check (advice is not null or has_rate and has_concurrency)
 );
 
 -- Names, or patterns, that nobody can use for a while.
@@ -35,10 +43,10 @@ create table gaia.limit_closed (
 create unlogged table gaia.limit_bucket (
     name text primary key,
     rule text not null,
-    -- At the time `at`: for how many seconds from then on all units are granted. Below 0: how many seconds' worth is saved up.
+    -- The units of this many seconds after `at` are already granted. Below 0: at `at`, the bucket had this many seconds' worth of units.
     ahead double precision not null,
     at timestamptz not null,
-    -- Units granted, weighted so that older ones count less. This is ten times the current rate.
+    -- The units that were granted, weighted so that older ones count less. A tenth of this is the recent use per second.
     recent double precision not null default 0
 ) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index limit_bucket_rule on gaia.limit_bucket (rule);

@@ -175,35 +175,12 @@ package struct UnknownLockAnswer: Error, Sendable, CustomStringConvertible {
 // MARK: Any other holder
 
 extension FleetStore {
-    /// The SQLSTATE for a token that is out of date.
-    package static let staleTokenState = "LK001"
-
     /// Takes a lock if it is free, for a process that is not a fleet worker. The lock has its own lease.
     ///
     /// - Parameter lease: 100 ms to a day.
     /// - Returns: its token, or nil if another holder has the lock or waits for it.
     package func tryLock(_ name: String, holder: String, lease: Duration) async throws -> Int64? {
         try await pool.execute(SQL.lockTry, [.text(name), .text(holder), .int64(lease.milliseconds)]).only().get(0)
-    }
-
-    /// Joins the queue for a lock.
-    ///
-    /// - Parameters:
-    ///   - lease: how long the lock is held without a renewal, 100 ms to a day.
-    ///   - wait: how long to wait, 100 ms to a day.
-    /// - Returns: a number for ``holdsLock(_:number:)``. When that returns true, the number is the lock's token.
-    package func queueForLock(_ name: String, holder: String, lease: Duration, wait: Duration) async throws -> Int64 {
-        try await pool.execute(
-            SQL.lockQueue,
-            [.text(name), .text(holder), .int64(lease.milliseconds), .int64(wait.milliseconds)]
-        ).only().get(0)
-    }
-
-    /// Whether the request with this number holds the lock now.
-    ///
-    /// - Throws: `PostgresError` with SQLSTATE `LK001` if the request no longer waits.
-    package func holdsLock(_ name: String, number: Int64) async throws -> Bool {
-        try await pool.execute(SQL.lockPoll, [.text(name), .int64(number)]).only().get(0)
     }
 
     /// Renews the lease, from now on.
@@ -220,13 +197,6 @@ extension FleetStore {
     package func unlock(_ name: String, token: Int64) async throws -> Bool {
         try await pool.execute(SQL.lockRelease, [.text(name), .int64(token)]).only().get(0)
     }
-
-    /// Guards the transaction of `session`: nobody else can get the lock until it ends.
-    ///
-    /// - Throws: `PostgresError` with SQLSTATE `LK001` if the lock is not held with this token.
-    package static func checkLock(_ name: String, token: Int64, on session: PostgresSession) async throws {
-        try await session.execute(SQL.lockCheck, [.text(name), .int64(token)])
-    }
 }
 
 // MARK: Operators
@@ -237,15 +207,11 @@ extension FleetStore {
 
     /// The locks that are held, by name. Includes locks of dead holders until they are taken over.
     package func locks(named name: String? = nil) async throws -> [LockRecord] {
-        try await pool.execute(
-            SQL.lockList, [name.map { .text($0) } ?? .null, .int64(Int64(Self.locksListedMax))]
-        ).map { row in
+        try await pool.execute(SQL.lockList, [.optional(name), .int64(Int64(Self.locksListedMax))]).map { row in
             LockRecord(
                 name: try row.get("name"), token: try row.get("token"), holder: try row.get("holder"),
-                worker: try row.get("worker"),
-                acquiredAt: try row.get("acquired_at", as: PostgresTimestamp.self).iso8601,
-                until: try row.get("until", as: PostgresTimestamp?.self)?.iso8601, isLive: try row.get("live"),
-                waiters: Int(try row.get("waiters", as: Int64.self)))
+                worker: try row.get("worker"), acquiredAt: try row.time("acquired_at"),
+                until: try row.optionalTime("until"), isLive: try row.get("live"), waiters: try row.get("waiters"))
         }
     }
 
@@ -258,7 +224,7 @@ extension FleetStore {
         return try rows.first.map { row in
             RevokedLock(
                 token: try row.get("token"), holder: try row.get("holder"), worker: try row.get("worker"),
-                acquiredAt: try row.get("acquired_at", as: PostgresTimestamp.self).iso8601,
+                acquiredAt: try row.time("acquired_at"),
                 newHolder: try row.get("heir_holder"), newToken: try row.get("heir_token"))
         }
     }

@@ -16,44 +16,32 @@ select request, answer, heir, heir_token from gaia.lock_leave($1, $2, $3, $4);
 
 -- name: lockTry
 -- Takes a lock if it is free, for a holder that is not a fleet worker. $1 name, $2 holder, $3 lease in ms
-select gaia.lock_try($1, $2, $3 * interval '1 millisecond') as token;
-
--- name: lockQueue
--- Joins the queue for a lock, for a holder that is not a fleet worker. $1 name, $2 holder, $3 lease in ms, $4 wait in ms
-select gaia.lock_queue($1, $2, $3 * interval '1 millisecond', $4 * interval '1 millisecond') as number;
-
--- name: lockPoll
--- Whether this request holds the lock now. $1 name, $2 number
-select gaia.lock_poll($1, $2) as held;
+select gaia.lock_try($1, $2, gaia.from_ms($3)) as token;
 
 -- name: lockRenew
 -- Renews the lease from now on. $1 name, $2 token, $3 lease in ms
-select gaia.lock_renew($1, $2, $3 * interval '1 millisecond') as held;
+select gaia.lock_renew($1, $2, gaia.from_ms($3)) as held;
 
 -- name: lockRelease
 -- Releases a lock, or leaves its queue. $1 name, $2 token
 select gaia.lock_release($1, $2) as released;
 
--- name: lockCheck
--- Guards the caller's transaction: fails with SQLSTATE LK001 if the token is out of date. $1 name, $2 token
-select gaia.lock_check($1, $2);
-
 -- name: lockForce
 -- An operator takes a lock away. $1 name, $2 token, or null for any
-select f.token, f.holder, w.name as worker, f.acquired_at, f.heir_token, f.heir_holder
-from gaia.lock_force($1, $2) as f
-left join gaia.worker w on w.id = f.worker;
+select forced.token, forced.holder, worker.name as worker, forced.acquired_at, forced.heir_token, forced.heir_holder
+from gaia.lock_force($1, $2) forced
+left join gaia.worker on worker.id = forced.worker;
 
 -- name: lockList
 -- All locks with a row. If the holder is gone, the lock is free, and its row will be taken over or deleted.
--- $1 a name, or null for all; $2 at most
-select l.name, l.token, l.holder, w.name as worker, l.acquired_at, coalesce(l.expires_at, w.lease_until) as until,
-    gaia.lock_lives(l.worker, l.epoch, l.expires_at) as live,
-    (select count(*) from gaia.lock_waiter q where q.name = l.name) as waiters
-from gaia.lock l
-left join gaia.worker w on w.id = l.worker
-where $1::text is null or l.name = $1
-order by l.name
+-- $1 a name, or null for all; $2 the most rows
+select lock.name, lock.token, lock.holder, worker.name as worker, lock.acquired_at, coalesce(lock.expires_at, worker.lease_until) as until,
+    gaia.lock_lives(lock.worker, lock.epoch, lock.expires_at) as live,
+    (select count(*) from gaia.lock_waiter waiter where waiter.name = lock.name) as waiters
+from gaia.lock
+left join gaia.worker on worker.id = lock.worker
+where $1::text is null or lock.name = $1
+order by lock.name
 limit $2;
 
 -- name: lockOwned

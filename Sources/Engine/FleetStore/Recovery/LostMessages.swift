@@ -102,9 +102,7 @@ extension FleetStore {
     /// - Parameter absence: how long they stay out of it without another report; less than 15 minutes.
     package func noteMessages(of jobs: [JobIdentity], for absence: Duration) async throws {
         if jobs.isEmpty { return }
-        try await pool.execute(
-            SQL.messagesSeen,
-            [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key)), .int64(absence.milliseconds)])
+        try await pool.execute(SQL.messagesSeen, jobs.values + [.int64(absence.milliseconds)])
     }
 
     /// The broker may have lost the messages that workers hold. If one of them dies within `span`, or has just died,

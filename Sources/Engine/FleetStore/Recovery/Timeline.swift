@@ -19,8 +19,8 @@ package struct TimelineChange: Sendable, Equatable {
     init?(_ row: PostgresRow) throws {
         guard let cause = try row.get("cause", as: String?.self).flatMap(Cause.init) else { return nil }
         self.cause = cause
-        lostSince = try row.get("lost_since", as: PostgresTimestamp.self).iso8601
-        noticedAt = try row.get("noticed_at", as: PostgresTimestamp.self).iso8601
+        lostSince = try row.time("lost_since")
+        noticedAt = try row.time("noticed_at")
     }
 
     package var text: String {

@@ -1,17 +1,21 @@
 -- How the leader compares the queues with the ledger, and how workers check their claims after a failover.
+--
+-- A marker is a message that the leader sends through a job queue. When it arrives, every earlier message has left that queue. So a job
+-- whose message is older than the marker, and which no worker has claimed or holds, has lost its message.
 
 -- name: queueOpen
--- What is needed to publish a marker. If the clock was set back, the queue's times and its markers prove nothing any more.
+-- Returns the secret and the time for a new marker, and whether one is due. If the clock was set back, the queue's times and markers
+-- prove nothing any more. Then its row is deleted, and no row is returned.
 -- $1 subsystem, $2 how long to wait for the last marker before the next is due, in ms
 with reset as (
     delete from gaia.queue where subsystem = $1 and greatest(marked_at, passed_at) > clock_timestamp()
     returning 1
 )
-insert into gaia.queue as q (subsystem)
+insert into gaia.queue (subsystem)
 select $1 where not exists (select from reset)
-on conflict (subsystem) do update set secret = q.secret
+on conflict (subsystem) do update set secret = queue.secret
 returning secret, now(),
-    marked_at is null or coalesce(passed_until >= marked_at, false) or marked_at < now() - $2 * interval '1 millisecond';
+    marked_at is null or coalesce(passed_until >= marked_at, false) or marked_at < now() - gaia.from_ms($2);
 
 -- name: queueMarked
 -- $1 subsystem, $2 the marker's time
@@ -27,72 +31,62 @@ where subsystem = $1 and secret = $3 and $2 <= now() and $2 > coalesce(passed_un
 -- A marker counts when each worker of its queue has reported the messages that it holds. If a worker has ended without that, its
 -- messages are in the queue again, and the marker proves nothing. Returns how many markers count now.
 with judged as materialized (
-    select q.subsystem, q.passed_at, s.*
-    from gaia.queue q
-    cross join lateral (
-        select count(*) filter (where w.state <> 'gone') as silent, count(*) filter (where w.state = 'gone') as ended
-        from gaia.worker w
-        where w.mode <> 'remote' and q.subsystem = any (w.subsystems) and (w.reported_at between q.passed_at and now()) is not true
-          and (w.state <> 'gone' or w.gone_at >= q.passed_at)
-    ) s
-    where q.passed_until > coalesce(q.checked_until, '-infinity') and q.passed_at <= now()
+    select queue.subsystem, queue.passed_at, unreported.*
+    from gaia.queue, lateral (
+        select count(*) filter (where state <> 'gone') as silent, count(*) filter (where state = 'gone') as ended
+        from gaia.worker
+        where mode <> 'remote' and queue.subsystem = any (subsystems) and (reported_at between queue.passed_at and now()) is not true
+          and (state <> 'gone' or gone_at >= queue.passed_at)) unreported
+    where passed_until > coalesce(checked_until, '-infinity') and passed_at <= now()
 ), decided as (
-    update gaia.queue q
-    set checked_until = case when j.ended = 0 then q.passed_until else q.checked_until end,
-        passed_until = case when j.ended = 0 then q.passed_until end,
-        marked_at = case when j.ended = 0 then q.marked_at end
-    from judged j
-    where (q.subsystem, q.passed_at) = (j.subsystem, j.passed_at) and j.silent = 0
-    returning j.ended
+    update gaia.queue
+    set checked_until = case when ended = 0 then passed_until else checked_until end,
+        passed_until = case when ended = 0 then passed_until end,
+        marked_at = case when ended = 0 then marked_at end
+    from judged
+    where (queue.subsystem, queue.passed_at) = (judged.subsystem, judged.passed_at) and silent = 0
+    returning ended
 )
 select count(*) from decided where ended = 0;
 
 -- name: queueCompare
--- Looks at the unfinished jobs in some pages of the table, since the state has no index. Verdicts:
--- - 'lost': the job has no message. It is scheduled.
--- - 'new': it needs a message, since its worker returned it or died. The next marker shows whether it has one.
--- - 'unchecked': it has waited for a while, and no marker has passed its message yet.
--- - 'recheck': it was claimed before a failover or a restore, so its completion may be lost. Its worker gets a recheck.
+-- Looks for jobs that have lost their message. The state has no index, so each call reads a range of the table's pages. Verdicts:
+-- - 'lost': the job has no message. It gets a scheduled row, so that the leader publishes it again.
+-- - 'new': the job needs a message again, since its worker returned it or died. The next marker shows whether it has one.
+-- - 'unchecked': the job has waited for a while, and no marker has passed its message yet.
+-- - 'recheck': the job was claimed before a failover or a restore, so its completion may be lost. Its worker gets a recheck.
 -- Locked jobs are left to the next pass. Returns for each queue how many jobs were lost, and how many need a marker.
 -- $1 first page, $2 page after the last, $3 how long a job waits before it needs a marker, in ms, $4 recheck after ms
 with judged as materialized (
-    select j.subsystem, j.key, j.xmin as version, j.worker as owner, case
-        when j.state = 'running' and exists (
-            select from gaia.worker w where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone')
-        then case when j.token < (select token_floor from gaia.timeline order by id desc limit 1) then 'recheck' end
-        -- A time that far ahead means that the clock was set back.
-        when j.message_seen_at is null or j.message_seen_at > now() + interval '15 minutes' then 'new'
-        when j.message_seen_at < (
-            select checked_until from gaia.queue q where q.subsystem = j.subsystem and checked_until <= now())
-        then 'lost'
-        when j.message_seen_at <= now() - $3 * interval '1 millisecond' then 'unchecked' end as verdict
-    from gaia.job j
-    where j.ctid >= format('(%s,0)', $1::int8)::tid and j.ctid < format('(%s,0)', $2::int8)::tid
-      and j.finished_at is null and (j.not_before is null or j.not_before <= now())
+    select subsystem, key, xmin as version, worker, epoch, case
+        when state = 'running' and exists (select from gaia.worker where id = job.worker and epoch = job.epoch and state <> 'gone')
+        then case when token < (select token_floor from gaia.timeline order by id desc limit 1) then 'recheck' end
+        -- A time more than 15 minutes ahead means that the clock was set back.
+        when message_seen_at is null or message_seen_at > now() + interval '15 minutes' then 'new'
+        when message_seen_at < (select checked_until from gaia.queue where subsystem = job.subsystem and checked_until <= now()) then 'lost'
+        when message_seen_at <= now() - gaia.from_ms($3) then 'unchecked' end as verdict
+    from gaia.job
+    where ctid >= format('(%s,0)', $1::int8)::tid and ctid < format('(%s,0)', $2::int8)::tid
+      and finished_at is null and (not_before is null or not_before <= now())
+), suspect as materialized (
+    select * from judged
+    where verdict in ('lost', 'new', 'recheck') and not exists (select from gaia.scheduled_by_key(judged.subsystem, judged.key))
+      -- A remote worker does not look for rechecks, and a job that the backlog delivers needs no message.
+      and case when verdict = 'recheck' then not exists (select from gaia.worker where id = judged.worker and mode = 'remote')
+        else not gaia.is_delivered_by_backlog(subsystem, key) end
 ), locked as materialized (
-    select n.*, j.worker, j.epoch
-    from (
-        select * from judged n
-        where verdict in ('lost', 'new', 'recheck')
-          and not exists (select from gaia.scheduled_job a where a.subsystem = n.subsystem and a.key = n.key offset 0)
-          -- A remote worker does not look for rechecks.
-          and case when verdict = 'recheck' then not exists (select from gaia.worker w where w.id = n.owner and w.mode = 'remote')
-            else not gaia.is_delivered_by_backlog(n.subsystem, n.key) end
-        offset 0
-    ) n
-    cross join lateral (
-        select worker, epoch from gaia.job where subsystem = n.subsystem and key = n.key and xmin = n.version
-        for no key update skip locked
-    ) j
+    select suspect.* from suspect, lateral (
+        select from gaia.job where subsystem = suspect.subsystem and key = suspect.key and xmin = suspect.version
+        for no key update skip locked) unchanged
 ), noted as (
-    update gaia.job j set message_seen_at = now()
-    from locked l
-    where j.subsystem = l.subsystem and j.key = l.key and l.verdict <> 'recheck'
+    update gaia.job set message_seen_at = now()
+    from locked
+    where job.subsystem = locked.subsystem and job.key = locked.key and verdict <> 'recheck'
 ), scheduled as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason, worker, epoch)
     select subsystem, key, now(), 'scheduled', null, null from locked where verdict = 'lost'
     union all
-    select subsystem, key, now() + $4 * interval '1 millisecond', 'recheck', worker, epoch from locked where verdict = 'recheck'
+    select subsystem, key, now() + gaia.from_ms($4), 'recheck', worker, epoch from locked where verdict = 'recheck'
     on conflict (subsystem, key) do nothing
 ), found as materialized (
     select subsystem, count(*) filter (where verdict = 'lost') as lost, count(*) filter (where verdict <> 'lost') as unchecked
@@ -100,13 +94,13 @@ with judged as materialized (
         select subsystem, verdict from locked where verdict <> 'recheck'
         union all
         select subsystem, verdict from judged where verdict = 'unchecked'
-    ) n
+    ) verdicts
     group by subsystem
 ), counted as (
-    update gaia.queue q
-    set lost_at = now(), lost_jobs = f.lost + case when q.lost_at > now() - interval '1 hour' then q.lost_jobs else 0 end
-    from found f
-    where q.subsystem = f.subsystem and f.lost > 0
+    update gaia.queue
+    set lost_at = now(), lost_jobs = found.lost + case when lost_at > now() - interval '1 hour' then lost_jobs else 0 end
+    from found
+    where queue.subsystem = found.subsystem and found.lost > 0
 )
 select subsystem, lost, unchecked from found;
 
@@ -118,36 +112,33 @@ where subsystem <> 'ordered'
 order by subsystem;
 
 -- name: messagesSeen
--- The messages of these jobs exist, although they are not in their queue: a worker holds them, or has moved them. Most jobs are
--- not in the ledger yet, and only one that a marker could count as lost is written. Locked jobs are skipped.
+-- The messages of these jobs exist, although they are not in their queue: a worker holds them, or has moved them. Most of the jobs are
+-- not in the ledger yet. Of the others, only those are written that a marker could count as lost. Locked jobs are skipped.
 -- $1 subsystems, $2 keys, $3 for how long the messages stay out of the queue, in ms
-update gaia.job j set message_seen_at = now() + $3 * interval '1 millisecond'
-from unnest($1::text[], $2::text[]) as n (subsystem, key)
-cross join lateral (
-    select from gaia.job h
-    where h.subsystem = n.subsystem and h.key = n.key and h.finished_at is null
-      and ($3 > 0 or h.message_seen_at < (
-        select passed_until from gaia.queue q where q.subsystem = h.subsystem))
-    for no key update skip locked
-) locked
-where j.subsystem = n.subsystem and j.key = n.key;
+update gaia.job set message_seen_at = now() + gaia.from_ms($3)
+from unnest($1::text[], $2::text[]) as given (subsystem, key), lateral (
+    select from gaia.job stored
+    where subsystem = given.subsystem and key = given.key and finished_at is null
+      and ($3 > 0 or message_seen_at < (select passed_until from gaia.queue where subsystem = stored.subsystem))
+    for no key update skip locked) locked
+where job.subsystem = given.subsystem and job.key = given.key;
 
 -- name: messagesReported
 -- A worker has reported its messages. If it has returned some since a marker passed, they are in the queue again, and the marker
 -- proves nothing. The two seconds are for the time from the marker's arrival until that was recorded.
 -- $1 worker, $2 the time from `SQL.server`, $3 ms since it last returned messages, or null
 with voided as (
-    update gaia.queue q set passed_until = null, marked_at = null
-    from gaia.worker w
-    where w.id = $1 and q.subsystem = any (w.subsystems) and q.passed_until > coalesce(q.checked_until, '-infinity')
-      and q.passed_at - interval '2 seconds' < now() - $3::int8 * interval '1 millisecond'
+    update gaia.queue set passed_until = null, marked_at = null
+    from gaia.worker
+    where worker.id = $1 and queue.subsystem = any (worker.subsystems) and passed_until > coalesce(checked_until, '-infinity')
+      and passed_at - interval '2 seconds' < now() - gaia.from_ms($3::int8)
 )
 update gaia.worker set reported_at = $2 where id = $1;
 
 -- name: doubtWorkers
 -- The broker may have lost the messages that workers have received. See gaia.worker.doubted_until.
 -- $1 subsystems, or null for all; $2 for how long, in ms
-update gaia.worker set doubted_until = greatest(doubted_until, now() + $2 * interval '1 millisecond')
+update gaia.worker set doubted_until = greatest(doubted_until, now() + gaia.from_ms($2))
 where id = any (array(
     select id from gaia.worker
     where mode = 'push' and coalesce(subsystems && $1::text[], true) and doubted_until is distinct from '-infinity'
@@ -156,10 +147,10 @@ where id = any (array(
     for no key update));
 
 -- name: resendResults
--- A worker's unacknowledged messages make sure that its results are published. If both are gone, nothing shows which results are
--- missing. So this schedules the last ones of each such worker: as many as it can have had messages. Only then does it read the
--- table of jobs. If one of those jobs is locked, later passes repeat this, for ten minutes after the worker has ended.
--- Returns one row for each result.
+-- If a worker dies before it has published a result, the job's unacknowledged message comes back and triggers that. But if the broker has
+-- lost the message too, nothing shows which results are missing. So this schedules the last results of each such worker again: as many
+-- as it can have had messages. The table of jobs is read only if there is such a worker. If one of the jobs is locked, later passes
+-- repeat this, for ten minutes after the worker has ended. Returns one row for each result.
 -- $1 term, $2 the most messages that a worker can have from one queue
 with dead as materialized (
     select id, renewed_at, gone_at from gaia.worker
@@ -168,18 +159,18 @@ with dead as materialized (
     order by id
     for no key update
 ), recent as materialized (
-    select j.worker, j.subsystem, j.key,
-        row_number() over (partition by j.worker, j.subsystem order by j.finished_at desc) as position
-    from gaia.job j
-    where exists (select from dead) and j.ctid >= '(0,0)' and j.worker = any (array(select id from dead))
-      and j.finished_at > (select renewed_at from dead where id = j.worker) - interval '2 minutes'
+    select worker, subsystem, key, row_number() over (partition by worker, subsystem order by finished_at desc) as position
+    from gaia.job
+    -- The condition on the place of a row always holds. It makes PostgreSQL read the table in the order of its pages, not through job_pkey.
+    where exists (select from dead) and ctid >= '(0,0)' and worker = any (array(select id from dead))
+      and finished_at > (select renewed_at from dead where id = job.worker) - interval '2 minutes'
 ), tried as materialized (
-    select r.worker, r.subsystem, r.key, locked.key is null as is_skipped
-    from recent r
+    select recent.worker, recent.subsystem, recent.key, locked.key is null as is_skipped
+    from recent
     left join lateral (
-        select key from gaia.job where subsystem = r.subsystem and key = r.key and finished_at is not null for no key update skip locked
-    ) locked on true
-    where r.position <= $2
+        select key from gaia.job where subsystem = recent.subsystem and key = recent.key and finished_at is not null
+        for no key update skip locked) locked on true
+    where recent.position <= $2
 ), done as (
     update gaia.worker set doubted_until = '-infinity'
     where id = any (array(
@@ -192,58 +183,55 @@ select gaia.publish_now(subsystem, key)::text from tried where not is_skipped;
 -- $1 subsystem, $2 key
 select gaia.publish_now(subsystem, key)::text
 from (
-    select subsystem, key from gaia.job j
-    where subsystem = $1 and key = $2 and (gaia.is_takeable(j) or payload_hash is null and not_before <= now())
+    select subsystem, key from gaia.job
+    where subsystem = $1 and key = $2 and (gaia.is_takeable(job) or payload_hash is null and not_before <= now())
       and not gaia.is_delivered_by_backlog($1, $2)
     for no key update
-) j;
+) locked;
 
 -- name: server
--- A text that changes with each failover, restore or restart. And a time, if a marker waits for this worker to report its
--- messages. It is a moment ago, because messages from before the marker can still be on their way. Then the subsystems of
--- gaia.unread_queue.
+-- What a worker polls. The three columns are:
+-- - a text that changes with each failover, restore or restart.
+-- - the time for the worker's report of its messages, if a marker waits for one. It lies a moment back, because messages from before
+--   the marker can still be on their way.
+-- - the subsystems of gaia.unread_queue.
 -- $1 worker
-select s::text, (
+select server::text, (
     select moment
-    from gaia.worker w, gaia.queue q, (select now() - interval '500 milliseconds' as moment) m
-    where w.id = $1 and q.subsystem = any (w.subsystems) and q.passed_until > coalesce(q.checked_until, '-infinity')
-      and q.passed_at <= moment and (w.reported_at between q.passed_at and now()) is not true
+    from gaia.worker, gaia.queue, (select now() - interval '500 milliseconds' as moment) report
+    where worker.id = $1 and queue.subsystem = any (worker.subsystems) and passed_until > coalesce(checked_until, '-infinity')
+      and passed_at <= moment and (worker.reported_at between passed_at and now()) is not true
     limit 1),
     array(select subsystem from gaia.unread_queue)
-from gaia.server s;
+from gaia.server;
 
 -- name: checkTimeline
 -- Records a failover, a restore or a restart of the database, if there was one since the last call.
 select cause, lost_since, noticed_at from gaia.check_timeline();
 
 -- name: rechecked
--- The claims of an epoch that have a recheck. The leader adds one to each claim from before a failover or a restore. Picked jobs
--- have no message that could come back, so all are checked that have run for a while.
+-- The claims that a worker must compare with the jobs that it really runs. The leader adds a recheck to each claim from before a failover
+-- or a restore. A job from the backlog has no message that could come back, so each of those is returned once it has run for 5 s.
 -- $1 worker, $2 epoch
-select j.subsystem, j.key, j.token
-from gaia.scheduled_job a
-cross join lateral (select * from gaia.job where subsystem = a.subsystem and key = a.key offset 0) j
-where a.worker = $1 and a.epoch = $2 and j.state = 'running' and j.worker = $1 and j.epoch = $2
+select job.subsystem, job.key, job.token
+from gaia.scheduled_job recheck, gaia.job_by_key(recheck.subsystem, recheck.key) job
+where recheck.worker = $1 and recheck.epoch = $2 and job.state = 'running' and job.worker = $1 and job.epoch = $2
 union
-select j.subsystem, j.key, j.token
-from gaia.backlog b
-cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j
-where b.worker = $1 and b.taken_at not between now() - interval '5 seconds' and now()
-  and j.state = 'running' and j.worker = $1 and j.epoch = $2;
+select job.subsystem, job.key, job.token
+from gaia.backlog entry, gaia.job_by_key(entry.subsystem, entry.key) job
+where entry.worker = $1 and entry.taken_at not between now() - interval '5 seconds' and now()
+  and job.state = 'running' and job.worker = $1 and job.epoch = $2;
 
 -- name: abandon
 -- The worker does not run these jobs: it has completed them, and the database has lost that. Gives them to epoch 0, which never
 -- lives. So the rules for a lost worker apply, and no crash is counted. Locked jobs are left to the worker's next check.
 -- $1 subsystems, $2 keys, $3 tokens
 with locked as materialized (
-    select j.*
-    from unnest($1::text[], $2::text[], $3::int8[]) as n (subsystem, key, token)
-    cross join lateral (
+    select claimed.* from unnest($1::text[], $2::text[], $3::int8[]) as given (subsystem, key, token), lateral (
         select subsystem, key from gaia.job
-        where subsystem = n.subsystem and key = n.key and token = n.token and state = 'running'
-        for no key update skip locked
-    ) j
+        where subsystem = given.subsystem and key = given.key and token = given.token and state = 'running'
+        for no key update skip locked) claimed
 ), abandoned as (
-    update gaia.job j set epoch = 0 from locked l where j.subsystem = l.subsystem and j.key = l.key
+    update gaia.job set epoch = 0 from locked where job.subsystem = locked.subsystem and job.key = locked.key
 )
 select gaia.publish_now(subsystem, key)::text from locked;

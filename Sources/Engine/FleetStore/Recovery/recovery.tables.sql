@@ -20,20 +20,21 @@ create table gaia.timeline (
     lost_since timestamptz
 );
 
--- Has one row. PostgreSQL empties unlogged tables after a crash, and leaves them out of base backups.
+-- Tells a clean restart from a crash. PostgreSQL empties unlogged tables after a crash, and leaves them out of base backups. So the one
+-- row of this table is then missing.
 create unlogged table gaia.intact (only_row boolean primary key default true check (only_row));
 
 -- How far each job queue was compared with the ledger. See `QueueComparison`.
 create table gaia.queue (
     subsystem text primary key,
-    -- Markers must have it, so that a producer cannot forge one.
+    -- Each marker must contain this secret, so that a producer cannot forge one.
     secret text not null default gen_random_uuid(),
     -- When the last marker was published.
     marked_at timestamptz,
     -- All messages from before `passed_until` had left the queue at `passed_at`. Workers may still hold some.
     passed_until timestamptz,
     passed_at timestamptz,
-    -- The workers have reported those. A job whose message was last seen before this time has lost it.
+    -- Becomes `passed_until` when all workers have reported what they hold. A job whose message was last seen before this has lost it.
     checked_until timestamptz,
     -- When such jobs were last found, and how many in a row.
     lost_at timestamptz,
@@ -48,6 +49,6 @@ create table gaia.queue_wait (
     messages bigint not null,
     -- The jobs that the workers had reported then.
     held bigint not null,
-    -- When it first saw fewer of both together.
+    -- When the leader first saw the sum of `messages` and `held` fall.
     fell_at timestamptz
 );

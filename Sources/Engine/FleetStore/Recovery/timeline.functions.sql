@@ -20,13 +20,22 @@ begin
         return 0;
     end if;
     if (known.started_at, known.wal_timeline, known.database_oid, known.table_oid)
-        = (select s.started_at, s.wal_timeline, s.database_oid, s.table_oid from gaia.server s) then
+        = (select started_at, wal_timeline, database_oid, table_oid from gaia.server) then
         return known.token_floor;
     end if;
     clock := extract(epoch from clock_timestamp()) * 1e6;
     -- If this server's clock is behind, leave room for the tokens that were issued since the last change.
     return case when clock > known.token_floor then clock else known.token_floor + 1e10 end;
 end $$;
+
+-- The value of gaia.token_floor(), at a quarter of the cost while the ledger stays where it is. There is no row if the floor is 0.
+-- The view checks the OID of the database in the file path of the table, which saves a query of pg_database.
+create or replace view gaia.current_floor as
+select case
+    when started_at = pg_postmaster_start_time() and table_oid = tableoid
+        and pg_relation_filepath(tableoid) like '%/' || database_oid || '/%'
+    then token_floor else gaia.token_floor() end as token
+from gaia.timeline order by id desc limit 1;
 
 -- Like nextval, but the number is never below gaia.token_floor().
 create or replace function gaia.next_number(counter regclass) returns bigint
@@ -37,15 +46,15 @@ declare
 begin
     if number < lowest then
         begin
-            -- One at a time, so that nobody sets the sequence back. The bytes of the lock class spell "GAIT".
+            -- Only one session at a time moves the sequence, so that nobody sets it back. The bytes of the lock class spell "GAIT".
             perform pg_advisory_xact_lock(1195460948, 0);
             lowest := gaia.token_floor();
             number := nextval(counter);
-            -- Otherwise another session has jumped, and others may be drawing numbers without the lock.
+            -- If another session has moved the sequence meanwhile, do not set it again: others may be drawing numbers without the lock.
             if number < lowest then
                 number := setval(counter, lowest);
             end if;
-            -- Frees the lock now, although the caller's transaction goes on. A rollback does not undo setval.
+            -- Rolling back this block frees the lock, although the caller's transaction goes on. A rollback does not undo setval.
             raise sqlstate 'GA000';
         exception when sqlstate 'GA000' then
             null;
@@ -62,8 +71,8 @@ create or replace function gaia.may_have_ended(token bigint) returns boolean
 language sql stable security definer set search_path = pg_catalog, pg_temp as $$
     select exists (select from gaia.timeline where cause in ('failover', 'restore') and token < token_floor)
         or exists (
-            select from (select * from gaia.timeline order by id desc limit 1) known, gaia.server s
-            where (known.wal_timeline, known.database_oid, known.table_oid) <> (s.wal_timeline, s.database_oid, s.table_oid))
+            select from (select * from gaia.timeline order by id desc limit 1) known, gaia.server
+            where (known.wal_timeline, known.database_oid, known.table_oid) <> (server.wal_timeline, server.database_oid, server.table_oid))
 $$;
 
 -- Whether commits from this moment can have been lost in a failover or a restore. Until the leader has noticed the change, that is
@@ -73,6 +82,7 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $$
     select exists (
             select from gaia.timeline
             where cause in ('failover', 'restore') and moment between lost_since - interval '1 second' and noticed_at)
+        -- The highest possible token is in doubt only while the leader has not noticed a change.
         or gaia.may_have_ended(~(1::bigint << 63))
             and moment >= (select greatest(max(noticed_at), (select renewed_at from gaia.leader)) from gaia.timeline) - interval '1 second'
 $$;

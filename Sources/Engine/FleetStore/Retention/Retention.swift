@@ -78,8 +78,7 @@ package struct RetentionRange: Sendable {
 extension FleetStore {
     package func retentionRanges() async throws -> [RetentionRange] {
         try await pool.execute(SQL.retainRanges).map { row in
-            let name: String = try row.get(1)
-            guard let part = Retention.Part(rawValue: name) else { throw UnknownState(name: name) }
+            let part = try Retention.Part(stored: row.get(1))
             return try RetentionRange(type: row.get(0), part: part, start: row.get(2))
         }
     }
@@ -99,8 +98,7 @@ extension FleetStore {
         guard let row = try await pool.execute(SQL.retain, values).first else { return (0, nil) }
         let next = try row.get(1, as: PostgresTimestamp?.self)
         return (
-            Int(try row.get(0, as: Int32.self)),
-            next.map { RetentionRange(type: range.type, part: range.part, start: $0) }
+            try row.get(0, as: Int.self), next.map { RetentionRange(type: range.type, part: range.part, start: $0) }
         )
     }
 

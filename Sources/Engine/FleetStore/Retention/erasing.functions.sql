@@ -3,9 +3,6 @@
 -- An id is first added to gaia.erased_person. From then on gaia.screen_job removes that person from every job that is written.
 -- So erasing a stored job means writing it again, and a job that was still in a queue is erased when it arrives.
 
-create or replace function gaia.person_hash(id text) returns bytea
-language sql stable as $$ select sha256(convert_to(id, 'UTF8')) $$;
-
 -- Which of these people are erased. Call it in each transaction that stores data about them: `gaia forget` waits for the
 -- transactions that hold this lock, because they may have got their answer before the erasure. The lock class spells "GAIE".
 create or replace function gaia.erased_among(ids text[]) returns text[]
@@ -13,11 +10,11 @@ language plpgsql set enable_seqscan = off set jit = off set plan_cache_mode = fo
 begin
     perform pg_advisory_xact_lock_shared(1195460933, 0);
     return array(
-        select id from unnest(ids) id
+        select person from unnest(ids) person
         -- The principal user:ID is the same person as ID.
         where exists (
             select from gaia.erased_person
-            where hash in (gaia.person_hash(id), case when starts_with(id, 'user:') then gaia.person_hash(substr(id, 6)) end)
+            where hash in (gaia.text_hash(person), case when starts_with(person, 'user:') then gaia.text_hash(substr(person, 6)) end)
             offset 0));
 end $$;
 
@@ -41,14 +38,14 @@ begin
     end if;
     begin
         return (
-            select array_agg(distinct id)
+            select array_agg(distinct person)
             from (
                 select gaia.readable_json(payload) ->> field.member where field.list is null
                 union all
-                select e ->> field.member from json_array_elements(gaia.readable_json(payload) -> field.list) e
+                select entry ->> field.member from json_array_elements(gaia.readable_json(payload) -> field.list) entry
                 where field.list is not null
-            ) person (id)
-            where id is not null);
+            ) declared (person)
+            where person is not null);
     exception when data_exception or program_limit_exceeded then
         return null;
     end;
@@ -69,22 +66,22 @@ begin
     end if;
     select * into field from gaia.person_field where type = the_type;
     return (
-        select '{' || string_agg(to_json(m.key) || ':' || case when m.key = field.list and json_typeof(m.value) = 'array' then (
-                select '[' || coalesce(string_agg(e::text, ',' order by n), '') || ']'
-                from json_array_elements(m.value) with ordinality as entry (e, n)
-                where (e ->> field.member = any (erased)) is not true)
-            else m.value::text end, ',' order by m.n) || '}'
-        from json_each(gaia.readable_json(payload)) with ordinality as m (key, value, n));
+        select '{' || string_agg(to_json(key) || ':' || case when key = field.list and json_typeof(value) = 'array' then (
+                select '[' || coalesce(string_agg(entry::text, ',' order by position), '') || ']'
+                from json_array_elements(member.value) with ordinality as list (entry, position)
+                where (entry ->> field.member = any (erased)) is not true)
+            else value::text end, ',' order by number) || '}'
+        from json_each(gaia.readable_json(payload)) with ordinality as member (key, value, number));
 end $$;
 
 -- Whether a job is erased, or `gaia forget` is about to erase it. Ask this before you store its texts without locking it.
-create or replace function gaia.is_erased(j gaia.job) returns boolean
+create or replace function gaia.is_erased(job gaia.job) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    if j.erased or j.subject is null and j.people is null then
-        return coalesce(j.erased, false);
+    if job.erased or job.subject is null and job.people is null then
+        return coalesce(job.erased, false);
     end if;
-    return gaia.erased_among(gaia.people_in(j.type, j.payload) || j.subject) <> '{}';
+    return gaia.erased_among(gaia.people_in(job.type, job.payload) || job.subject) <> '{}';
 end $$;
 
 -- Whether a payload repeats that of an erased job. Apart from erased people, both must be the same. If nothing is left of the job,
@@ -105,12 +102,12 @@ end $$;
 
 create or replace function gaia.without_messages(errors jsonb) returns jsonb
 language sql immutable as $$
-    select coalesce(jsonb_agg(e || '{"message": "(erased)"}' order by n), '[]')
-    from jsonb_array_elements(errors) with ordinality as error (e, n)
+    select coalesce(jsonb_agg(error || '{"message": "(erased)"}' order by number), '[]')
+    from jsonb_array_elements(errors) with ordinality as entry (error, number)
 $$;
 
--- A job that goes on for others can still run with its old payload, because the handler gets that of the message. So the ledger keeps
--- no text that its attempts write.
+-- An erased job goes on if it is for other people too. Its handler gets the payload from the message, which can still name the erased
+-- person. So the ledger keeps no text that the attempts of such a job write.
 create or replace function gaia.screen_attempt() returns trigger
 language plpgsql as $$
 begin
@@ -123,18 +120,18 @@ create or replace trigger job_attempt before update of output, progress on gaia.
 for each row when (old.erased and old.state = 'running') execute function gaia.screen_attempt();
 
 -- Removes the texts of an erased job from its log, its steps, its signals and the steps that have called it.
-create or replace function gaia.erase_steps(j gaia.job) returns void
+create or replace function gaia.erase_steps(job gaia.job) returns void
 language plpgsql as $$
 begin
-    delete from gaia.job_log where key = j.key and subsystem = j.subsystem;
+    delete from gaia.job_log where key = job.key and subsystem = job.subsystem;
     update gaia.step set state = 'erased', output = null
-    where key = j.key and subsystem = j.subsystem and state = 'succeeded' and output <> 'null';
+    where key = job.key and subsystem = job.subsystem and state = 'succeeded' and output <> 'null';
     update gaia.step set output = gaia.erased_output(state, output)
-    where key = j.key and subsystem = j.subsystem and output <> gaia.erased_output(state, output);
-    update gaia.signal set payload = null where key = j.key and subsystem = j.subsystem and payload <> 'null';
-    if j.is_called then
+    where key = job.key and subsystem = job.subsystem and output <> gaia.erased_output(state, output);
+    update gaia.signal set payload = null where key = job.key and subsystem = job.subsystem and payload <> 'null';
+    if job.is_called then
         update gaia.step set output = gaia.erased_output(state, output)
-        where child_key = j.key and child_subsystem = j.subsystem and output <> gaia.erased_output(state, output);
+        where child_key = job.key and child_subsystem = job.subsystem and output <> gaia.erased_output(state, output);
     end if;
 end $$;
 
@@ -158,34 +155,36 @@ end $$;
 create or replace trigger cron_people before insert or update of type, subject, payload on gaia.cron
 for each row execute function gaia.screen_schedule();
 
--- Notes whom a job declares, and removes those who are erased. A job that is for others too goes on without them. Any other is
--- cancelled unless it has succeeded, so that nobody can retry it. It runs with the owner's rights, for every role that can enqueue.
+-- Fills gaia.job.people from the payload, and removes erased people from the job. A job that is for others too goes on without them. Any
+-- other job is cancelled unless it has succeeded, so that nobody can retry it. It runs with the owner's rights, for every role that can
+-- enqueue.
 create or replace function gaia.screen_job() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
     people text[];
     rest text;
 begin
-    -- Its errors stay when retention removes its details, so an erasure must still find it.
+    -- Retention is emptying the payload. The job's errors stay, so `people` must stay too, for a later erasure to find the job.
     if new.details_removed and not old.details_removed then
         return new;
     end if;
     people := gaia.people_in(new.type, new.payload);
-    -- After that, only an erasure writes the payload. Nothing is left in it for other people.
+    -- Once a job's details are removed, only an erasure writes its payload. Nothing is left in that payload for other people.
     if new.details_removed or gaia.erased_among(people || new.subject) <> '{}'
-        -- A claim compares this row with the stored one, which `gaia forget` finds by itself. The lock keeps retention from deleting it.
+        -- If an insert repeats a stored job, the new row stays as it is, because a claim compares the two. `gaia forget` finds the stored
+        -- row by itself. The lock keeps retention from deleting that row in the meantime.
         and (tg_op = 'UPDATE' or not exists (select from gaia.job where subsystem = new.subsystem and key = new.key for no key update))
     then
         rest := case when not new.details_removed then gaia.without_erased(new.type, new.subject, new.payload) end;
         people := gaia.people_in(new.type, rest);
         new.erased := true;
         new.payload := coalesce(rest, '{}');
-        -- The dispatcher must still check a job from SQL that goes on.
-        new.payload_hash := case when rest is null or new.payload_hash is not null then sha256(convert_to(new.payload, 'UTF8')) end;
+        -- A job from SQL has no hash until the dispatcher has normalised its payload. If the job goes on, that must still happen.
+        new.payload_hash := case when rest is null or new.payload_hash is not null then gaia.text_hash(new.payload) end;
         new.output := case when new.output is not null then 'null' end;
         new.progress := null;
         new.errors := gaia.without_messages(new.errors);
-        -- A request to cancel a job can come before the job.
+        -- A request to cancel the job can have come before the job, and its reason can name the person.
         if tg_op = 'INSERT' then
             update gaia.cancellation set reason = '(erased)' where subsystem = new.subsystem and key = new.key;
         end if;
@@ -197,10 +196,10 @@ begin
             new.group_skips := false;
             new.debounce := null;
             new.debounce_max := null;
-            -- So is a run. A request to cancel it loses the name with the last job that has it.
+            -- A run's name can contain a person's id. When we erase the last job of a run, we also remove the name from its cancellation.
             update gaia.run_cancellation set run = null, reason = '(erased)'
-            where hash = gaia.run_hash(new.run) and not exists (
-                select from gaia.job j where j.run = new.run and j.subsystem || '/' || j.key <> new.subsystem || '/' || new.key);
+            where hash = gaia.text_hash(new.run) and not exists (
+                select from gaia.job where job.run = new.run and job.subsystem || '/' || job.key <> new.subsystem || '/' || new.key);
             new.run := null;
         end if;
         if rest is null and new.state <> 'succeeded' then
@@ -210,12 +209,12 @@ begin
     end if;
     new.people := null;
     if people is not null then
-        new.people := (select array_agg(hashtextextended(id, 0)) from unnest(people) id);
+        new.people := (select array_agg(hashtextextended(person, 0)) from unnest(people) person);
     end if;
     return new;
 end $$;
 
--- The condition lists the declared types, so that other jobs without a subject do not call the function.
+-- Creates the trigger for gaia.screen_job. Its condition lists the declared types, so that other jobs without a subject do not run it.
 create or replace function gaia.watch_people() returns void
 language plpgsql as $$
 begin
@@ -236,34 +235,35 @@ language sql as $$
 $$;
 
 -- Erases a person from some of their jobs, and returns how many. Jobs that another transaction has locked are left out.
-create or replace function gaia.erase_jobs(id text, jobs_max integer) returns integer
+create or replace function gaia.erase_jobs(person text, jobs_max integer) returns integer
 language plpgsql set enable_seqscan = off set enable_bitmapscan = on set jit = off as $$
 declare
     subsystems text[];
     keys text[];
     states text[];
 begin
-    if gaia.erased_among(array[id]) = '{}' then
+    if gaia.erased_among(array[person]) = '{}' then
         raise exception 'the erasure was lifted while it ran; start it again' using errcode = 'object_not_in_prerequisite_state';
     end if;
     select array_agg(subsystem), array_agg(key), array_agg(state) into subsystems, keys, states
     from (
         select subsystem, key, state from gaia.job
-        where subject in (id, 'user:' || id) or people && array[hashtextextended(id, 0), hashtextextended('user:' || id, 0)]
+        where subject in (person, 'user:' || person) or people && array[hashtextextended(person, 0), hashtextextended('user:' || person, 0)]
         limit jobs_max
         for no key update skip locked
-    ) j;
+    ) locked;
     with erased as (
-        -- A replaced job has the result of another job, and that job's people.
-        update gaia.job j
-        set payload = j.payload, people = null, output = case when j.replaced_by is null or j.output is null then j.output else 'null' end
-        from unnest(subsystems, keys, states) as o (subsystem, key, state)
-        where j.subsystem = o.subsystem and j.key = o.key
-        returning j.subsystem, j.key, j.state, o.state as old_state, j.replaced_by is not null and j.is_called as is_copied
+        -- Writing the payload runs gaia.screen_job. A replaced job has the output and the people of the job that ran in its place.
+        update gaia.job
+        set payload = payload, people = null, output = case when replaced_by is null or output is null then output else 'null' end
+        from unnest(subsystems, keys, states) as locked (subsystem, key, state)
+        where job.subsystem = locked.subsystem and job.key = locked.key
+        returning job.subsystem, job.key, job.state, locked.state as old_state, replaced_by is not null and is_called as is_copied
     ), calls as (
-        update gaia.step s set output = gaia.erased_output(s.state, s.output)
-        from erased e
-        where e.is_copied and s.child_key = e.key and s.child_subsystem = e.subsystem and s.output <> gaia.erased_output(s.state, s.output)
+        update gaia.step set output = gaia.erased_output(step.state, output)
+        from erased
+        where is_copied and child_key = erased.key and child_subsystem = erased.subsystem
+          and output <> gaia.erased_output(step.state, output)
     ), ended as materialized (
         select * from erased where state = 'cancelled' and old_state in ('scheduled', 'queued', 'running', 'retrying')
     ), answers as (
@@ -272,35 +272,34 @@ begin
     ), cancellations as (
         -- This stops a running handler, and replaces the reason of an earlier request.
         insert into gaia.cancellation (subsystem, key, reason)
-        select subsystem, key, '(erased)' from erased e
-        where (state, old_state) = ('cancelled', 'running')
-           or exists (select from gaia.cancellation c where c.subsystem = e.subsystem and c.key = e.key offset 0)
+        select subsystem, key, '(erased)' from erased
+        where (state, old_state) = ('cancelled', 'running') or exists (select from gaia.cancellation_by_key(erased.subsystem, erased.key))
         on conflict (subsystem, key) do update set reason = excluded.reason, requested_at = now(), ended_job = false
     ), failures as (
-        delete from gaia.discarded_job d using erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'cancelled'
+        delete from gaia.discarded_job failure using erased
+        where failure.subsystem = erased.subsystem and failure.key = erased.key and erased.state = 'cancelled'
     )
-    update gaia.discarded_job d set message = '(erased)', host = '', fingerprint = gaia.fingerprint(d.type, d.code, '', '(erased)')
-    from erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'discarded';
+    update gaia.discarded_job failure set message = '(erased)', host = '', fingerprint = gaia.cause_name(failure.type, failure.code, '')
+    from erased where failure.subsystem = erased.subsystem and failure.key = erased.key and erased.state = 'discarded';
     return coalesce(cardinality(keys), 0);
 end $$;
 
 -- Follows gaia.erase_jobs, in a transaction of its own: it takes the lock of the subsystem's backlog. Settles some rows of the person's
 -- ended jobs, and returns how many. When none is left, it deletes what the backlog has about them as a subject.
-create or replace function gaia.erase_from_backlog(the_subsystem text, id text, jobs_max integer) returns integer
+create or replace function gaia.erase_from_backlog(the_subsystem text, person text, jobs_max integer) returns integer
 language plpgsql as $$
 declare
-    subjects constant text[] := array[id, 'user:' || id];
-    names constant text[] := array(select gaia.limit_name(the_subsystem, null, s) from unnest(subjects) s);
+    subjects constant text[] := array[person, 'user:' || person];
+    names constant text[] := array(select gaia.limit_name(the_subsystem, null, subject) from unnest(subjects) subject);
     keys text[];
     has_unfinished boolean;
 begin
-    -- No index has these rows, so they are found before the lock is taken.
+    -- No index finds these rows by their subject, so the search is slow. It runs before the lock is taken.
     select (array_agg(key) filter (where has_ended))[:jobs_max], bool_or(not has_ended) into keys, has_unfinished
     from (
-        select key, not exists (
-            select from gaia.job j where j.subsystem = b.subsystem and j.key = b.key and j.finished_at is null offset 0) as has_ended
-        from gaia.backlog b where subsystem = the_subsystem and subject = any (subjects)
-    ) b;
+        select key, not exists (select from gaia.job_by_key(backlog.subsystem, backlog.key) where finished_at is null) as has_ended
+        from gaia.backlog where subsystem = the_subsystem and subject = any (subjects)
+    ) entry;
     perform gaia.lock_backlog(the_subsystem);
     if keys is not null then
         perform gaia.settle(the_subsystem, keys, null, true);

@@ -2,11 +2,11 @@
 
 -- name: eraseBegin
 -- $1 id
-insert into gaia.erased_person (hash) values (gaia.person_hash($1)) on conflict do nothing;
+insert into gaia.erased_person (hash) values (gaia.text_hash($1)) on conflict do nothing;
 
 -- name: eraseLift
 -- $1 id
-delete from gaia.erased_person where hash = gaia.person_hash($1);
+delete from gaia.erased_person where hash = gaia.text_hash($1);
 
 -- name: eraseWriters
 -- The open transactions that store data about people: see gaia.erased_among.
@@ -27,7 +27,7 @@ select name from gaia.subsystem union select subsystem from gaia.backlog_clock o
 select gaia.erase_from_backlog($1, $2, $3);
 
 -- name: bitmapScans
--- Allows them for the rest of this transaction. The index of people needs them.
+-- Allows bitmap scans for the rest of this transaction. The index job_people cannot be read in any other way.
 select set_config('enable_bitmapscan', 'on', true);
 
 -- name: eraseJobsLeft
@@ -42,16 +42,18 @@ with screened as materialized (
     from gaia.cron
     where subject is not null or type in (select type from gaia.person_field)
 ), removed as (
-    delete from gaia.cron c using screened s
-    where c.name = s.name and s.rest is null and (c.type, c.subject, c.payload) is not distinct from (s.type, s.subject, s.payload)
+    delete from gaia.cron using screened
+    where cron.name = screened.name and rest is null
+      and (cron.type, cron.subject, cron.payload) is not distinct from (screened.type, screened.subject, screened.payload)
 ), changed as (
-    update gaia.cron c set payload = s.rest from screened s where c.name = s.name and s.rest <> s.payload and c.payload = s.payload
+    update gaia.cron set payload = rest from screened
+    where cron.name = screened.name and rest <> screened.payload and cron.payload = screened.payload
 )
 select count(*) from screened where rest is distinct from payload;
 
 -- name: eraseFilters
--- Removes the filters of bulk actions that name a person. A run is often named after its person. An action that has been counted goes on.
--- But one whose patch names the person ends, or it would write them into more payloads.
+-- Removes the filters of bulk actions that name a person, as a subject or in the name of a run. An action that has counted its jobs goes on
+-- without its filter. But if its patch names the person, the action ends, or it would write the id into more payloads.
 -- $1 id
 update gaia.bulk_action
 set filter = null, search_cursor = '', (state, patch) = (
@@ -66,7 +68,8 @@ where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0 o
 -- name: eraseScreen
 -- For each job of a message: whether it names erased people, and if so, what is left of its payload.
 -- $1 types, $2 subjects, $3 payloads
-select rest is distinct from payload as names_erased, nullif(rest, payload) as rest
-from unnest($1::text[], $2::text[], $3::text[]) with ordinality as m (type, subject, payload, position)
-cross join lateral (select gaia.without_erased(type, subject, payload) as rest offset 0) r
-order by position;
+with screened as materialized (
+    select position, payload, gaia.without_erased(type, subject, payload) as rest
+    from unnest($1::text[], $2::text[], $3::text[]) with ordinality as given (type, subject, payload, position)
+)
+select rest is distinct from payload as names_erased, nullif(rest, payload) as rest from screened order by position;

@@ -1,11 +1,11 @@
 -- Retention of jobs: first their details go, and later their keys. See "The size of the ledger" in docs/scaling.md.
 --
--- The index job_kept has a range for each type and each of its times, so retention reads no job that is too young. It orders a job by
--- its creation, because an index on the end would be written by every completion. Retention moves the few jobs that it finds too early:
--- to the time of their end, or out of the index until they have ended.
+-- The index job_kept has one range for each type and `kept_as`, ordered by age. So retention reads no job that is too young. At first, a
+-- job's age counts from its creation, because every completion would have to write an index on its end. So retention finds a few jobs too
+-- early. It sets their `reviews`, which moves them to the time of their end, or out of the index until they have ended.
 
--- The same for all spellings of a payload. If jsonb cannot store it, or would write a number with thousands of digits, this is the hash
--- of the text.
+-- A hash that is the same for all spellings of a payload. If jsonb cannot store the payload, or would write a number with thousands of
+-- digits, this is the hash of its text.
 create or replace function gaia.content_hash(payload text) returns bytea
 language plpgsql immutable strict as $$
 declare
@@ -15,14 +15,14 @@ declare
 begin
     if payload !~ huge_exponent or regexp_replace(payload, string, '', 'g') !~ huge_exponent then
         content := payload::jsonb::text;
-        -- jsonb keeps the zeros at the end of a fraction.
+        -- jsonb keeps the zeros at the end of a fraction, so 1.50 and 1.5 would differ.
         if content ~ '\.[0-9]*0[],}]' then
             content := regexp_replace(content, '(' || string || ')|(?:(\.[0-9]*[1-9])|\.)0+([],}])', '\1\2\3', 'g');
         end if;
     end if;
-    return sha256(convert_to(content, 'UTF8'));
+    return gaia.text_hash(content);
 exception when data_exception or program_limit_exceeded then
-    return sha256(convert_to(payload, 'UTF8'));
+    return gaia.text_hash(payload);
 end $$;
 
 -- Whether a payload repeats that of a job without details. For an erased job the rule is that of gaia.repeats_erased. It runs with the
@@ -33,199 +33,202 @@ begin
     if is_erased then
         return coalesce(hash in (sha256('{}'), gaia.content_hash(gaia.without_erased(the_type, null, given))), false);
     end if;
-    return coalesce(hash in (gaia.content_hash(given), sha256(convert_to(given, 'UTF8'))), false);
+    return coalesce(hash in (gaia.content_hash(given), gaia.text_hash(given)), false);
 end $$;
 
--- Whether something still needs a job that has ended, or at least its key. A cancelled job of a run can run again.
-create or replace view gaia.job_need as
-select j.ctid as place,
-    exists (select from gaia.scheduled_job a where a.subsystem = j.subsystem and a.key = j.key offset 0)
-      -- It blocks its group, or its result is not published yet.
-      or exists (select from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem offset 0)
-      -- A job that can still run needs the states and outputs of its upstream jobs.
-      or exists (
-        select from gaia.dependency d
-        where d.upstream_subsystem || '/' || d.upstream_key = j.subsystem || '/' || j.key
-          and (select n.state not in ('succeeded', 'cancelled')
-                or n.state = 'cancelled' and n.run is not null
-                  -- The dependency that closed a cycle is 'done', so no two jobs keep each other.
-                  and (j.state = 'succeeded' or d.progress <> 'done' or gaia.is_not_needed(j.state, j.errors))
-                  -- A job that was not needed runs again only with a job before it that has not ended well.
-                  and (not gaia.is_not_needed(n.state, n.errors) or exists (
-                    select from gaia.dependency e where e.subsystem = n.subsystem and e.key = n.key and e.progress <> 'done' offset 0))
-            from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
-        offset 0)
-      -- A clean-up job waits through it for a job that can still run.
-      or exists (
-        select from gaia.dependency d
-        where d.subsystem || '/' || d.key = j.subsystem || '/' || j.key and d.progress = 'busy'
-          and (select u.finished_at is null or u.state = 'cancelled' from gaia.job u
-            where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key) is not false
-          and exists (
-            select from gaia.dependency n where n.upstream_subsystem || '/' || n.upstream_key = j.subsystem || '/' || j.key offset 0)
-        offset 0)
-      -- Its schedule has not noted how it ended.
-      or (j.run is not null and exists (select from gaia.cron_result r where r.run = j.run and r.checked_at < j.finished_at
-        and r.check_at is not null offset 0))
-      -- Its caller has no copy of its result yet.
-      or (j.is_called and exists (
-        select from gaia.step s where s.child_key = j.key and s.child_subsystem = j.subsystem and s.state || '' = 'waiting' offset 0))
-      -- Nor have the debounced jobs that it has replaced.
-      or (j.debounce is not null and exists (select from gaia.backlog b where b.subsystem = j.subsystem and b.replaced_by = j.key offset 0))
-      -- The next attempt of its upstream job can enqueue jobs before it again.
-      or j.state = 'cancelled' and exists (
-        select from gaia.dependency d
-        where d.subsystem = j.subsystem and d.key = j.key and not d.is_call and (
-            select u.finished_at is null and u.claimed_at is not null from gaia.job u
-            where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key)
-        offset 0)
-      -- As below, but only a succeeded job can stay without its details. A parent that has failed does not count, because its child
-      -- can keep it too.
-      or j.state <> 'succeeded' and (is_copied or strpos(j.producer, '/') > 0 and exists (
-        select from gaia.job p
-        where p.subsystem = split_part(j.producer, '/', 1) and p.key = substr(j.producer, strpos(j.producer, '/') + 1)
-          and (p.finished_at is null or p.state = 'indeterminate')
-        offset 0)) is true
-    as is_needed,
-    j.state = 'succeeded' and (
-      -- The next attempt of its parent would enqueue it again.
-      strpos(j.producer, '/') > 0 and (
-        select p.state <> 'succeeded' and (p.state <> 'cancelled' or p.run is not null) from gaia.job p
-        where p.subsystem = split_part(j.producer, '/', 1) and p.key = substr(j.producer, strpos(j.producer, '/') + 1))
-      or is_copied)
-    as is_key_needed
-from gaia.job j, lateral (
-    -- Only through this row does an erasure find the caller's copy of its output or error.
-    select j.is_called and (j.subject is not null or j.people is not null) and exists (
-        select from gaia.step s
-        where s.child_key = j.key and s.child_subsystem = j.subsystem and s.output <> 'null' and (
-            j.people is not null or j.subject is distinct from (select c.subject from gaia.job c where c.subsystem = s.subsystem and c.key = s.key))
-        offset 0)
-) caller (is_copied);
+-- Whether something still needs a job that has ended. `is_key_needed`: a succeeded job can lose its details, but its row must stay.
+-- Note that a cancelled job of a run can run again. PostgreSQL inlines this function, so keep it one stable SQL statement.
+create or replace function gaia.need_for(the_subsystem text, the_key text) returns table (is_needed boolean, is_key_needed boolean)
+language sql stable as $$
+    select
+        -- The job's result is not published yet, or the job blocks its group.
+        exists (select from gaia.scheduled_by_key(job.subsystem, job.key))
+        or exists (select from gaia.backlog_by_key(job.subsystem, job.key))
+        -- A dependent job that can still run needs the states and outputs of its upstream jobs.
+        or exists (
+            select from gaia.dependencies_on(job.subsystem || '/' || job.key) dependency,
+                gaia.job_by_key(dependency.subsystem, dependency.key) dependent
+            where dependent.state not in ('succeeded', 'cancelled') or dependent.state = 'cancelled' and dependent.run is not null
+                -- The dependency that closed a cycle is 'done', so no two jobs keep each other.
+                and (job.state = 'succeeded' or dependency.progress <> 'done' or gaia.is_not_needed(job.state, job.errors))
+                -- A dependent that was not needed runs again only together with an upstream job that has not ended well.
+                and (not gaia.is_not_needed(dependent.state, dependent.errors)
+                    or exists (select from gaia.dependencies_of(dependent.subsystem, dependent.key) where progress <> 'done')))
+        -- A clean-up job waits through this job for an earlier one that can still run.
+        or exists (
+            select from gaia.pending_dependencies_of(job.subsystem || '/' || job.key)
+            where progress = 'busy'
+              and (select finished_at is null or state = 'cancelled' from gaia.job_by_key(upstream_subsystem, upstream_key)) is not false
+              and exists (select from gaia.dependencies_on(job.subsystem || '/' || job.key)))
+        -- The job's schedule has not noted yet how it ended.
+        or job.run is not null
+            and (select checked_at < job.finished_at and check_at is not null from gaia.cron_result where run = job.run) is true
+        -- A caller has no copy of the job's result yet.
+        or job.is_called and exists (select from gaia.calls_of(job.subsystem, job.key) where state = 'waiting')
+        -- A debounced job that this one has replaced has no copy of the result yet.
+        or job.debounce is not null
+            and exists (select from gaia.backlog where subsystem = job.subsystem and replaced_by = job.key offset 0)
+        -- The job was cancelled, and an upstream job is not finished. Its next attempt can repeat a fan-out that names this job as `next`.
+        or job.state = 'cancelled' and exists (
+            select from gaia.dependencies_of(job.subsystem, job.key)
+            where not is_call
+              and (select finished_at is null and claimed_at is not null from gaia.job_by_key(upstream_subsystem, upstream_key)))
+        -- The reasons of `is_key_needed` keep any other job whole, because only a succeeded job can stay without its details. But a
+        -- parent that has failed does not count here, or parent and child could keep each other.
+        or job.state <> 'succeeded' and (is_copied or strpos(job.producer, '/') > 0
+            and exists (select from gaia.job_named(job.producer) where finished_at is null or state = 'indeterminate')) is true,
+        job.state = 'succeeded' and (
+            -- The job's parent can run again, and would then enqueue it a second time.
+            strpos(job.producer, '/') > 0
+                and (select state <> 'succeeded' and (state <> 'cancelled' or run is not null) from gaia.job_named(job.producer))
+            or is_copied)
+    from gaia.job_by_key(the_subsystem, the_key) job, lateral (
+        -- A caller has a copy of the job's output or error. An erasure can find that copy only through the job's row.
+        select job.is_called and (job.subject is not null or job.people is not null) and exists (
+            select from gaia.calls_of(job.subsystem, job.key) step
+            where step.output <> 'null' and (
+                job.people is not null or job.subject is distinct from (select subject from gaia.job_by_key(step.subsystem, step.key))))
+    ) caller (is_copied)
+$$;
+
+-- The places of locked jobs in their table, for an update or a delete.
+create or replace function gaia.places_of_jobs(the_subsystem text, keys text[]) returns tid[]
+language plpgsql stable as $$
+begin
+    return array(select (select ctid from gaia.job where subsystem = the_subsystem and key = given.key) from unnest(keys) as given (key));
+end $$;
 
 -- Deletes locked jobs with their other rows. Triggers delete their steps and logs.
-create or replace function gaia.delete_jobs(places tid[]) returns void
+create or replace function gaia.delete_jobs(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
+declare
+    places constant tid[] := gaia.places_of_jobs(the_subsystem, keys);
 begin
     with gone as (
         delete from gaia.job where ctid = any (places) returning subsystem, key
+    ), sorted as (
+        select * from gone order by subsystem, key
     ), cancellations as (
         -- The next job with this key must not be cancelled by an old request.
-        delete from gaia.cancellation c using (select * from gone order by subsystem, key) g
-        where c.subsystem = g.subsystem and c.key = g.key
+        delete from gaia.cancellation using sorted where cancellation.subsystem = sorted.subsystem and cancellation.key = sorted.key
     ), discarded as (
-        delete from gaia.discarded_job d using (select * from gone order by subsystem, key) g
-        where d.subsystem = g.subsystem and d.key = g.key
+        delete from gaia.discarded_job using sorted where discarded_job.subsystem = sorted.subsystem and discarded_job.key = sorted.key
     ), dead_letters as (
-        -- This job has replaced the one whose message was dead-lettered.
-        delete from gaia.dead_letter m using (select * from gone order by subsystem, key) g
-        where m.subsystem = g.subsystem and m.key = g.key
+        -- An earlier message with this key may have been dead-lettered. This job has replaced it.
+        delete from gaia.dead_letter using sorted where dead_letter.subsystem = sorted.subsystem and dead_letter.key = sorted.key
     ), signals as (
-        delete from gaia.signal
-        where ctid = any (array(
-            select s.ctid from gone g, lateral (select ctid from gaia.signal where key = g.key and subsystem = g.subsystem offset 0) s))
+        delete from gaia.signal where key = any (keys) and subsystem = the_subsystem
     ), waiters as (
         delete from gaia.waiter
-        where ctid = any (array(
-            select w.ctid from gone g, lateral (
-                select ctid from gaia.waiter where subsystem = g.subsystem and key = g.key for update skip locked) w))
+        where ctid = any (array(select ctid from gaia.waiter where key = any (keys) and subsystem = the_subsystem for update skip locked))
     )
-    delete from gaia.dependency d using gone g where d.subsystem = g.subsystem and d.key = g.key;
+    delete from gaia.dependency using gone where dependency.subsystem = gone.subsystem and dependency.key = gone.key;
 end $$;
 
 -- Removes the details of locked jobs. Signals keep their keys, so that their repeats are recognised too.
-create or replace function gaia.remove_details(places tid[]) returns void
+create or replace function gaia.remove_details(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
+declare
+    places constant tid[] := gaia.places_of_jobs(the_subsystem, keys);
 begin
-    with emptied as (
-        update gaia.job
-        set details_removed = true, payload = '', output = null, progress = null, steps = 0, steps_started = 0, step_bytes = 0,
-            reviews = 0, postponed_to = null,
-            -- A feature may have blanked the payload. Then only the old hash stands for it.
-            payload_hash = case when payload_hash <> sha256(convert_to(payload, 'UTF8')) then payload_hash else gaia.content_hash(payload) end
-        where ctid = any (places)
-        returning subsystem, key
-    ), steps as (
-        delete from gaia.step
-        where ctid = any (array(
-            select s.ctid from emptied e, lateral (select ctid from gaia.step where key = e.key and subsystem = e.subsystem offset 0) s))
+    with steps as (
+        delete from gaia.step where key = any (keys) and subsystem = the_subsystem
     ), logs as (
-        delete from gaia.job_log
-        where ctid = any (array(
-            select l.ctid from emptied e, lateral (select ctid from gaia.job_log where key = e.key and subsystem = e.subsystem offset 0) l))
+        delete from gaia.job_log where key = any (keys) and subsystem = the_subsystem
+    ), signals as (
+        update gaia.signal set payload = null where key = any (keys) and subsystem = the_subsystem
     )
-    update gaia.signal set payload = null
-    where ctid = any (array(
-        select s.ctid from emptied e, lateral (select ctid from gaia.signal where key = e.key and subsystem = e.subsystem offset 0) s));
+    update gaia.job
+    set details_removed = true, payload = '', output = null, progress = null, steps = 0, steps_started = 0, step_bytes = 0,
+        reviews = 0, postponed_to = null,
+        -- A feature may have blanked the payload. Then only the old hash stands for it.
+        payload_hash = case when payload_hash <> gaia.text_hash(payload) then payload_hash else gaia.content_hash(payload) end
+    where ctid = any (places);
 end $$;
 
--- Deals with the next jobs of one range of job_kept, from `start` on. Their time is `span`, and that of their keys `key_span`. `next` is
--- the start of the next call, or null if no job is left. Locked jobs are left to the next round.
+-- Decides for each of these locked jobs what happens to it, and returns how many were deleted. The times are those of gaia.retain.
+--   'early'     its time is not over
+--   'needed'    something still needs it, so retention looks again later
+--   'details'   its details are removed
+--   'key'       it is deleted
+create or replace function gaia.retain_jobs(the_subsystem text, keys text[], span interval, key_span interval, slack interval)
+returns integer
+language plpgsql as $$
+declare
+    run_keys constant text[] := array(select key from unnest(keys) given, gaia.job_by_key(the_subsystem, given) where run is not null);
+    places tid[];
+    kept_runs text[];
+    verdicts record;
+begin
+    -- The jobs of a run stay until the time of each of them is over.
+    places := gaia.places_of_jobs(the_subsystem, array(
+        select key from unnest(run_keys) given, gaia.job_by_key(the_subsystem, given)
+        where not outlived and state <> 'indeterminate' and finished_at < now() - key_span));
+    update gaia.job set outlived = true where ctid = any (places);
+    with runs as materialized (select distinct run from unnest(run_keys) given, gaia.job_by_key(the_subsystem, given) where outlived)
+    select array_agg(run) into kept_runs from runs where gaia.is_run_kept(run);
+
+    with judged as materialized (
+        select key, case
+            when state not in ('succeeded', 'discarded', 'cancelled') or finished_at >= now() - span then 'early'
+            when is_needed then 'needed'
+            when finished_at >= now() - key_span then 'details'
+            when run = any (kept_runs) then case when state = 'succeeded' and not details_removed then 'details' else 'needed' end
+            when is_key_needed is not true then 'key'
+            when details_removed then 'needed'
+            else 'details' end as verdict
+        from unnest(keys) given, gaia.job_by_key(the_subsystem, given), gaia.need_for(the_subsystem, given)
+    )
+    select array_agg(key) filter (where verdict = 'early') as early, array_agg(key) filter (where verdict = 'needed') as needed,
+        array_agg(key) filter (where verdict = 'key') as keys, array_agg(key) filter (where verdict = 'details') as details
+    into verdicts from judged;
+    places := gaia.places_of_jobs(the_subsystem, verdicts.early);
+    update gaia.job set reviews = 0 where ctid = any (places);
+    -- The pause until the next look doubles each time, from 10 seconds to about a day.
+    places := gaia.places_of_jobs(the_subsystem, verdicts.needed);
+    update gaia.job
+    set reviews = least(coalesce(reviews, 0) + 1, 13),
+        postponed_to = now() - span - slack + interval '10 seconds' * 2 ^ coalesce(reviews, 0)
+    where ctid = any (places);
+    perform gaia.remove_details(the_subsystem, verdicts.details), gaia.delete_jobs(the_subsystem, verdicts.keys);
+    return coalesce(cardinality(verdicts.keys), 0);
+end $$;
+
+-- Deals with the next jobs of one range of job_kept, from `start` on. `span` is how long the jobs stay in this range, and `key_span` how
+-- long their rows stay. `next` is the start of the next call, or null if no job is left. Locked jobs are left to the next round.
 create or replace function gaia.retain(
     the_type text, the_kept_as text, span interval, key_span interval, start timestamptz, out deleted integer, out next timestamptz)
 language plpgsql as $$
 declare
     jobs_max constant integer := 500;
-    -- Steps, log lines and pieces of 25 bytes. Without this bound, a call for large jobs would time out in every round.
+    -- Each step, each log line, and each 25 bytes of text weigh 1. Without this bound, a call for large jobs would time out in every round.
     weight_max constant integer := 100000;
-    -- Most jobs end this soon after their creation. They are then due at the first look.
+    -- Most jobs end this soon after their creation. Retention waits that much longer, so that they are due at its first look.
     slack constant interval := least(span / 2, '30 seconds');
-    places tid[];
-    kept_runs text[];
-    verdicts record;
+    subsystems text[];
+    keys text[];
 begin
-    select array_agg(place) filter (where before < weight_max),
+    select array_agg(subsystem) filter (where before < weight_max), array_agg(key) filter (where before < weight_max),
         case when count(*) = jobs_max or max(before) >= weight_max then max(kept_from) filter (where before < weight_max) end
-    into places, next
+    into subsystems, keys, next
     from (
-        select place, kept_from, sum(weight) over (rows unbounded preceding) - weight as before
+        select subsystem, key, kept_from, sum(weight) over (rows unbounded preceding) - weight as before
         from (
-            select ctid as place, kept_from, steps + (octet_length(payload) + coalesce(octet_length(output), 0) + step_bytes) / 25 + coalesce((
-                select least(number, 2000) from gaia.job_log where key = j.key and subsystem = j.subsystem order by number desc limit 1
-            ), 0) as weight
-            from gaia.job j
-            where type collate "C" = the_type and kept_as collate "C" = the_kept_as and kept_from >= start and kept_from < now() - span - slack
+            select subsystem, key, kept_from,
+                steps + (octet_length(payload) + coalesce(octet_length(output), 0) + step_bytes) / 25 + coalesce((
+                    select least(number, 2000) from gaia.job_log where key = job.key and subsystem = job.subsystem
+                    order by number desc limit 1), 0) as weight
+            from gaia.job
+            where type collate "C" = the_type and kept_as collate "C" = the_kept_as
+              and kept_from >= start and kept_from < now() - span - slack
             order by kept_from
             limit jobs_max
-            for update of j skip locked
+            for update of job skip locked
         ) locked
     ) weighed;
-    deleted := 0;
-    if places is null then
-        return;
-    end if;
-    -- A run is one unit. Its jobs stay until the time of each of them is over.
-    with marked as (
-        update gaia.job set outlived = true
-        where ctid = any (places) and run is not null and not outlived and state <> 'indeterminate' and finished_at < now() - key_span
-        returning ctid
-    )
-    select places || array(select ctid from marked) into places;
-    kept_runs := array(
-        select run from (select distinct run from gaia.job where ctid = any (places) and outlived offset 0) r where gaia.is_run_kept(run));
-
-    select array_agg(place) filter (where verdict = 'early') as early, array_agg(place) filter (where verdict = 'needed') as needed,
-        array_agg(place) filter (where verdict = 'key') as keys, array_agg(place) filter (where verdict = 'details') as details
-    into verdicts
-    from (
-        select ctid as place, case
-            when state not in ('succeeded', 'discarded', 'cancelled') or finished_at >= now() - span then 'early'
-            when (select n.is_needed from gaia.job_need n where n.place = j.ctid) then 'needed'
-            when finished_at >= now() - key_span then 'details'
-            when run = any (kept_runs) then case when state = 'succeeded' and not details_removed then 'details' else 'needed' end
-            when (select n.is_key_needed from gaia.job_need n where n.place = j.ctid) is not true then 'key'
-            when details_removed then 'needed'
-            else 'details' end as verdict
-        from gaia.job j where ctid = any (places)
-        offset 0
-    ) judged;
-    update gaia.job set reviews = 0 where ctid = any (verdicts.early);
-    -- The pause doubles, from 10 seconds to about a day.
-    update gaia.job
-    set reviews = least(coalesce(reviews, 0) + 1, 13), postponed_to = now() - span - slack + interval '10 seconds' * 2 ^ coalesce(reviews, 0)
-    where ctid = any (verdicts.needed);
-    perform gaia.remove_details(verdicts.details), gaia.delete_jobs(verdicts.keys);
-    deleted := coalesce(cardinality(verdicts.keys), 0);
+    -- The jobs of a type have one subsystem. It is taken from the rows, because somebody may have changed a job's type by hand.
+    select coalesce(sum(gaia.retain_jobs(subsystem, its_keys, span, key_span, slack)), 0) into deleted
+    from (select subsystem, array_agg(key) as its_keys from unnest(subsystems, keys) as job (subsystem, key) group by subsystem) batch;
 end $$;
 
-revoke execute on function gaia.delete_jobs, gaia.remove_details, gaia.retain from public;
+revoke execute on function gaia.delete_jobs, gaia.remove_details, gaia.retain_jobs, gaia.retain from public;

@@ -81,18 +81,18 @@ package struct CronRecord: Sendable {
         (catchUp, overlap) = try (row.get("catch_up"), row.get("overlap"))
         (replyTo, correlationID) = try (row.get("reply_to"), row.get("correlation_id"))
         (subject, backoff) = try (row.get("subject"), row.get("backoff"))
-        (priority, group) = try (Int(row.get("priority", as: Int16.self)), JobGroup(row))
-        let attempts = Int(try row.get("attempts_max", as: Int32.self))
+        (priority, group) = try (row.get("priority", as: Int.self), JobGroup(row))
+        let attempts = try row.get("attempts_max", as: Int.self)
         attemptsMax = attempts == 0 ? nil : attempts
         deadline = try row.get("deadline_ms", as: Int64?.self).map { .milliseconds($0) }
         expiresIn = try row.get("expires_in_ms", as: Int64?.self).map { .milliseconds($0) }
         (paused, fault, waitsFor) = try (row.get("paused"), row.get("fault"), row.get("waits_for"))
-        nextAt = try row.get("next_at", as: PostgresTimestamp.self).iso8601
-        createdAt = try row.get("created_at", as: PostgresTimestamp.self).iso8601
-        lastAt = try row.get("last_at", as: PostgresTimestamp?.self)?.iso8601
+        nextAt = try row.time("next_at")
+        createdAt = try row.time("created_at")
+        lastAt = try row.optionalTime("last_at")
         isOverdue = try row.get("late_seconds", as: Double.self) >= CronProblem.overdueAfter / .seconds(1)
-        skipped = Int(try row.get("skipped", as: Int64.self))
-        failures = Int(try row.get("failures", as: Int64.self))
+        skipped = try row.get("skipped")
+        failures = try row.get("failures")
     }
 }
 
@@ -232,7 +232,6 @@ extension FleetStore {
         guard let text = try clock.first?.get(0, as: String.self), let now = CivilMinute(text),
             let first = cron.expression.next(after: now)
         else { throw UnknownZone(zone: cron.zone, closest: try await zone(like: cron.zone)) }
-        func optional(_ text: String?) -> PostgresValue { text.map { .text($0) } ?? .null }
         return try await pool.withTransaction { session in
             var movesTicks = false
             if try await !session.execute(SQL.cronLock, [.text(job.key)]).isEmpty {
@@ -243,13 +242,13 @@ extension FleetStore {
             let values: [PostgresValue] = [
                 .text(job.key), .text(cron.expression.description), .text(cron.zone), .text(job.type.name),
                 .text(schedule.payload), .text(cron.catchUp.rawValue), .text(cron.overlap.rawValue),
-                .text(first.description), .bool(cron.expression.isEveryHour), .bool(movesTicks), optional(job.replyTo),
-                optional(job.correlationID), optional(job.subject), .int32(Int32(job.attemptsMax ?? 0)),
-                job.deadline.map { .int64($0.milliseconds) } ?? .null, optional(job.backoff?.description),
+                .text(first.description), .bool(cron.expression.isEveryHour), .bool(movesTicks), .optional(job.replyTo),
+                .optional(job.correlationID), .optional(job.subject), .int32(Int32(job.attemptsMax ?? 0)),
+                job.deadline.map { .int64($0.milliseconds) } ?? .null, .optional(job.backoff?.description),
             ]
             let debounce = job.group?.debounce
             let order: [PostgresValue] = [
-                .int32(Int32(clamping: job.priority)), optional(job.group?.name), .bool(job.group?.onFailure == .skip),
+                .int32(Int32(clamping: job.priority)), .optional(job.group?.name), .bool(job.group?.onFailure == .skip),
                 debounce.map { .int64($0.quietTime.milliseconds) } ?? .null,
                 debounce.map { .int64($0.delayMax.milliseconds) } ?? .null,
             ]
@@ -293,8 +292,7 @@ extension FleetStore {
         var runs: [ExactText: [ScheduledRun]] = [:]
         for row in try await pool.execute(SQL.cronResults, [.textArray(names)]) {
             let run = try ScheduledRun(
-                run: row.get("run"), at: row.get("at", as: PostgresTimestamp.self).iso8601,
-                state: Self.word(row.get("state")),
+                run: row.get("run"), at: row.time("at"), state: Self.word(row.get("state")),
                 job: row.get("job", as: String?.self).map(Self.identity(ofScheduled:)), code: row.get("code"),
                 hasJobs: row.get("has_jobs"))
             runs[ExactText(try row.get("name", as: String.self)), default: []].append(run)
@@ -314,7 +312,7 @@ extension FleetStore {
         return try await pool.execute(SQL.cronProblems, values).map { row in
             try CronProblem(
                 name: row.get(0), overdueSeconds: row.get(1), isSkipping: row.get(2), isInvalid: row.get(3),
-                isBehind: row.get(4), failures: Int(row.get(5, as: Int64.self)))
+                isBehind: row.get(4), failures: row.get(5))
         }
     }
 
@@ -336,15 +334,12 @@ extension FleetStore {
     /// - Parameter fault: why the leader pauses it. A changed schedule ends such a pause.
     /// - Returns: false if there is no schedule with this name.
     package func pauseSchedule(_ name: String, _ isPaused: Bool, fault: String? = nil) async throws -> Bool {
-        try await !pool.execute(SQL.cronPause, [.text(name), .bool(isPaused), fault.map { .text($0) } ?? .null]).isEmpty
+        try await !pool.execute(SQL.cronPause, [.text(name), .bool(isPaused), .optional(fault)]).isEmpty
     }
 
     /// Reads `SUBSYSTEM/KEY`.
     static func identity(ofScheduled job: String) -> JobIdentity {
-        let subsystem = job.utf8.prefix { $0 != UInt8(ascii: "/") }
-        return JobIdentity(
-            subsystem: String(decoding: subsystem, as: UTF8.self),
-            key: String(decoding: job.utf8.dropFirst(subsystem.count + 1), as: UTF8.self))
+        JobIdentity(job) ?? JobIdentity(subsystem: job, key: "")
     }
 
     static func word<Word: RawRepresentable<String>>(_ text: String) throws -> Word {

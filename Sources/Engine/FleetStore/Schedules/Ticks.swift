@@ -103,10 +103,8 @@ extension FleetStore {
                 let kinds: [String: TickOutcome.Kind] = ["created": .created, "waiting": .waiting, "locked": .locked]
                 let word: String = try row.get("outcome")
                 return TickOutcome(
-                    kind: try kinds[word] ?? .skipped(Self.word(word)),
-                    count: Int(try row.get("ticks", as: Int64.self)),
-                    first: try row.get("first_tick", as: PostgresTimestamp.self).iso8601,
-                    last: try row.get("last_tick", as: PostgresTimestamp.self).iso8601,
+                    kind: try kinds[word] ?? .skipped(Self.word(word)), count: try row.get("ticks"),
+                    first: try row.time("first_tick"), last: try row.time("last_tick"),
                     job: try row.get("job", as: String?.self).map(Self.identity(ofScheduled:)))
             }
         } catch  where DatabaseFault.isData(error) {

@@ -1,24 +1,25 @@
 -- Schedules: when they tick, and which job a tick creates.
 
--- Each schedule with what its alarms need.
+-- Each schedule, with the figures that its alarms need, and its durations in milliseconds.
 create or replace view gaia.cron_status as
-select c.*,
-    case when c.paused then 0 else greatest(0, extract(epoch from now() - greatest(c.next_at, c.checked_at))) end::float8
-        as late_seconds,
-    -- With catch_up 'all' a job that never ends makes no tick skip for a long time, so the wait needs an alarm of its own.
-    c.waits_for is not null and c.next_at < now() - interval '1 hour' as is_behind,
+select cron.*,
+    case when paused then 0 else greatest(0, extract(epoch from now() - greatest(next_at, checked_at))) end::float8 as late_seconds,
+    -- With catch_up 'all', ticks wait behind a job that never ends, and none is skipped for a long time. So a long wait is an alarm too.
+    waits_for is not null and next_at < now() - interval '1 hour' as is_behind,
     -- Whether somebody should look at its latest skipped tick: the schedule has created no job since, or the tick was lost
     -- by accident less than an hour ago.
-    not c.paused and c.skipped > 0 and coalesce((
-        select s.reason <> 'paused' and s.tick > coalesce(c.last_at, '-infinity')
-            or s.reason in ('missed', 'key-taken') and s.at > now() - interval '1 hour'
-        from gaia.cron_skip s where s.name = c.name order by s.tick desc limit 1), false) as is_skipping,
+    not paused and skipped > 0 and coalesce((
+        select reason <> 'paused' and tick > coalesce(cron.last_at, '-infinity')
+            or reason in ('missed', 'key-taken') and at > now() - interval '1 hour'
+        from gaia.cron_skip where name = cron.name order by tick desc limit 1), false) as is_skipping,
     -- How many runs have failed since the last one that succeeded.
-    (select count(*) from gaia.cron_result r
-        where r.name = c.name and r.state = 'failed' and r.at > coalesce((
-            select s.at from gaia.cron_result s where s.name = c.name and s.state = 'succeeded' order by s.at desc limit 1), '-infinity')
-    ) as failures
-from gaia.cron c;
+    (select count(*) from gaia.cron_result
+        where name = cron.name and state = 'failed' and at > coalesce((
+            select at from gaia.cron_result where name = cron.name and state = 'succeeded' order by at desc limit 1), '-infinity')
+    ) as failures,
+    gaia.to_ms(deadline) as deadline_ms, gaia.to_ms(debounce) as debounce_ms, gaia.to_ms(debounce_max) as debounce_max_ms,
+    gaia.to_ms(expires_in) as expires_in_ms
+from gaia.cron;
 
 -- The local time of a zone, or null if there is no such zone. An error would stop all other schedules too.
 create or replace function gaia.zone_time(moment timestamptz, zone text) returns timestamp
@@ -36,131 +37,134 @@ language sql stable as $$
     select case
         when is_hourly and moment - previous <= interval '1 hour' or moment at time zone zone = local_time then moment
         else local_time at time zone zone end
-    from (select (previous at time zone 'UTC' + (local_time - previous at time zone zone)) at time zone 'UTC' as moment) m
+    from (select (previous at time zone 'UTC' + (local_time - previous at time zone zone)) at time zone 'UTC' as moment) with_same_offset
 $$;
 
 -- The next tick of a schedule and those after it, up to the first that is not due. `following` has their local times. The list ends
 -- early at a change of the clocks, because the caller computed the later times from a local time that did not occur.
-create or replace function gaia.cron_ticks(c gaia.cron, following timestamp[], is_hourly boolean) returns timestamptz[]
+create or replace function gaia.cron_ticks(schedule gaia.cron, following timestamp[], is_hourly boolean) returns timestamptz[]
 language plpgsql stable as $$
 declare
-    tick timestamptz := c.next_at;
+    tick timestamptz := schedule.next_at;
     ticks timestamptz[] := array[tick];
     local_time timestamp;
 begin
     foreach local_time in array following loop
-        tick := gaia.cron_moment(tick, c.zone, local_time, is_hourly);
+        tick := gaia.cron_moment(tick, schedule.zone, local_time, is_hourly);
         ticks := ticks || tick;
-        exit when tick > now() or tick at time zone c.zone <> local_time;
+        exit when tick > now() or tick at time zone schedule.zone <> local_time;
     end loop;
     return ticks;
 end $$;
 
 -- Records the first `how_many` of `ticks` as skipped, and makes the one after them the next tick. The caller has locked the schedule.
-create or replace function gaia.cron_skip_ticks(c gaia.cron, ticks timestamptz[], how_many integer, why text, the_job text)
+create or replace function gaia.cron_skip_ticks(schedule gaia.cron, ticks timestamptz[], how_many integer, why text, the_job text)
 returns setof gaia.cron_outcome
 language sql as $$
     update gaia.cron set next_at = ticks[how_many + 1], skipped = skipped + how_many, checked_at = now(), retry_at = null,
         waits_for = case when ticks[how_many + 1] <= now() then waits_for end
-    where name = c.name;
+    where name = schedule.name;
     -- Each schedule keeps 1,000 rows.
     delete from gaia.cron_skip
-    where name = c.name
-      and tick <= (select tick from gaia.cron_skip where name = c.name order by tick desc offset greatest(0, 1000 - how_many) limit 1);
+    where name = schedule.name and tick <= (
+        select tick from gaia.cron_skip where name = schedule.name order by tick desc offset greatest(0, 1000 - how_many) limit 1);
     with skip as (
-        select t as tick, case when why in ('missed', 'changed') and t <@ c.last_pause then 'paused' else why end as reason, n
-        from unnest(ticks[:how_many]) with ordinality as u (t, n)
+        select tick, case when why in ('missed', 'changed') and tick <@ schedule.last_pause then 'paused' else why end as reason, number
+        from unnest(ticks[:how_many]) with ordinality as given (tick, number)
     ), stored as (
         insert into gaia.cron_skip (name, tick, reason, job)
-        select c.name, tick, reason, the_job from skip where n > how_many - 1000
+        select schedule.name, tick, reason, the_job from skip where number > how_many - 1000
         on conflict do nothing
     )
     select reason, count(*), min(tick), max(tick), the_job from skip group by reason order by min(tick)
 $$;
 
--- A job of one of the schedule's runs that has not ended, as SUBSYSTEM/KEY. Null if there is none. A run that needs an operator has
--- failed, and holds up no tick, unless the tick's own job has not ended.
+-- An unfinished job from an earlier run of the schedule, as SUBSYSTEM/KEY, or null. A job that needs an operator does not count, because
+-- its run has failed and must not hold up later ticks. But the job that a tick has created counts until it has ended.
 create or replace function gaia.cron_predecessor(the_name text) returns text
 language plpgsql stable as $$
 begin
     return (
-        select max(j.job) from gaia.cron_job c, lateral (
-            select subsystem || '/' || key as job from gaia.job where subsystem = c.subsystem and key = c.key and finished_at is null
+        select max(unfinished.job) from gaia.cron_job, lateral (
+            select subsystem || '/' || key as job from gaia.job
+            where subsystem = cron_job.subsystem and key = cron_job.key and finished_at is null
             union all
             select subsystem || '/' || key from gaia.job
-            where run = c.key and finished_at is null and not gaia.needs_operator(subsystem, key)
-            limit 1) j
-        where c.name = the_name);
+            where run = cron_job.key and finished_at is null and not gaia.needs_operator(subsystem, key)
+            limit 1) unfinished
+        where cron_job.name = the_name);
 end $$;
 
 -- Creates a job of a schedule, which starts a run that is named like its key. Returns false if another producer's job has the key.
-create or replace function gaia.cron_enqueue(c gaia.cron, the_key text, the_tick timestamptz) returns boolean
+create or replace function gaia.cron_enqueue(schedule gaia.cron, the_key text, the_tick timestamptz) returns boolean
 language plpgsql as $$
 declare
-    the_subsystem constant text := split_part(c.type, '.', 1);
-    the_producer constant text := 'cron ' || c.name;
+    the_subsystem constant text := split_part(schedule.type, '.', 1);
+    the_producer constant text := 'cron ' || schedule.name;
 begin
     perform gaia.free_keys(array[the_subsystem], array[the_key]);
-    -- Like a job from SQL, it has no hash, so the dispatcher checks it before it publishes it: the schedule may have been written
-    -- by hand.
+    -- The schedule may have been written by hand. So the job gets no payload hash, and the dispatcher checks it like a job from SQL.
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, reply_to, correlation_id, subject, producer, not_before, deadline,
         backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
     values (
-        the_subsystem, the_key, c.type, 'scheduled', c.attempts_max, c.payload, c.reply_to, c.correlation_id, c.subject,
-        the_producer, now(), c.deadline, c.backoff, c.priority, c.group_name, c.group_skips, c.debounce, c.debounce_max,
-        the_key, the_tick + c.expires_in)
+        the_subsystem, the_key, schedule.type, 'scheduled', schedule.attempts_max, schedule.payload, schedule.reply_to,
+        schedule.correlation_id, schedule.subject, the_producer, now(), schedule.deadline, schedule.backoff, schedule.priority,
+        schedule.group_name, schedule.group_skips, schedule.debounce, schedule.debounce_max, the_key, the_tick + schedule.expires_in)
     on conflict (subsystem, key) do nothing;
     if found then
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')
         on conflict do nothing;
-        if c.group_name is not null then
+        if schedule.group_name is not null then
             perform gaia.reserve_places(array[the_subsystem], array[the_key]);
         end if;
     -- After a restore of the database, a message that survived in the broker can have created the schedule's own job.
     elsif not exists (select from gaia.job where subsystem = the_subsystem and key = the_key and producer = the_producer) then
         return false;
     end if;
-    insert into gaia.cron_job values (c.name, the_subsystem, the_key) on conflict do nothing;
-    -- If runs pile up, the oldest keep their rows, because they end first.
-    delete from gaia.cron_result
-    where run = any (the_key || array(select run from gaia.cron_result where name = c.name and state = 'running' order by at offset 49));
-    insert into gaia.cron_result (run, name) values (the_key, c.name);
+    insert into gaia.cron_job values (schedule.name, the_subsystem, the_key) on conflict do nothing;
+    -- A schedule keeps rows for 50 unfinished runs. If more pile up, the oldest keep their rows, because they end first.
+    delete from gaia.cron_result where run = any (the_key || array(
+        select run from gaia.cron_result where name = schedule.name and state = 'running' order by at offset 49));
+    insert into gaia.cron_result (run, name) values (the_key, schedule.name);
     return true;
 end $$;
 
--- The row of a run as its jobs are now. A run has failed as soon as one of its jobs needs an operator. `check_at` is null if no job is left.
-create or replace function gaia.judge_cron_run(r gaia.cron_result) returns gaia.cron_result
+-- Returns a row of gaia.cron_result, brought up to date from the jobs of its run. The job with the worst state decides. A run has failed
+-- as soon as one of its jobs needs an operator. `check_at` becomes null if no job is left.
+create or replace function gaia.judge_cron_run(result gaia.cron_result) returns gaia.cron_result
 language plpgsql stable as $$
 declare
     jobs_max constant integer := 100000;
     failed constant text[] := '{discarded, indeterminate, blocked}';
-    cause text := (select gaia.state_in_run(j) from gaia.job j where subsystem = r.subsystem and key = r.key and run || '' = r.run);
+    -- The present state of the job that decided last time.
+    cause constant text := (select gaia.state_in_run(job) from gaia.job_by_key(result.subsystem, result.key) job where run = result.run);
     worst record;
 begin
-    if cause = any (failed) and r.state = 'failed' then
-        return r;
+    if cause = any (failed) and result.state = 'failed' then
+        return result;
     end if;
-    select *, count(*) over () as jobs into worst
+    select subsystem, key, count(*) over () as jobs,
+        case when shown = any (failed) then 1 when finished_at is null then 2 when shown = 'cancelled' then 3 else 4 end as rank,
+        case when shown = 'blocked' then shown when shown <> 'succeeded' then errors -> -1 ->> 'code' end as code
+    into worst
     from (
-        select subsystem, key, created_at, case
-            when s.state = any (failed) then 1 when finished_at is null then 2 when s.state = 'cancelled' then 3 else 4 end as rank,
-            case when s.state = 'blocked' then s.state when s.state <> 'succeeded' then errors -> -1 ->> 'code' end as code
-        from gaia.job j, lateral (select case when j.state = 'succeeded' then j.state else gaia.state_in_run(j) end offset 0) s (state)
-        where run = r.run order by created_at desc limit jobs_max
-    ) counted
+        select *, case when state = 'succeeded' then state else gaia.state_in_run(job) end as shown
+        from gaia.job where run = result.run order by created_at desc limit jobs_max
+    ) latest
     order by rank, created_at limit 1;
     if not found then
-        r.check_at := null;
-        r.state := case r.state when 'running' then 'unknown' else r.state end;
-    -- Retention may have deleted the job that decided, and left others. That improves nothing.
-    elsif r.key is null or cause is not null or worst.rank = 1 then
-        r.state := (array['failed', 'running', 'cancelled', case when worst.jobs < jobs_max then 'succeeded' else 'unknown' end])[worst.rank];
-        r.subsystem := case when worst.rank in (1, 3) then worst.subsystem end;
-        r.key := case when worst.rank in (1, 3) then worst.key end;
-        r.code := case when worst.rank in (1, 3) then worst.code end;
+        result.check_at := null;
+        result.state := case result.state when 'running' then 'unknown' else result.state end;
+    -- Retention may have deleted the job that decided, and left others. The run must not look better for that.
+    elsif result.key is null or cause is not null or worst.rank = 1 then
+        result.state := case worst.rank when 1 then 'failed' when 2 then 'running' when 3 then 'cancelled'
+            else case when worst.jobs < jobs_max then 'succeeded' else 'unknown' end end;
+        result.subsystem := case when worst.rank in (1, 3) then worst.subsystem end;
+        result.key := case when worst.rank in (1, 3) then worst.key end;
+        result.code := case when worst.rank in (1, 3) then worst.code end;
     end if;
-    return r;
+    return result;
 end $$;
 
 -- Updates the rows of gaia.cron_result that are due, for about 100 ms, so that no tick is late. A run has no moment at which it ends:
@@ -168,11 +172,11 @@ end $$;
 create or replace function gaia.judge_cron_runs(the_term bigint) returns integer
 language plpgsql set enable_seqscan = off set jit = off as $$
 declare
-    r gaia.cron_result;
+    result gaia.cron_result;
     began timestamptz;
     judged integer := 0;
 begin
-    for r in
+    for result in
         select * from gaia.cron_result
         where check_at <= now() and exists (select from gaia.leader where term = the_term)
         order by check_at limit 500
@@ -180,16 +184,17 @@ begin
     loop
         began := clock_timestamp();
         exit when judged > 0 and began > statement_timestamp() + interval '100 milliseconds';
-        r := gaia.judge_cron_run(r);
+        result := gaia.judge_cron_run(result);
         update gaia.cron_result
-        set state = r.state, subsystem = r.subsystem, key = r.key, code = r.code, checked_at = now(),
-            check_at = case when r.check_at is not null then now() + greatest(
+        set state = result.state, subsystem = result.subsystem, key = result.key, code = result.code, checked_at = now(),
+            check_at = case when result.check_at is not null then now() + greatest(
                 '1 second', (clock_timestamp() - began) * 50,
-                least((now() - at) / 10, case when r.state in ('running', 'failed') then interval '30 seconds' else '1 hour' end)) end
-        where run = r.run;
+                least((now() - at) / 10, case when result.state in ('running', 'failed') then interval '30 seconds' else '1 hour' end)) end
+        where run = result.run;
+        -- A schedule keeps rows for its latest 50 runs that have ended.
         delete from gaia.cron_result where run = any (array(
-            select run from gaia.cron_result
-            where run = any (array(select run from gaia.cron_result where name = r.name and state <> 'running' order by at desc offset 50))
+            select run from gaia.cron_result where run = any (array(
+                select run from gaia.cron_result where name = result.name and state <> 'running' order by at desc offset 50))
             for update skip locked));
         judged := judged + 1;
     end loop;
@@ -207,7 +212,7 @@ create or replace function gaia.cron_tick(
 ) returns setof gaia.cron_outcome
 language plpgsql set lock_timeout = '1ms' as $$
 declare
-    c gaia.cron;
+    schedule gaia.cron;
     ticks timestamptz[];
     due integer;
     outdated integer;
@@ -216,56 +221,57 @@ declare
     the_job text;
     is_created boolean;
 begin
-    select * into c from gaia.cron
+    select * into schedule from gaia.cron
     where name = the_name and next_at = the_tick and expression = the_expression and zone = the_zone and not paused
       and exists (select from gaia.leader where term = the_term)
     for no key update skip locked;
     if not found then
         return;
     end if;
-    ticks := gaia.cron_ticks(c, following, is_hourly);
-    due := (select count(*) from unnest(ticks) t where t <= now());
+    ticks := gaia.cron_ticks(schedule, following, is_hourly);
+    due := (select count(*) from unnest(ticks) tick where tick <= now());
     outdated := least(cardinality(ticks) - 1, case
-        when c.catch_up = 'all' then case when c.waits_for is null then 0 else due - waiting_max end
+        when schedule.catch_up = 'all' then case when schedule.waits_for is null then 0 else due - waiting_max end
         -- A tick that waits was seen in time, so it is not missed.
-        when c.catch_up = 'last' or c.waits_for is not null then due - 1
-        else (select count(*) from unnest(ticks) t where t < now() - interval '1 minute') end);
+        when schedule.catch_up = 'last' or schedule.waits_for is not null then due - 1
+        else (select count(*) from unnest(ticks) tick where tick < now() - interval '1 minute') end);
     if outdated > 0 then
         return query select * from gaia.cron_skip_ticks(
-            c, ticks, outdated, case when c.waits_for is null then 'missed' else 'overlap' end, c.waits_for);
+            schedule, ticks, outdated, case when schedule.waits_for is null then 'missed' else 'overlap' end, schedule.waits_for);
         return;
     end if;
 
-    the_job := split_part(c.type, '.', 1) || '/' || the_key;
-    predecessor := case when c.overlap <> 'allow' then nullif(gaia.cron_predecessor(c.name), the_job) end;
-    if predecessor is not null and c.overlap = 'skip' then
-        return query select * from gaia.cron_skip_ticks(c, ticks, 1, 'overlap', predecessor);
+    the_job := split_part(schedule.type, '.', 1) || '/' || the_key;
+    predecessor := case when schedule.overlap <> 'allow' then nullif(gaia.cron_predecessor(schedule.name), the_job) end;
+    if predecessor is not null and schedule.overlap = 'skip' then
+        return query select * from gaia.cron_skip_ticks(schedule, ticks, 1, 'overlap', predecessor);
         return;
     elsif predecessor is not null then
         update gaia.cron set waits_for = predecessor, checked_at = now(), retry_at = now() + interval '10 seconds'
-        where name = c.name;
-        return query select 'waiting', 1::bigint, the_tick, the_tick, predecessor where predecessor is distinct from c.waits_for;
+        where name = schedule.name;
+        return query select 'waiting', 1::bigint, the_tick, the_tick, predecessor where predecessor is distinct from schedule.waits_for;
         return;
     end if;
 
     begin
-        is_created := gaia.cron_enqueue(c, the_key, the_tick);
+        is_created := gaia.cron_enqueue(schedule, the_key, the_tick);
     exception when lock_not_available then
-        update gaia.cron set waits_for = null, retry_at = now() + interval '1 second' where name = c.name;
-        return query select 'locked', 1::bigint, the_tick, the_tick, the_job where c.retry_at is null or c.waits_for is not null;
+        update gaia.cron set waits_for = null, retry_at = now() + interval '1 second' where name = schedule.name;
+        return query select 'locked', 1::bigint, the_tick, the_tick, the_job
+        where schedule.retry_at is null or schedule.waits_for is not null;
         return;
     end;
     if not is_created then
         -- Only a producer that uses AMQP or SQL can have taken the key. The work is not done, so the schedule is failing.
         insert into gaia.cron_result (run, name, state, subsystem, key, code, check_at)
-        values (the_key, c.name, 'failed', split_part(c.type, '.', 1), the_key, 'key-taken', null)
+        values (the_key, schedule.name, 'failed', split_part(schedule.type, '.', 1), the_key, 'key-taken', null)
         on conflict do nothing;
-        return query select * from gaia.cron_skip_ticks(c, ticks, 1, 'key-taken', the_job);
+        return query select * from gaia.cron_skip_ticks(schedule, ticks, 1, 'key-taken', the_job);
         return;
     end if;
     update gaia.cron
     set next_at = ticks[2], last_at = greatest(last_at, the_tick), waits_for = null, checked_at = now(), retry_at = null
-    where name = c.name;
+    where name = schedule.name;
     return query select 'created', 1::bigint, the_tick, the_tick, the_job;
 end $$;
 
@@ -275,27 +281,27 @@ end $$;
 create or replace function gaia.cron_run(the_name text, id text, ignores_overlap boolean) returns table (outcome text, job text)
 language plpgsql as $$
 declare
-    c gaia.cron;
+    schedule gaia.cron;
     the_key constant text := 'cron/' || the_name || '/run-' || id;
     producer_of_key text;
     predecessor text;
 begin
     -- The leader takes the same lock, so a tick and a run see each other's job.
-    select * into c from gaia.cron where name = the_name for no key update;
+    select * into schedule from gaia.cron where name = the_name for no key update;
     if not found then
         return;
     end if;
-    job := split_part(c.type, '.', 1) || '/' || the_key;
-    select producer into producer_of_key from gaia.job where subsystem = split_part(c.type, '.', 1) and key = the_key;
-    predecessor := case when c.overlap <> 'allow' and not ignores_overlap then gaia.cron_predecessor(c.name) end;
-    if producer_of_key = 'cron ' || c.name then
+    job := split_part(schedule.type, '.', 1) || '/' || the_key;
+    select producer into producer_of_key from gaia.job where subsystem = split_part(schedule.type, '.', 1) and key = the_key;
+    predecessor := case when schedule.overlap <> 'allow' and not ignores_overlap then gaia.cron_predecessor(schedule.name) end;
+    if producer_of_key = 'cron ' || schedule.name then
         outcome := 'duplicate';
     elsif predecessor is not null then
         outcome := 'overlap';
         job := predecessor;
-    elsif gaia.cron_enqueue(c, the_key, now()) then
+    elsif gaia.cron_enqueue(schedule, the_key, now()) then
         outcome := 'scheduled';
-        update gaia.cron set last_at = now() where name = c.name;
+        update gaia.cron set last_at = now() where name = schedule.name;
     else
         outcome := 'conflict';
     end if;

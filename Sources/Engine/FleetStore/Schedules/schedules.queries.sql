@@ -26,13 +26,12 @@ select * from gaia.cron_tick($1, $2, $3, $4, $5, $6::text[]::timestamp[], $7, $8
 -- is hourly, $10 whether its times change, $11 reply-to, $12 correlation id, $13 subject, $14 attempts at most, $15 deadline in ms,
 -- $16 backoff, $17 priority, $18 group, $19 whether the group skips a failure, $20 debounce and $21 its longest delay in ms,
 -- $22 expiry in ms
-insert into gaia.cron as c (
+insert into gaia.cron (
     name, expression, zone, type, payload, catch_up, overlap, next_at, reply_to, correlation_id, subject, attempts_max, deadline,
     backoff, priority, group_name, group_skips, debounce, debounce_max, expires_in)
 values (
     $1, $2, $3, $4, $5, $6, $7, gaia.cron_moment(now(), $3, $8::text::timestamp, $9), $11, $12, $13, $14,
-    $15::int8 * interval '1 millisecond', $16, $17::int4, $18, $19, $20::int8 * interval '1 millisecond',
-    $21::int8 * interval '1 millisecond', $22::int8 * interval '1 millisecond')
+    gaia.from_ms($15::int8), $16, $17::int4, $18, $19, gaia.from_ms($20::int8), gaia.from_ms($21::int8), gaia.from_ms($22::int8))
 on conflict (name) do update
 set expression = excluded.expression, zone = excluded.zone, type = excluded.type, payload = excluded.payload,
     catch_up = excluded.catch_up, overlap = excluded.overlap, reply_to = excluded.reply_to,
@@ -40,11 +39,11 @@ set expression = excluded.expression, zone = excluded.zone, type = excluded.type
     deadline = excluded.deadline, backoff = excluded.backoff, priority = excluded.priority,
     group_name = excluded.group_name, group_skips = excluded.group_skips, debounce = excluded.debounce,
     debounce_max = excluded.debounce_max, expires_in = excluded.expires_in,
-    next_at = case when $10 then excluded.next_at else c.next_at end,
-    waits_for = case when not $10 and excluded.overlap = 'wait' then c.waits_for end,
+    next_at = case when $10 then excluded.next_at else cron.next_at end,
+    waits_for = case when not $10 and excluded.overlap = 'wait' then cron.waits_for end,
     retry_at = null,
-    paused = c.paused and c.fault is null,
-    last_pause = case when c.fault is null then c.last_pause end,
+    paused = cron.paused and cron.fault is null,
+    last_pause = case when cron.fault is null then cron.last_pause end,
     fault = null
 returning next_at, paused;
 
@@ -61,10 +60,10 @@ for no key update;
 -- name: cronRetire
 -- Skips the due ticks of a schedule whose times are about to change. The caller has locked it.
 -- $1 name, $2 the ticks after the next one in local time, $3 whether the schedule is hourly
-select coalesce(sum(s.ticks), 0)::int8 as skipped
-from gaia.cron c, gaia.cron_ticks(c, $2::text[]::timestamp[], $3) t (ticks),
-    gaia.cron_skip_ticks(c, t.ticks, cardinality(t.ticks) - 1, 'changed', null) s
-where c.name = $1;
+select coalesce(sum(outcome.ticks), 0)::int8 as skipped
+from gaia.cron, gaia.cron_ticks(cron, $2::text[]::timestamp[], $3) due (ticks),
+    gaia.cron_skip_ticks(cron, due.ticks, cardinality(due.ticks) - 1, 'changed', null) outcome
+where cron.name = $1;
 
 -- name: cronRun
 -- $1 name, $2 id of the run, $3 whether to ignore the schedule's overlap
@@ -72,10 +71,7 @@ select * from gaia.cron_run($1, $2, $3);
 
 -- name: cronShow
 -- $1 name
-select *, (extract(epoch from deadline) * 1000)::int8 as deadline_ms, (extract(epoch from debounce) * 1000)::int8 as debounce_ms,
-    (extract(epoch from debounce_max) * 1000)::int8 as debounce_max_ms, (extract(epoch from expires_in) * 1000)::int8 as expires_in_ms
-from gaia.cron_status
-where name = $1;
+select * from gaia.cron_status where name = $1;
 
 -- name: cronSkips
 -- The latest skipped ticks of a schedule.
@@ -89,10 +85,9 @@ select gaia.judge_cron_runs($1);
 -- name: cronResults
 -- The latest runs of some schedules, the newest first.
 -- $1 names
-select r.* from unnest($1::text[]) n (name), lateral (
-    select name, run, at, state, subsystem || '/' || key as job, code, check_at is not null as has_jobs
-    from gaia.cron_result where name = n.name offset 0) r
-order by r.at desc;
+select name, run, at, state, subsystem || '/' || key as job, code, check_at is not null as has_jobs
+from gaia.cron_result where name = any ($1::text[])
+order by at desc;
 
 -- name: cronProblems
 -- Schedules that raise an alarm, the most overdue first.
@@ -106,12 +101,7 @@ limit $2;
 
 -- name: cronPage
 -- $1 the name before the first, $2 how many
-select *, (extract(epoch from deadline) * 1000)::int8 as deadline_ms, (extract(epoch from debounce) * 1000)::int8 as debounce_ms,
-    (extract(epoch from debounce_max) * 1000)::int8 as debounce_max_ms, (extract(epoch from expires_in) * 1000)::int8 as expires_in_ms
-from gaia.cron_status
-where name > $1
-order by name
-limit $2;
+select * from gaia.cron_status where name > $1 order by name limit $2;
 
 -- name: cronRemove
 -- $1 name
@@ -134,10 +124,7 @@ returning name;
 -- name: zoneNow
 -- The local time of a zone. No row if there is no such zone.
 -- $1 zone
-select to_char(now() at time zone z.name, 'YYYY-MM-DD HH24:MI') as local_now
-from pg_timezone_names z
-where z.name = $1
-limit 1;
+select to_char(now() at time zone name, 'YYYY-MM-DD HH24:MI') as local_now from pg_timezone_names where name = $1 limit 1;
 
 -- name: zoneNames
 -- The time zones that the database knows.

@@ -3,8 +3,7 @@
 -- For example, the schedule 'report' ticks at 06:00, and the leader creates the job cron/report/2027-01-01T06:00Z. The key names the tick,
 -- so the job is created once, however many dispatchers there are.
 
--- Schedules (cron). Each tick creates one job whose key names the schedule and the tick, so it is created once, however many
--- dispatchers there are.
+-- One row for each schedule: when it ticks, the job that a tick creates, and how far the leader has got.
 create table gaia.cron (
     name text primary key,
     expression text not null,
@@ -41,7 +40,7 @@ create table gaia.cron (
     last_at timestamptz,
     -- The job that the due tick waits for, as SUBSYSTEM/KEY.
     waits_for text,
-    -- When the leader last decided about a tick, or the schedule was resumed. It has been overdue only since then.
+    -- When the leader last decided about a tick, or the schedule was resumed. A due tick counts as late only from this time on.
     checked_at timestamptz,
     -- The leader leaves the schedule alone until then, unless the job in waits_for ends.
     retry_at timestamptz,

@@ -31,8 +31,7 @@ extension FleetStore {
             guard let reason = reasons[error.sqlState] else { throw error }
             throw SignalRefusal(reason, error.message + (error.hint.map { "; \($0)" } ?? ""))
         }
-        guard let answer = SignalAnswer(rawValue: word) else { throw UnknownState(name: word) }
-        return answer
+        return try SignalAnswer(stored: word)
     }
 
     /// Whether the job has a signal with this key.

@@ -12,7 +12,7 @@ package struct StoredValue: Sendable {
     fileprivate init?(_ row: PostgresRow, _ level: JobAccess.Level) throws {
         guard level >= .masked, let text = try row.get("value", as: String?.self) else { return nil }
         self.text = level == .whole ? text : CredentialHeaders.masking(text)
-        bytes = Int(try row.get("bytes", as: Int32.self))
+        bytes = try row.get("bytes")
         isWhole = text.utf8.count == bytes
     }
 
@@ -46,18 +46,16 @@ package struct StepRecord: Sendable {
     package var isStarted: Bool { state == "started" }
 
     fileprivate init(_ row: PostgresRow, of job: JobRecord, for access: JobAccess) throws {
-        let word: String = try row.get("kind")
-        guard let kind = StepKind(rawValue: word) else { throw UnknownState(name: word) }
-        self.kind = kind
-        number = Int(try row.get("number", as: Int32.self))
+        kind = try StepKind(stored: row.get("kind"))
+        number = try row.get("number")
         name = try row.get("name")
         state = try row.get("state")
         isAwaited = try row.get("is_awaited")
         signal = try row.get("signal")
         child = try row.get("child", as: String?.self).flatMap { JobIdentity($0) }
-        startedAt = try row.get("started_at", as: PostgresTimestamp.self).iso8601
-        until = try row.get("until", as: PostgresTimestamp?.self)?.iso8601
-        finishedAt = try row.get("finished_at", as: PostgresTimestamp?.self)?.iso8601
+        startedAt = try row.time("started_at")
+        until = try row.optionalTime("until")
+        finishedAt = try row.optionalTime("finished_at")
         // The output of a call is a copy, so the rules of the called job hold for it too.
         let source = try row.get("child_type", as: String?.self).map {
             try access.level(of: $0, subject: row.get("child_subject", as: String?.self))
@@ -128,8 +126,7 @@ extension FleetStore {
             stepCount: steps.first?.get("total", as: Int.self) ?? 0,
             signals: signals.map { row in
                 try UnreadSignal(
-                    name: row.get("name"), key: row.get("signal_key"),
-                    sentAt: row.get("sent_at", as: PostgresTimestamp.self).iso8601,
+                    name: row.get("name"), key: row.get("signal_key"), sentAt: row.time("sent_at"),
                     payload: StoredValue(row, record.level))
             }, signalCount: signals.first?.get("total", as: Int.self) ?? 0)
     }
@@ -156,8 +153,7 @@ extension FleetStore {
         let rows = try await pool.execute(
             SQL.stepPage,
             [
-                .text(job.identity.subsystem), .text(job.identity.key), name.map { .text($0) } ?? .null,
-                .int64(Int64(after)),
+                .text(job.identity.subsystem), .text(job.identity.key), .optional(name), .int64(Int64(after)),
                 .int64(Int64(count)), .int64(Int64(StepLimit.totalBytes / 4)),
             ])
         let steps = try rows.map { try StepRecord($0, of: job, for: access) }

@@ -22,8 +22,7 @@ package final class StepStore: Sendable {
             try await store.pool.execute(SQL.finishedSteps, [.text(job.subsystem), .text(job.key)])
         }
         return try rows.reduce(into: [:]) { steps, row in
-            let kind: String = try row.get(1)
-            guard let kind = StepKind(rawValue: kind) else { throw UnknownState(name: kind) }
+            let kind = try StepKind(stored: row.get(1))
             let name: String = try row.get(0)
             steps[Array(name.utf8)] = try (kind, StepAnswer(row.get(2), row.get(3), step: name, of: job))
         }

@@ -5,9 +5,9 @@ create or replace function gaia.is_orphan(the_subsystem text, the_key text) retu
 language plpgsql stable as $$
 begin
     return exists (
-        select from gaia.job c
+        select from gaia.job child
         where subsystem = the_subsystem and key = the_key and is_child and state = 'cancelled'
-          and (gaia.own_objection(c, false, '{}', null)).reason is null);
+          and (gaia.own_objection(child, false, '{}', null)).reason is null);
 end $$;
 
 -- Whether a called child has not ended, although no job waits for it any more.
@@ -16,9 +16,7 @@ language plpgsql stable as $$
 begin
     return exists (select from gaia.job where subsystem = the_subsystem and key = the_key and is_child and finished_at is null)
         and not exists (
-            select from gaia.step
-            where child_key = the_key and child_subsystem = the_subsystem and state || '' in ('waiting', 'again')
-              and gaia.is_unfinished(subsystem, key))
+            select from gaia.calls_of(the_subsystem, the_key) where state in ('waiting', 'again') and gaia.is_unfinished(subsystem, key))
         and not exists (
             select from gaia.open_dependency
             where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || the_key and not always and plan_token is null);
@@ -26,50 +24,51 @@ end $$;
 
 -- Passes the cancellation or the deadline of a locked job on to its children, except those that another job needs too. Returns whether
 -- the job must still wait for one of them to stop.
-create or replace function gaia.stop_children(j gaia.job) returns boolean
+create or replace function gaia.stop_children(caller gaia.job) returns boolean
 language plpgsql as $$
 declare
-    -- The others follow in later rounds, so that they do not hold up the leader.
+    -- How many children this call can still cancel. The others follow in later rounds, so that they do not hold up the leader.
     room integer := 50;
-    one record;
+    child record;
     must_wait boolean := false;
 begin
-    for one in
+    for child in
+        -- `is_asked`: the child has a request to cancel it, and still runs or undoes its steps.
         select name, child_subsystem as subsystem, child_key as key, exists (
-            select from gaia.cancellation c where c.subsystem = s.child_subsystem and c.key = s.child_key
-              and (select state = 'running' or is_undoing from gaia.job where subsystem = c.subsystem and key = c.key) offset 0) as is_asked
-        from gaia.step s where s.key = j.key and s.subsystem = j.subsystem and is_stopping
+            select from gaia.cancellation_by_key(child_subsystem, child_key) request, gaia.job_by_key(request.subsystem, request.key) job
+            where job.state = 'running' or job.is_undoing) as is_asked
+        from gaia.step where key = caller.key and subsystem = caller.subsystem and is_stopping
     loop
-        continue when one.is_asked and must_wait;
-        if not one.is_asked and gaia.is_abandoned(one.subsystem, one.key) then
-            perform from gaia.job where subsystem = one.subsystem and key = one.key and room > 0 for no key update skip locked;
+        continue when child.is_asked and must_wait;
+        if not child.is_asked and gaia.is_abandoned(child.subsystem, child.key) then
+            perform from gaia.job where subsystem = child.subsystem and key = child.key and room > 0 for no key update skip locked;
             room := room - found::integer;
-            -- Another job can have called it just before the lock.
-            if not found or not gaia.is_abandoned(one.subsystem, one.key) or not gaia.cancel_at_once(
-                one.subsystem, one.key, format('its caller %s/%s %s', j.subsystem, j.key,
-                    case j.state when 'discarded' then 'has passed its deadline' else 'was cancelled' end)) then
-                perform gaia.wake_later(j.subsystem, j.key);
+            -- Another job can have called the child just before the lock, so this checks again.
+            if not found or not gaia.is_abandoned(child.subsystem, child.key) or not gaia.cancel_at_once(
+                child.subsystem, child.key, format('its caller %s/%s %s', caller.subsystem, caller.key,
+                    case caller.state when 'discarded' then 'has passed its deadline' else 'was cancelled' end)) then
+                perform gaia.wake_later(caller.subsystem, caller.key);
                 must_wait := true;
                 exit when room = 0;
                 continue;
             end if;
         end if;
-        if j.finished_at is null and gaia.is_abandoned(one.subsystem, one.key) then
-            -- Its end wakes this job again.
+        if caller.finished_at is null and gaia.is_abandoned(child.subsystem, child.key) then
+            -- The child is still stopping. Its end wakes this job again.
             must_wait := true;
         else
-            update gaia.step set is_stopping = false where key = j.key and subsystem = j.subsystem and name = one.name;
+            update gaia.step set is_stopping = false where key = caller.key and subsystem = caller.subsystem and name = child.name;
         end if;
     end loop;
     return must_wait;
 end $$;
 
--- A job has ended. Its callers go on. Its children stop if it was cancelled or has passed its deadline.
+-- When a job has ended, this wakes its callers. If it was cancelled or has passed its deadline, the leader also stops its children.
 create or replace function gaia.wake_relatives(job gaia.job) returns void
 language plpgsql as $$
 begin
-    perform gaia.wake_later(subsystem, key) from gaia.step
-    where job.is_called and child_key = job.key and child_subsystem = job.subsystem and (state || '' = 'waiting' or is_stopping);
+    perform gaia.wake_later(subsystem, key) from gaia.calls_of(job.subsystem, job.key)
+    where job.is_called and (state = 'waiting' or is_stopping);
     if job.state = 'cancelled' or job.state = 'discarded' and job.errors -> -1 ->> 'code' = 'deadline' then
         update gaia.step set is_stopping = true
         where key = job.key and subsystem = job.subsystem and kind = 'call' and state in ('waiting', 'again');
@@ -77,10 +76,11 @@ begin
     end if;
 end $$;
 
--- Enqueues the child of a call, unless it exists. Returns its name, or why it is refused. `child` is a job document. Its key is optional.
+-- Enqueues the child of a call, unless it exists. `child` is a job document, whose key is optional. Returns the child's name, or in `flaw`
+-- why the call is refused. If both `child_key` and `flaw` are null, the attempt no longer owns its job.
 -- With `is_again`, an operator has retried the caller, so a child that has failed runs again, with the payload of this call.
 create or replace function gaia.start_child(
-    j gaia.job, the_name text, child jsonb, is_again boolean, out child_subsystem text, out child_key text, out flaw text)
+    caller gaia.job, the_name text, child jsonb, is_again boolean, out child_subsystem text, out child_key text, out flaw text)
 language plpgsql as $$
 declare
     depth_max constant integer := (gaia.step_limits()).call_depth;
@@ -93,34 +93,32 @@ declare
 begin
     child_subsystem := split_part(child ->> 'type', '.', 1);
     -- No client can take a key that begins with 'call/': see ReservedNames.swift.
-    child_key := 'call/' || j.subsystem || '/' || j.key || '/' || the_name || gaia.revision_suffix(j.revisions, the_name);
+    child_key := 'call/' || caller.subsystem || '/' || caller.key || '/' || the_name || gaia.revision_suffix(caller.revisions, the_name);
     child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
-        else 'call/' || left(the_name, 30) || '~' || encode(sha256(convert_to(child_key, 'UTF8')), 'hex') end);
-    -- The lock waits for the leader, if that is just cancelling the child with another caller.
+        else 'call/' || left(the_name, 30) || '~' || encode(gaia.text_hash(child_key), 'hex') end);
+    -- The leader may just be cancelling the child together with another caller. The lock waits for that.
     select * into existing from gaia.job where subsystem = child_subsystem and key = child_key for no key update;
     -- A job that exists keeps its own group.
     child_group := case when not found then child ->> 'group'
                         when existing.state <> 'succeeded' then existing.group_name end;
-    with recursive caller (subsystem, key, depth) as (
-        select j.subsystem, j.key, 1
+    -- This job, the jobs that wait for it in a call, their callers, and so on.
+    with recursive chain (subsystem, key, depth) as (
+        select caller.subsystem, caller.key, 1
         union
-        select s.subsystem, s.key, c.depth + 1
-        from caller c, lateral (
-            select subsystem, key from gaia.step s
-            where s.child_key = c.key and s.child_subsystem = c.subsystem and state || '' = 'waiting' offset 0) s
-        where c.depth <= depth_max
+        select step.subsystem, step.key, depth + 1 from chain, gaia.calls_of(chain.subsystem, chain.key) step
+        where step.state = 'waiting' and depth <= depth_max
     )
-    select max(c.depth) as depth,
-        bool_or((c.subsystem, c.key) = (start_child.child_subsystem, start_child.child_key)
-            or gaia.depends_on(array[start_child.child_subsystem], array[start_child.child_key], c.subsystem, c.key)) as is_cycle,
-        bool_or(c.subsystem = start_child.child_subsystem and child_group = (
-            select group_name from gaia.job where subsystem = c.subsystem and key = c.key)) as shares_group
+    select max(depth) as depth,
+        bool_or((subsystem, key) = (child_subsystem, child_key)
+            or gaia.depends_on(array[child_subsystem], array[child_key], subsystem, key)) as is_cycle,
+        bool_or(subsystem = child_subsystem and child_group = (
+            select group_name from gaia.job where subsystem = link.subsystem and key = link.key)) as shares_group
     into callers
-    from (select * from caller limit 10000) c;
+    from (select * from chain limit 10000) link;
     cycle_flaw := format('%s/%s is this job or waits for it; call a job with another key', child_subsystem, child_key);
     flaw := case
         when callers.is_cycle then cycle_flaw
-        when child ->> 'type' = j.type and child -> 'payload' = gaia.readable_json(j.payload)::jsonb
+        when child ->> 'type' = caller.type and child -> 'payload' = gaia.readable_json(caller.payload)::jsonb
             then 'the job calls itself, with the same type and payload, so it would never end; call another job, or use a loop of steps'
         when child ? 'debounce_ms' then 'a called job cannot be debounced, because it belongs to its caller; enqueue it instead'
         when callers.shares_group then 'the child is in the group of a job that waits for it, so it could never start; use another group'
@@ -131,39 +129,40 @@ begin
     if is_again and existing.key is not null or gaia.is_orphan(child_subsystem, child_key) then
         if (gaia.own_objection(existing, false, '{}', null)).reason is null then
             perform gaia.run_again(
-                array[child_subsystem], array[child_key], true, '{}', format('run again with its caller %s/%s', j.subsystem, j.key),
+                array[child_subsystem], array[child_key], true, '{}',
+                format('run again with its caller %s/%s', caller.subsystem, caller.key),
                 array[case when is_again and existing.is_child then child ->> 'payload' end]);
         end if;
     end if;
-    if j.priority <> 0 and gaia.is_fair(child_subsystem) then
-        child := jsonb_build_object('priority', j.priority) || child;
+    if caller.priority <> 0 and gaia.is_fair(child_subsystem) then
+        child := jsonb_build_object('priority', caller.priority) || child;
     end if;
-    -- The job's own child stays its child, also if the payload differs now.
+    -- After a retry, the job's own child is not enqueued again. Its payload may differ now, and that would be a conflict.
     if (is_again and existing.is_child) is not true then
         if gaia.fan_out(
-            j.subsystem, j.key, j.token, j.traceparent, jsonb_build_array(child || jsonb_build_object('key', child_key)), '[]', null, null,
-            false, is_call => true) = 'fenced' then
+            caller.subsystem, caller.key, caller.token, caller.traceparent,
+            jsonb_build_array(child || jsonb_build_object('key', child_key)), '[]', null, null, false, is_call => true) = 'fenced' then
             child_key := null;
             return;
         end if;
     end if;
-    -- This waits for a completion of the child that is in progress. A later one sees the step.
+    -- If the child is just being completed, this update waits for that. Any later completion sees the step, and wakes the caller.
     update gaia.job set is_called = true where subsystem = child_subsystem and key = child_key returning steps > 0 into has_steps;
     if not found then
         -- Retention has just deleted an old job with this key.
-        select * into child_subsystem, child_key, flaw from gaia.start_child(j, the_name, child, is_again);
+        select * into child_subsystem, child_key, flaw from gaia.start_child(caller, the_name, child, is_again);
         return;
     elsif has_steps then
         -- The child may have made calls itself. Such calls are checked one at a time, or two of them could close a cycle together.
         perform pg_advisory_xact_lock(1195460935, 0);
-        if gaia.depends_on(array[child_subsystem], array[child_key], j.subsystem, j.key) then
+        if gaia.depends_on(array[child_subsystem], array[child_key], caller.subsystem, caller.key) then
             flaw := cycle_flaw;
             return;
         end if;
     end if;
-    -- So that a clean-up job after the caller also waits for the child.
+    -- A clean-up job that waits for the caller must also wait for the child. It finds the child through this row.
     insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, is_call, state, progress, acyclic)
-    values (j.subsystem, j.key, child_subsystem, child_key, false, true, 'closed', 'ignored', true)
+    values (caller.subsystem, caller.key, child_subsystem, child_key, false, true, 'closed', 'ignored', true)
     on conflict do nothing;
 exception when data_exception or unique_violation then
     get stacked diagnostics flaw = message_text, hint = pg_exception_hint;

@@ -1,6 +1,6 @@
 -- Sending signals: see docs/how-to/steps.md. gaia.end_waits gives them to the steps that wait.
 
--- gaia.signal for the fleet's own programs, which have checked that the payload is JSON. As text, it can be what jsonb cannot store.
+-- Does the work of gaia.signal. The fleet's own programs call it directly, with JSON as text, because jsonb cannot store all JSON.
 create or replace function gaia.send_signal(job text, name text, the_payload text, key text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 #variable_conflict use_variable
@@ -10,41 +10,43 @@ declare
     the_key constant text := substr(job, strpos(job, '/') + 1);
     flaw constant text := coalesce(gaia.flaw_in_step_name(name), 'the signal ''' || name || ''' ' || case
         when (job ~ '^[^/]+/[^\x01-\x1f\x7f]+$' and octet_length(the_key) <= 200) is not true then 'needs its job as SUBSYSTEM/KEY'
-        when not exists (select from gaia.known_subsystem s where s.name = the_subsystem)
+        when not exists (select from gaia.known_subsystem where known_subsystem.name = the_subsystem)
             then format('is for the subsystem ''%s'', which does not exist; write SUBSYSTEM/KEY', the_subsystem)
         when octet_length(key) not between 1 and 200 or key ~ '[\x01-\x1f\x7f]' then 'needs a key of 1 to 200 bytes of printable text'
         when octet_length(the_payload) > limits.output_bytes then format(
-            'has a payload of %s bytes, and the limit is %s; send a reference instead', octet_length(the_payload), limits.output_bytes) end);
+            'has a payload of %s bytes, and the limit is %s; send a reference instead', octet_length(the_payload), limits.output_bytes)
+        end);
     known gaia.signal;
-    j gaia.job;
+    receiver gaia.job;
 begin
     if flaw is not null then
         raise exception '%', flaw using errcode = 'invalid_parameter_value';
     end if;
     key := coalesce(key, name);
-    select * into j from gaia.job n where n.subsystem = the_subsystem and n.key = the_key;
+    select * into receiver from gaia.job_by_key(the_subsystem, the_key);
     insert into gaia.signal (subsystem, key, signal_key, name, payload, is_early)
     values (
-        the_subsystem, the_key, key, name, case when the_payload = 'null' or not gaia.is_erased(j) then the_payload end, j.key is null)
+        the_subsystem, the_key, key, name, case when the_payload = 'null' or not gaia.is_erased(receiver) then the_payload end,
+        receiver.key is null)
     on conflict on constraint signal_pkey do nothing;
     if not found then
-        select * into known from gaia.signal s where s.key = the_key and s.subsystem = the_subsystem and s.signal_key = key;
+        select * into known from gaia.signal where signal.key = the_key and signal.subsystem = the_subsystem and signal.signal_key = key;
         if known.name <> name or not gaia.is_same_json(known.payload, the_payload) then
             raise exception 'the key ''%'' belongs to another signal for %', key, job
                 using errcode = 'unique_violation', hint = format('give this signal ''%s'' a key of its own', name);
         end if;
         return 'duplicate';
     end if;
-    -- These errors roll the insert back.
-    if j.state in ('succeeded', 'discarded', 'cancelled') then
-        raise exception 'the signal ''%'' was not sent: % has ended as %', name, job, j.state
-            using errcode = 'object_not_in_prerequisite_state', hint = case j.state
+    -- These checks follow the insert, so that a repeat never fails them. An error rolls the insert back.
+    if receiver.state in ('succeeded', 'discarded', 'cancelled') then
+        raise exception 'the signal ''%'' was not sent: % has ended as %', name, job, receiver.state
+            using errcode = 'object_not_in_prerequisite_state', hint = case receiver.state
                 when 'succeeded' then 'check the key, or enqueue a new job' else 'retry the job, and then send the signal' end;
-    elsif j.debounce is not null then
+    elsif receiver.debounce is not null then
         raise exception 'the signal ''%'' was not sent: % is debounced, so another job can run in its place', name, job
             using errcode = 'object_not_in_prerequisite_state', hint = 'send signals only to jobs without a debounce';
-    elsif (select count(*) > limits.signals or sum(octet_length(s.payload)) > limits.total_bytes
-        from gaia.signal s where s.key = the_key and s.subsystem = the_subsystem and s.read_by is null) then
+    elsif (select count(*) > limits.signals or sum(octet_length(signal.payload)) > limits.total_bytes
+        from gaia.signal where signal.key = the_key and signal.subsystem = the_subsystem and signal.read_by is null) then
         raise exception 'the signal ''%'' was not sent: % can keep at most % signals with % bytes that it has not read',
             name, job, limits.signals, limits.total_bytes
             using errcode = 'program_limit_exceeded', hint = 'send it again when the job has read some';

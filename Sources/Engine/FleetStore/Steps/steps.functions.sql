@@ -1,30 +1,188 @@
 -- How an attempt records its steps. See docs/how-to/steps.md.
 --
--- Whoever changes the steps of a job locks that job's row first, and an attempt also shows its token. So a new attempt sees every step
--- that an older one will ever record.
+-- Whoever changes the steps of a job locks that job's row first, and an attempt must also have the job's current token. So a new attempt
+-- sees every step that an older one will ever record. gaia.write_step takes that lock, and passes the row to its parts as `locked`.
 
--- The limits of one job. `StepLimit` in the program has the same figures.
+-- The limits of one job. `StepLimit` in the program has the same figures. In the language SQL, this function would be planned again for
+-- every step.
 create or replace function gaia.step_limits(
     out steps integer, out output_bytes integer, out total_bytes integer, out signals integer, out call_depth integer)
-language sql immutable as $$ select 10000, 256 << 10, 4 << 20, 1000, 100 $$;
+language plpgsql immutable as $$
+begin
+    steps := 10000;
+    output_bytes := 256 << 10;
+    total_bytes := 4 << 20;
+    signals := 1000;
+    call_depth := 100;
+end $$;
 
 -- What is wrong with the name of a step or a signal, or null. Without slashes, SUBSYSTEM/KEY/NAME names one step in the whole fleet.
 create or replace function gaia.flaw_in_step_name(the_name text) returns text
 language sql immutable as $$
     select case when (octet_length(the_name) between 1 and 200 and the_name !~ '[\x01-\x1f\x7f/]') is not true then
-        '''' || left(coalesce(the_name, ''), 60) || ''' cannot name a step or a signal; use 1 to 200 bytes of printable text without a slash' end
+        '''' || left(coalesce(the_name, ''), 60)
+        || ''' cannot name a step or a signal; use 1 to 200 bytes of printable text without a slash' end
 $$;
 
--- The programs refuse such JSON, as in `CanonicalJSON.depthMax`. A worker might be unable to read the claim that contains it.
+-- Whether JSON nests deeper than `CanonicalJSON.depthMax`. The programs refuse such JSON, so a worker might be unable to read its claim.
 create or replace function gaia.is_too_deep(value jsonb) returns boolean
 language sql immutable as $$ select value @? 'strict $.**{100} ? (@.type() == "array" || @.type() == "object")' $$;
 
 -- A step of a running job has ended, so its attempts and its age start again.
-create or replace function gaia.start_afresh(j gaia.job) returns void
-language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subsystem = j.subsystem and key = j.key $$;
+create or replace function gaia.start_afresh(locked gaia.job) returns void
+language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subsystem = locked.subsystem and key = locked.key $$;
 
--- Does one thing with a step for a running attempt. A repeat of the call changes nothing. A call that has timed out can still
--- run, after later ones. So `awaited_by` is never withdrawn, and 'forget' leaves an intent with a higher number alone.
+-- Why gaia.write_step must refuse a request, or null. `stored` is the step's row, if it has one. `is_new`: the request would add a row,
+-- or replace that one.
+create or replace function gaia.flaw_in_step(
+    locked gaia.job, stored gaia.step, is_new boolean, verb text, the_kind text, the_name text, value text, bytes integer, time_ms bigint)
+returns text
+language plpgsql stable as $$
+declare
+    limits constant record := gaia.step_limits();
+begin
+    return coalesce(
+        gaia.flaw_in_step_name(the_name),
+        case when verb = 'signal' then gaia.flaw_in_step_name(value) end,
+        'the step ''' || the_name || ''' ' || case
+        when stored.kind <> the_kind then format('was recorded as a %s, and is a %s now; give it another name', stored.kind, the_kind)
+        when not is_new and stored.finished_at is not null or verb = 'forget' then null
+        when verb = 'signal' and locked.debounce is not null then
+            'cannot wait for a signal, because the job is debounced and can be replaced; wait in a job that it enqueues'
+        when the_kind <> 'step' and not locked.repeatable then
+            'cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead'
+        when bytes > limits.output_bytes then format(
+            'has a result of %s bytes, and the limit is %s; store it elsewhere, and return a reference', bytes, limits.output_bytes)
+        when verb = 'sleep' and time_ms is null or time_ms < 0 or the_kind <> 'step' and time_ms > gaia.to_ms('3660 days')
+            then 'needs a time from 0 to 10 years'
+        -- A step that has begun must be able to end, so it can exceed the limit. But thousands of such steps must not add up.
+        when not is_new and (bytes = 0 or locked.step_bytes <= 2 * limits.total_bytes) then null
+        when stored.number is null and locked.steps >= limits.steps
+            then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
+        when locked.step_bytes + bytes > limits.total_bytes then format(
+            'exceeds the limit of %s bytes for the results of a job; store them elsewhere, and return references', limits.total_bytes)
+        end);
+end $$;
+
+-- Answers a request with what the step's row already says: the step has ended, or it has begun and the request is 'fail'.
+create or replace function gaia.replay_step(locked gaia.job, stored gaia.step, verb text, value text) returns text
+language plpgsql as $$
+begin
+    if stored.awaited_by = locked.token then
+        update gaia.step set is_told = true where key = locked.key and subsystem = locked.subsystem and name = stored.name;
+    end if;
+    if verb <> 'fail' then
+        perform gaia.start_afresh(locked);
+    end if;
+    return case when verb = 'record' and stored.token = locked.token and not gaia.is_same_json(stored.output, value) then 'repeated'
+        else stored.state end;
+end $$;
+
+-- Adds the row for 'record', 'start' or 'fail', and returns the answer. If the handler tries a failed step again, `failed` is its old row.
+create or replace function gaia.add_step(
+    locked gaia.job, failed gaia.step, verb text, the_name text, the_output text, bytes integer, time_ms bigint, the_use bigint)
+returns text
+language plpgsql as $$
+declare
+    new_state constant text := case verb when 'record' then 'succeeded' when 'start' then 'started' else 'failed' end;
+begin
+    if failed.number is not null then
+        delete from gaia.step where key = locked.key and subsystem = locked.subsystem and name = the_name;
+    end if;
+    insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at, use_number, steps_before)
+    values (
+        locked.subsystem, locked.key, the_name, coalesce(failed.number, locked.steps + 1), 'step', new_state, locked.token, the_output,
+        -- A step cannot have begun before its attempt. The bound of 1e13 prevents an overflow.
+        case verb when 'record' then now() - least(gaia.from_ms(least(coalesce(time_ms, 0), 1e13)), now() - locked.claimed_at)
+            else now() end,
+        case when the_output is not null then now() end, the_use, case verb when 'fail' then 0 end);
+    update gaia.job
+    set steps = steps + (failed.number is null)::integer, step_bytes = step_bytes + bytes - coalesce(octet_length(failed.output), 0),
+        steps_started = steps_started + (verb = 'start')::integer,
+        attempt = case verb when 'record' then 1 else attempt end, aged_from = case verb when 'record' then now() else aged_from end
+    where subsystem = locked.subsystem and key = locked.key;
+    if verb = 'start' and locked.steps_doubted then
+        perform gaia.end_job(locked.subsystem, locked.key, 'indeterminate', gaia.new_error('unsafe', 'step.indeterminate', format(
+            'the step ''%s'' may have run before a failover or a restore, and must not be repeated', the_name)));
+        return 'stale';
+    end if;
+    return new_state;
+end $$;
+
+-- Applies 'record', 'start' or 'forget' to a step that has begun and has no result, and returns the answer. For 'forget', the step need
+-- not exist.
+create or replace function gaia.update_started_step(locked gaia.job, started gaia.step, verb text, the_output text, the_use bigint)
+returns text
+language plpgsql as $$
+begin
+    if verb = 'record' then
+        update gaia.step set state = 'succeeded', output = the_output, finished_at = now()
+        where key = locked.key and subsystem = locked.subsystem and name = started.name;
+        update gaia.job
+        set step_bytes = step_bytes + octet_length(the_output), steps_started = steps_started - 1, attempt = 1, aged_from = now()
+        where subsystem = locked.subsystem and key = locked.key;
+    elsif verb = 'start' and started.use_number < the_use then
+        update gaia.step set use_number = the_use where key = locked.key and subsystem = locked.subsystem and name = started.name;
+    elsif verb = 'forget' and started.use_number <= the_use then
+        delete from gaia.step where key = locked.key and subsystem = locked.subsystem and name = started.name;
+        -- A step that is throttled again and again must not use up the job's steps.
+        update gaia.job set steps_started = steps_started - 1, steps = steps - (steps = started.number)::integer
+        where subsystem = locked.subsystem and key = locked.key;
+    end if;
+    return case verb when 'record' then 'succeeded' when 'start' then 'started' else 'forgotten' end;
+end $$;
+
+-- Applies 'sleep', 'signal' or 'call' to a wait that is new or has not ended. If the wait is over already, it ends at once.
+create or replace function gaia.write_wait(
+    locked gaia.job, stored gaia.step, is_new boolean, verb text, the_name text, value text, time_ms bigint,
+    out answer text, out result text)
+language plpgsql as $$
+declare
+    the_signal constant text := case verb when 'signal' then value end;
+    flaw text;
+begin
+    -- A job that undoes its steps must come to an end, so it can only wait for calls.
+    answer := case when locked.is_undoing and verb <> 'call' then 'cancelled' else 'waiting' end;
+    result := case answer when 'cancelled' then to_json(gaia.undo_reason(locked))::text end;
+    if is_new and verb = 'call' then
+        select * into stored.child_subsystem, stored.child_key, flaw
+        from gaia.start_child(locked, the_name, value::jsonb, stored.state is not distinct from 'again');
+        if flaw is not null or stored.child_key is null then
+            answer := case when flaw is null then 'stale' else 'invalid' end;
+            result := 'the step ''' || the_name || ''' cannot call its job: ' || flaw;
+            return;
+        end if;
+        delete from gaia.step where stored.number is not null and key = locked.key and subsystem = locked.subsystem and name = the_name;
+    end if;
+    if is_new then
+        insert into gaia.step (
+            subsystem, key, name, number, kind, state, token, output, signal, child_subsystem, child_key, started_at, until, finished_at,
+            steps_before)
+        values (
+            locked.subsystem, locked.key, the_name, coalesce(stored.number, locked.steps + 1), verb, answer, locked.token, result,
+            the_signal, stored.child_subsystem, stored.child_key, now(), case when verb <> 'call' then now() + gaia.from_ms(time_ms) end,
+            case answer when 'cancelled' then now() end, case answer when 'cancelled' then locked.steps + 1 end);
+        update gaia.job
+        set steps = steps + (stored.number is null)::integer, step_bytes = step_bytes - coalesce(octet_length(stored.output), 0)
+        where subsystem = locked.subsystem and key = locked.key;
+    elsif answer = 'waiting' then
+        update gaia.step set token = locked.token, signal = the_signal
+        where key = locked.key and subsystem = locked.subsystem and name = the_name;
+    end if;
+    if answer = 'waiting' then
+        perform gaia.end_waits(locked, the_name);
+        update gaia.step
+        set awaited_by = case when state = 'waiting' or awaited_by = locked.token then locked.token end, is_told = state <> 'waiting'
+        where key = locked.key and subsystem = locked.subsystem and name = the_name
+        returning state, output into answer, result;
+    end if;
+    if answer <> 'waiting' then
+        perform gaia.start_afresh(locked);
+    end if;
+end $$;
+
+-- Applies one request of a running attempt to a step. A repeat of the request changes nothing. A request that has timed out in the worker
+-- can still arrive, even after later ones. So `awaited_by` is never withdrawn, and 'forget' leaves an intent with a higher number alone.
 --
 --   verb       value                    time_ms
 --   'record'   the output               how long the step took
@@ -39,151 +197,59 @@ language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subs
 -- - 'forgotten', after 'forget';
 -- - 'repeated': this attempt has recorded another output, which is in `result`;
 -- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.job_changed;
--- - 'busy': with `is_shared`, another transaction has locked the job. Calls cannot share a transaction, because they lock their child;
+-- - 'busy': the request must be sent again by itself. With `is_shared`, the requests of many jobs share this transaction, so none waits
+--   for a locked job. A 'call' is then always busy, because it must lock its child;
 -- - 'invalid': `result` says why.
 create or replace function gaia.write_step(
     the_subsystem text, the_key text, the_token bigint, verb text, the_name text, value text, time_ms bigint, is_shared boolean,
     out answer text, out result text)
 language plpgsql as $$
 declare
-    limits constant record := gaia.step_limits();
     the_kind constant text := case when verb in ('record', 'start', 'forget', 'fail') then 'step' else verb end;
     bytes constant integer := case when verb in ('record', 'fail') then octet_length(value) else 0 end;
-    span constant interval := case when time_ms not between 0 and 1e13 then '100 years' else time_ms * interval '1 millisecond' end;
     the_use constant bigint := case when verb in ('start', 'forget') then value::bigint else 1 end;
-    j gaia.job;
-    one gaia.step;
-    child record;
-    is_again boolean;
+    locked gaia.job;
+    stored gaia.step;
+    is_new boolean;
 begin
     if not is_shared then
-        select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+        select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
     elsif verb <> 'call' then
-        select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
+        select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
     end if;
-    if j.key is null or (j.state, j.token) is distinct from ('running'::text, the_token)
-        or verb = 'start' and not gaia.epoch_lives(j.worker, j.epoch) then
-        answer := case when is_shared and j.key is null then 'busy' else 'stale' end;
+    if locked.key is null or (locked.state, locked.token) is distinct from ('running'::text, the_token)
+        or verb = 'start' and not gaia.epoch_lives(locked.worker, locked.epoch) then
+        answer := case when is_shared and locked.key is null then 'busy' else 'stale' end;
         return;
     end if;
-    if j.steps > 0 then
-        select * into one from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
+    if locked.steps > 0 then
+        select * into stored from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
     end if;
-    if verb = 'fail' and one.kind <> 'step' then
+    if verb = 'fail' and stored.kind <> 'step' then
+        -- The handler has caught the failure of a wait.
         update gaia.step set steps_before = 0
         where key = the_key and subsystem = the_subsystem and name = the_name and state in ('failed', 'timed-out');
-        select one.state, one.output into answer, result;
+        select stored.state, stored.output into answer, result;
         return;
     end if;
-    is_again := one.state = 'again' and verb = 'call';
-    -- The handler tries a step again that has failed, or makes a call again. The new row gets the number of the old one.
-    if is_again or one.state = 'failed' and one.kind = 'step' and verb in ('record', 'start') then
-        one.finished_at := null;
-        one.name := null;
-    end if;
-
-    result := case
-        when one.kind <> the_kind then format('was recorded as a %s, and is a %s now; give it another name', one.kind, the_kind)
-        when one.finished_at is not null or verb = 'forget' then null
-        when verb = 'signal' and j.debounce is not null then
-            'cannot wait for a signal, because the job is debounced and can be replaced; wait in a job that it enqueues'
-        when the_kind <> 'step' and not j.repeatable then
-            'cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead'
-        when bytes > limits.output_bytes then format(
-            'has a result of %s bytes, and the limit is %s; store it elsewhere, and return a reference', bytes, limits.output_bytes)
-        when verb = 'sleep' and time_ms is null or time_ms < 0 or the_kind <> 'step' and span > interval '3660 days'
-            then 'needs a time from 0 to 10 years'
-        -- A step that has begun must be able to end, so it can exceed the limit. But thousands of them must not add up.
-        when one.name is not null and (bytes = 0 or j.step_bytes <= 2 * limits.total_bytes) then null
-        when one.number is null and j.steps >= limits.steps
-            then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
-        when j.step_bytes + bytes > limits.total_bytes then format(
-            'exceeds the limit of %s bytes for the results of a job; store them elsewhere, and return references', limits.total_bytes)
-        end;
-    result := coalesce(
-        gaia.flaw_in_step_name(the_name), case when verb = 'signal' then gaia.flaw_in_step_name(value) end,
-        'the step ''' || the_name || ''' ' || result);
+    -- If the handler makes a call again, or tries a failed step again, a new row replaces the old one and gets its number.
+    is_new := stored.name is null or stored.state = 'again' and verb = 'call'
+        or stored.state = 'failed' and stored.kind = 'step' and verb in ('record', 'start');
+    result := gaia.flaw_in_step(locked, stored, is_new, verb, the_kind, the_name, value, bytes, time_ms);
     if result is not null then
         answer := 'invalid';
-        return;
-    elsif one.finished_at is not null or verb = 'fail' and one.name is not null then
-        if one.awaited_by = the_token then
-            update gaia.step set is_told = true where key = the_key and subsystem = the_subsystem and name = the_name;
+    elsif not is_new and (stored.finished_at is not null or verb = 'fail') then
+        answer := gaia.replay_step(locked, stored, verb, value);
+        result := stored.output;
+    elsif the_kind <> 'step' then
+        select * into answer, result from gaia.write_wait(locked, stored, is_new, verb, the_name, value, time_ms);
+    else
+        result := case when verb in ('record', 'fail') then value end;
+        if is_new and verb <> 'forget' then
+            answer := gaia.add_step(locked, stored, verb, the_name, result, bytes, time_ms, the_use);
+        else
+            answer := gaia.update_started_step(locked, stored, verb, result, the_use);
         end if;
-        if verb <> 'fail' then
-            perform gaia.start_afresh(j);
-        end if;
-        answer := case when verb = 'record' and one.token = the_token and not gaia.is_same_json(one.output, value) then 'repeated'
-            else one.state end;
-        result := one.output;
-        return;
-    elsif verb = 'forget' then
-        if one.use_number <= the_use then
-            delete from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
-            -- A step that is throttled again and again must not use up the job's steps.
-            update gaia.job set steps_started = steps_started - 1, steps = steps - (steps = one.number)::integer
-            where subsystem = the_subsystem and key = the_key;
-        end if;
-        answer := 'forgotten';
-        return;
-    end if;
-
-    answer := case
-        when verb = 'record' then 'succeeded' when verb = 'start' then 'started' when verb = 'fail' then 'failed'
-        -- A job that undoes its steps must come to an end.
-        when j.is_undoing and verb <> 'call' then 'cancelled' else 'waiting' end;
-    result := case when verb in ('record', 'fail') then value when answer = 'cancelled' then to_json(gaia.undo_reason(j))::text end;
-    if one.name is null then
-        if verb = 'call' then
-            child := gaia.start_child(j, the_name, value::jsonb, is_again is true);
-            if child.flaw is not null or child.child_key is null then
-                answer := case when child.flaw is null then 'stale' else 'invalid' end;
-                result := 'the step ''' || the_name || ''' cannot call its job: ' || child.flaw;
-                return;
-            end if;
-            one.child_subsystem := child.child_subsystem;
-            one.child_key := child.child_key;
-        end if;
-        delete from gaia.step where one.number is not null and key = the_key and subsystem = the_subsystem and name = the_name;
-        insert into gaia.step (
-            subsystem, key, name, number, kind, state, token, output, signal, child_subsystem, child_key, started_at, until, finished_at,
-            use_number, steps_before)
-        values (
-            the_subsystem, the_key, the_name, coalesce(one.number, j.steps + 1), the_kind, answer, the_token, result,
-            case verb when 'signal' then value end, one.child_subsystem, one.child_key,
-            case verb when 'record' then now() - least(coalesce(span, '0'), now() - j.claimed_at) else now() end,
-            case when verb in ('sleep', 'signal') then now() + span end, case when result is not null then now() end, the_use,
-            case answer when 'failed' then 0 when 'cancelled' then j.steps + 1 end);
-        update gaia.job
-        set steps = steps + (one.number is null)::integer, step_bytes = step_bytes + bytes - coalesce(octet_length(one.output), 0),
-            steps_started = steps_started + (verb = 'start')::integer,
-            attempt = case verb when 'record' then 1 else attempt end, aged_from = case verb when 'record' then now() else aged_from end
-        where subsystem = the_subsystem and key = the_key;
-        if verb = 'start' and j.steps_doubted then
-            perform gaia.end_job(the_subsystem, the_key, 'indeterminate', gaia.new_error('unsafe', 'step.indeterminate', format(
-                'the step ''%s'' may have run before a failover or a restore, and must not be repeated', the_name)));
-            answer := 'stale';
-        end if;
-    elsif verb = 'record' then
-        update gaia.step set state = answer, output = value, finished_at = now()
-        where key = the_key and subsystem = the_subsystem and name = the_name;
-        update gaia.job set step_bytes = step_bytes + bytes, steps_started = steps_started - 1, attempt = 1, aged_from = now()
-        where subsystem = the_subsystem and key = the_key;
-    elsif one.use_number < the_use then
-        update gaia.step set use_number = the_use where key = the_key and subsystem = the_subsystem and name = the_name;
-    elsif answer = 'waiting' then
-        update gaia.step set token = the_token, signal = case verb when 'signal' then value end
-        where key = the_key and subsystem = the_subsystem and name = the_name;
-    end if;
-    if answer = 'waiting' then
-        perform gaia.end_waits(j, the_name);
-        update gaia.step
-        set awaited_by = case when state = 'waiting' or awaited_by = the_token then the_token end, is_told = state <> 'waiting'
-        where key = the_key and subsystem = the_subsystem and name = the_name
-        returning state, output into answer, result;
-    end if;
-    if the_kind <> 'step' and answer <> 'waiting' then
-        perform gaia.start_afresh(j);
     end if;
 end $$;
 
@@ -207,10 +273,12 @@ begin
         raise exception 'the step ''%'' has a result that nests deeper than 100 levels; flatten it', name
             using errcode = 'invalid_parameter_value';
     end if;
-    perform from gaia.job j where j.subsystem = the_subsystem and j.key = the_key and j.token = token and j.state = 'running'
+    perform from gaia.job running
+    where running.subsystem = the_subsystem and running.key = the_key and running.token = token and running.state = 'running'
     for no key update;
     if found and exists (
-        select from gaia.step s where s.key = the_key and s.subsystem = the_subsystem and s.name = name and s.finished_at is not null) then
+        select from gaia.step
+        where step.key = the_key and step.subsystem = the_subsystem and step.name = name and step.finished_at is not null) then
         raise exception 'the step ''%'' of % is recorded already', name, job
             using errcode = 'unique_violation', hint = 'roll back, and go on with the recorded result';
     end if;
@@ -223,7 +291,7 @@ begin
     end if;
 end $$;
 
--- Brings the figures in a locked job's row up to date, after an operator has changed its steps.
+-- Recomputes the step counters in a locked job's row, after an operator or a cancellation has changed its steps.
 create or replace function gaia.count_steps(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 begin
@@ -234,4 +302,7 @@ begin
     where subsystem = the_subsystem and key = the_key;
 end $$;
 
-revoke execute on function gaia.start_afresh, gaia.write_step, gaia.record_step, gaia.count_steps from public;
+revoke execute on function
+    gaia.start_afresh, gaia.replay_step, gaia.add_step, gaia.update_started_step, gaia.write_wait, gaia.write_step, gaia.record_step,
+    gaia.count_steps
+from public;

@@ -1,12 +1,12 @@
 -- What attempts do with their steps, and how signals are sent.
 
 -- name: writeSteps
--- One array per column: $1 subsystems, $2 keys, $3 tokens, $4 verbs, $5 names, $6 values, $7 times in ms; $8 whether they are shared
-select w.answer, w.result
+-- One array per column: $1 subsystems, $2 keys, $3 tokens, $4 verbs, $5 names, $6 values, $7 times in ms; $8 `is_shared`
+select answer, result
 from unnest($1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[])
-    with ordinality as n (subsystem, key, token, verb, name, value, time_ms, number),
-    gaia.write_step(n.subsystem, n.key, n.token, n.verb, n.name, n.value, n.time_ms, $8::bool) w
-order by n.number;
+    with ordinality as given (subsystem, key, token, verb, name, value, time_ms, number),
+    gaia.write_step(subsystem, key, token, verb, name, value, time_ms, $8::bool)
+order by number;
 
 -- name: finishedSteps
 -- $1 subsystem, $2 key
@@ -15,7 +15,7 @@ select name, kind, state, output from gaia.step where key = $2 and subsystem = $
 -- name: suspend
 -- Follows `SQL.complete` in its transaction.
 -- $1 subsystems, $2 keys, $3 tokens
-select gaia.suspend(subsystem, key, token)::text from unnest($1::text[], $2::text[], $3::int8[]) as n (subsystem, key, token);
+select gaia.suspend(subsystem, key, token)::text from unnest($1::text[], $2::text[], $3::int8[]) as given (subsystem, key, token);
 
 -- name: sendSignal
 -- $1 job as SUBSYSTEM/KEY, $2 name, $3 payload, $4 key
@@ -26,13 +26,14 @@ select gaia.send_signal($1, $2, $3, $4);
 select 1 from gaia.signal where key = $2 and subsystem = $1 and signal_key = $3;
 
 -- name: awaitedSignals
+-- The signals that a job waits for. `wait` identifies the first wait for each.
 -- $1 subsystem, $2 key, $3 at most
-select distinct on (signal) signal, number || '-' || (extract(epoch from started_at) * 1e6)::int8 as wait
+select distinct on (signal) signal, number || '-' || gaia.microseconds(started_at) as wait
 from gaia.awaited_steps($1, $2) where kind = 'signal'
 order by signal, number
 limit $3::int4;
 
 -- name: followWakes
 -- $1 term, $2 rows at most
-select (w).followed::int8, (w).has_more, (w).failure
-from (select gaia.follow_wakes($2::int8::int4) as w from gaia.leader where term = $1 offset 0) round;
+with round as materialized (select gaia.follow_wakes($2::int8::int4) as outcome from gaia.leader where term = $1)
+select (outcome).followed::int8, (outcome).has_more, (outcome).failure from round;

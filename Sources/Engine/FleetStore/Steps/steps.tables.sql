@@ -11,20 +11,24 @@ create table gaia.step (
     -- The step's position in its job. A step that runs again keeps it, unless a retry has deleted the step.
     number integer not null,
     kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
-    -- 'started': it must not be repeated, and has begun. 'failed': its child has, or its body threw an error that the handler caught.
-    -- 'timed-out': no signal came in time. 'cancelled': the job was cancelled in this wait. 'again': a retry lets it call its child again.
-    -- 'erased': it had succeeded, and its output was erased with a person. 'too-large': the job had no room for the result of this wait.
+    -- 'started': it must not be repeated, and has begun.
+    -- 'failed': its child has failed, or its body threw an error that the handler caught.
+    -- 'timed-out': no signal came in time.
+    -- 'cancelled': the job was cancelled in this wait.
+    -- 'again': a retry lets it call its child again.
+    -- 'erased': it had succeeded, and its output was erased with a person.
+    -- 'too-large': the job had no room for the result of this wait.
     -- 'removed': its child had succeeded long before the call, and retention had removed the output.
     state text not null check (state in (
         'started', 'waiting', 'succeeded', 'failed', 'timed-out', 'cancelled', 'again', 'erased', 'too-large', 'removed')),
-    -- If it has ended without success: how many steps the job had then. With more, the handler has caught the failure and gone on.
+    -- How many steps the job had when this one ended without success. If the job has more now, the handler has caught the failure.
     steps_before integer,
-    -- Its job was cancelled or has passed its deadline, and the leader passes that on to the child.
+    -- For a call: its job was cancelled or has passed its deadline, and the leader must still stop the child.
     is_stopping boolean not null default false,
-    -- The last attempt that wrote it, and the last one that was told to wait for it.
+    -- The tokens of the last attempt that wrote the step, and of the last one that was told to wait for it.
     token bigint not null,
     awaited_by bigint,
-    -- Whether that attempt has asked again, and was told that the wait is over.
+    -- Whether the attempt in `awaited_by` has asked again, and was told that the wait is over.
     is_told boolean not null default false,
     -- For 'started': the highest number that the attempt has sent with the intent.
     use_number bigint not null default 1,
@@ -49,10 +53,10 @@ create table gaia.signal (
     name text not null,
     -- Null if it was erased, or removed by retention.
     payload text,
-    -- The ledger did not have the job, and retention has not looked for it yet.
+    -- The signal was sent before its job was stored, and retention has not checked yet whether the job has come.
     is_early boolean not null default false,
     sent_at timestamptz not null default clock_timestamp(),
-    -- The name of the step that has it.
+    -- The name of the step that has received the signal.
     read_by text,
     primary key (key, subsystem, signal_key)
 );
@@ -63,7 +67,7 @@ create table gaia.wake (
     id bigint generated always as identity primary key,
     subsystem text not null,
     key text not null,
-    -- The dependency to judge. Null for the waits in its steps.
+    -- The upstream job of the dependency to judge. Null if the leader must look at the job itself: see gaia.wake_job.
     upstream_subsystem text,
     upstream_key text
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

@@ -26,7 +26,7 @@ package struct JobTypeRecord: Sendable, Equatable {
         type = try JobType(validating: row.get("name"))
         summary = try row.get("summary")
         schema = try row.get("schema")
-        attemptsMax = Int(try row.get("attempts_max", as: Int32.self))
+        attemptsMax = try row.get("attempts_max")
         timeout = .milliseconds(try row.get("timeout_ms", as: Int64.self))
         isRepeatable = try row.get("repeatable")
     }
@@ -111,8 +111,8 @@ extension FleetStore {
         of type: JobType, than own: JobDefinition?, release: String?
     ) async throws -> [(schema: String, isLive: Bool)] {
         let schema: PostgresValue = own.map { .text(JobTypeRecord($0).schema) } ?? .null
-        let name: PostgresValue = release.map { .text($0) } ?? .null
-        return try await pool.execute(SQL.otherHandlers, [.text(type.name), schema, name, .text(FleetModel.version)])
+        let values: [PostgresValue] = [.text(type.name), schema, .optional(release), .text(FleetModel.version)]
+        return try await pool.execute(SQL.otherHandlers, values)
             .map { (schema: try $0.get(0, as: String.self), isLive: try $0.get(1, as: Bool.self)) }
     }
 

@@ -33,8 +33,6 @@ package struct WorkerRegistration: Sendable {
         self.slots = slots
         self.mode = mode
     }
-
-    fileprivate var releaseValue: PostgresValue { release.map { .text($0) } ?? .null }
 }
 
 /// A trigger on `gaia.worker` has refused a worker, because remote workers serve one of its subsystems.
@@ -176,7 +174,7 @@ extension FleetStore {
             .text(registration.name), .text(registration.host), .int32(registration.processID),
             .text(FleetModel.version),
             .textArray(registration.subsystems), .int32(Int32(registration.slots)), .int64(lease.milliseconds),
-            .text(registration.mode.rawValue), registration.releaseValue, .text(registration.types),
+            .text(registration.mode.rawValue), .optional(registration.release), .text(registration.types),
             .bool(hasLock && registration.mode != .remote), .text(registration.unserved),
         ]
         do {
@@ -207,7 +205,7 @@ extension FleetStore {
                 .int64(last.worker), .int32(last.epoch), .text(registration.name), .text(registration.host),
                 .int32(registration.processID),
                 .text(FleetModel.version), .textArray(registration.subsystems), .int32(Int32(registration.slots)),
-                .text(registration.mode.rawValue), registration.releaseValue, .text(registration.types),
+                .text(registration.mode.rawValue), .optional(registration.release), .text(registration.types),
                 .text(registration.unserved),
             ])
     }
@@ -289,6 +287,11 @@ extension FleetStore {
         try await pool.execute(SQL.orphaned, [.int64(term)]).count
     }
 
+    /// Postpones the rechecks of jobs that still run, so that no message is published for them.
+    package func postponeRechecks(term: Int64) async throws {
+        try await pool.execute(SQL.postponeRechecks, [.int64(term), .int64(Self.recheckAfter.milliseconds)])
+    }
+
     /// Tries to take the leader's lock. The server releases it when the session ends.
     package static func takeLeadership(on session: PostgresSession) async throws -> Bool {
         try await session.execute(SQL.takeLeadership, [.int32(leaderLockClass)]).only().get(0)
@@ -297,11 +300,6 @@ extension FleetStore {
     /// Begins a term. Uses the session that holds the lock, so it fails if that session was lost meanwhile.
     package static func beginTerm(name: String, on session: PostgresSession) async throws -> Int64 {
         try await session.execute(SQL.beginTerm, [.text(name), .null]).only().get(0)
-    }
-
-    /// Begins a term whoever leads, for tests.
-    package func beginTerm(name: String) async throws -> Int64 {
-        try await pool.withConnection { try await Self.beginTerm(name: name, on: $0) }
     }
 
     /// The last term, if nobody leads.
@@ -359,21 +357,5 @@ package struct LeaderLiveness: Sendable, Equatable {
 
     package init(session: Int32, term: Int64, renewedAt: String) {
         (self.session, self.term, self.renewedAt) = (session, term, renewedAt)
-    }
-}
-
-extension PostgresRows {
-    /// The row of a statement that always returns exactly one.
-    package func only() throws -> PostgresRow {
-        guard let row = first, count == 1 else { throw UnexpectedRowCount(count: count) }
-        return row
-    }
-}
-
-/// A statement that always returns one row returned another number: the schema does not match the program.
-package struct UnexpectedRowCount: Error, Sendable, CustomStringConvertible {
-    package let count: Int
-    package var description: String {
-        "the database returned \(count) rows instead of one; check that the schema is current: gaia migrate"
     }
 }

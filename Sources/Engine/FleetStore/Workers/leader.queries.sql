@@ -7,16 +7,16 @@ select case when exists (select from gaia.leader where is_leased) then false els
 
 -- name: beginTerm
 -- Begins the term of a new leader. Writes of earlier leaders no longer match any row. No row: another dispatcher was faster.
--- $1 name, $2 for a dispatcher without the lock: the term that it has seen end
-insert into gaia.leader as l (term, name, is_leased) values (1, $1, $2::int8 is not null)
+-- $1 name; $2 null if the dispatcher holds the lock, otherwise the term whose end it has seen
+insert into gaia.leader (term, name, is_leased) values (1, $1, $2::int8 is not null)
 on conflict (only_row) do update
-set term = l.term + 1, name = excluded.name, since = now(), renewed_at = now(), is_leased = excluded.is_leased,
+set term = leader.term + 1, name = excluded.name, since = now(), renewed_at = now(), is_leased = excluded.is_leased,
     lacks_broker = false, role = excluded.role
-where $2::int8 is null or l.term = $2::int8 and not l.is_leased
+where $2::int8 is null or leader.term = $2::int8 and not leader.is_leased
 returning term;
 
 -- name: endedTerm
--- The last term. No row: a dispatcher leads. $1 lock class
+-- The last term, if nobody leads now. No row: a dispatcher leads. $1 lock class
 select coalesce((select term from gaia.leader), 0) as term
 where not exists (select from gaia.leader where is_leased)
   and not exists (select from gaia.advisory_lock where class = $1::bigint and key = 1);
@@ -28,11 +28,11 @@ update gaia.leader set renewed_at = now(), lacks_broker = $3 where term = $1 and
 
 -- name: watchLeader
 -- The session that holds the leader's lock, and the last renewal of the term. No row: nobody leads. $1 lock class
-select coalesce(k.pid, 0) as pid, l.term, l.renewed_at::text as renewed_at, l.lacks_broker
+select coalesce(pid, 0) as pid, leader.term, leader.renewed_at::text as renewed_at, leader.lacks_broker
 from (select) one
-left join gaia.leader l on true
-left join gaia.advisory_lock k on k.class = $1::bigint and k.key = 1
-where k.pid is not null or l.is_leased;
+left join gaia.leader on true
+left join gaia.advisory_lock on class = $1::bigint and key = 1
+where pid is not null or leader.is_leased;
 
 -- name: depose
 -- Ends the leader's session or its lease, unless another term has begun. Another dispatcher can then lead.

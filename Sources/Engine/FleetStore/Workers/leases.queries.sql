@@ -6,28 +6,25 @@
 -- $11 has_lock, $12 unserved
 insert into gaia.worker (
     name, host, process_id, version, subsystems, slots, lease_until, mode, release, types, types_hash, has_lock, unserved)
-values ($1, $2, $3, $4, $5, $6, now() + $7 * interval '1 millisecond', $8, $9, $10::text::jsonb,
-    sha256(convert_to($10::text, 'UTF8')), $11, $12::text::jsonb)
+values ($1, $2, $3, $4, $5, $6, now() + gaia.from_ms($7), $8, $9, $10::text::jsonb, gaia.text_hash($10::text), $11, $12::text::jsonb)
 returning id, epoch;
 
 -- name: renewWorker
 -- Renews a lease. No row: the epoch has ended, and other workers may have claimed its jobs.
 -- $1 worker, $2 epoch, $3 lease in ms, $4 busy slots, $5 state, $6 load by subsystem, $7 jobs whose handlers do not stop
 update gaia.worker
-set lease_until = now() + $3 * interval '1 millisecond', renewed_at = now(), busy = $4, state = $5, load = $6::jsonb, not_stopping = $7
+set lease_until = now() + gaia.from_ms($3), renewed_at = now(), busy = $4, state = $5, load = $6::jsonb, not_stopping = $7
 where id = $1 and epoch = $2 and state <> 'gone'
 returning epoch;
 
 -- name: restoreWorker
--- Adds the row of a running worker again if it is missing: deleted by hand or by retention, or not in a restored backup. It keeps
--- the last epoch, also if a restored row has an earlier one, so that the next one is higher.
+-- The row of a running worker can be missing: deleted by hand or by retention, or not in a restored backup. This adds it again, with the
+-- worker's last epoch. A restored row with an earlier epoch gets that epoch too. So the next epoch is higher than all before it.
 -- $1 worker, $2 its last epoch, $3 name, $4 host, $5 process id, $6 version, $7 subsystems, $8 slots, $9 mode, $10 release,
 -- $11 types, $12 unserved
 insert into gaia.worker (
-    id, epoch, name, host, process_id, version, subsystems, slots, state, lease_until, gone_at, mode, release, types, types_hash,
-    unserved)
-values ($1, $2, $3, $4, $5, $6, $7, $8, 'gone', now(), now(), $9, $10, $11::text::jsonb,
-    sha256(convert_to($11::text, 'UTF8')), $12::text::jsonb)
+    id, epoch, name, host, process_id, version, subsystems, slots, state, lease_until, gone_at, mode, release, types, types_hash, unserved)
+values ($1, $2, $3, $4, $5, $6, $7, $8, 'gone', now(), now(), $9, $10, $11::text::jsonb, gaia.text_hash($11::text), $12::text::jsonb)
 on conflict (id) do update set epoch = excluded.epoch, state = 'gone' where worker.epoch < excluded.epoch;
 
 -- name: epochOf
@@ -38,7 +35,7 @@ select epoch from gaia.worker where id = $1;
 -- Begins a new epoch of a worker whose last one has ended. The row must still have the epoch $2, so a late copy changes nothing.
 -- $1 worker, $2 epoch, $3 lease in ms
 update gaia.worker
-set epoch = epoch + 1, state = 'live', gone_at = null, lease_until = now() + $3 * interval '1 millisecond',
+set epoch = epoch + 1, state = 'live', gone_at = null, lease_until = now() + gaia.from_ms($3),
     renewed_at = now(), busy = 0, not_stopping = '{}', doubted_until = nullif(doubted_until, '-infinity')
 where id = $1 and epoch = $2
 returning epoch;
@@ -67,10 +64,11 @@ with seen as materialized (
 select is_held from seen;
 
 -- name: markSession
--- With `SQL.findSession`, shows whether two connections lead to the same database on the same server. $1 a random number
+-- Takes a lock that `SQL.findSession` then looks for on another connection. $1 a random number
 select pg_advisory_lock($1::int8)::text;
 
 -- name: findSession
+-- Whether this connection leads to the same database on the same server as that of `SQL.markSession`. $1 the same number
 select not pg_try_advisory_xact_lock($1::int8) as is_found;
 
 -- name: workerLiveness
@@ -79,38 +77,47 @@ select not pg_try_advisory_xact_lock($1::int8) as is_found;
 -- server. If the server seems to have started in the future, its clock was set back. For a worker without a lock, only its
 -- lease counts.
 -- $1 lock class
-select w.id, w.epoch, w.name, w.renewed_at,
-    not w.has_lock or w.renewed_at <= server.began and server.began <= now()
-        or exists (select from gaia.advisory_lock k where k.class = $1::bigint and k.key = w.id % 4294967296) as held,
-    (extract(epoch from w.lease_until - w.renewed_at) * 1000)::int8 as lease_ms, w.mode = 'remote' as is_remote
-from gaia.worker w, (select greatest(pg_postmaster_start_time(), pg_last_xact_replay_timestamp()) as began) server
-where w.state <> 'gone'
-order by w.id;
+select id, epoch, name, renewed_at,
+    not has_lock or renewed_at <= server.began and server.began <= now()
+        or exists (select from gaia.advisory_lock where class = $1::bigint and key = worker.id % 4294967296) as held,
+    gaia.to_ms(lease_until - renewed_at) as lease_ms, mode = 'remote' as is_remote
+from gaia.worker, (select greatest(pg_postmaster_start_time(), pg_last_xact_replay_timestamp()) as began) server
+where state <> 'gone'
+order by id;
 
 -- name: endEpoch
 -- The leader ends the epoch of a worker that is gone, unless the worker has renewed its lease meanwhile.
 -- $1 worker, $2 epoch, $3 lock class, $4 term, $5 its last renewal if that is too old; if null, its liveness lock must be free
-update gaia.worker w
-set epoch = w.epoch + 1, state = 'gone', gone_at = now(), busy = 0
-where w.id = $1 and w.epoch = $2 and w.state <> 'gone'
-  and exists (select from gaia.leader where term = $4)
-  and (w.renewed_at = $5
-    or w.has_lock and not exists (select from gaia.advisory_lock k where k.class = $3::bigint and k.key = w.id % 4294967296))
-returning w.id;
+update gaia.worker
+set epoch = epoch + 1, state = 'gone', gone_at = now(), busy = 0
+where id = $1 and epoch = $2 and state <> 'gone' and exists (select from gaia.leader where term = $4)
+  and (renewed_at = $5
+    or has_lock and not exists (select from gaia.advisory_lock where class = $3::bigint and key = worker.id % 4294967296))
+returning id;
 
 -- name: orphaned
--- Makes parked deliveries due when the epoch that they wait for has ended. This runs in every round, not only when an epoch ends,
--- because a statement that was running at that time may have parked another one. The rows are found by the index on `worker`. The
--- sum `due_at + interval '0'` keeps the planner from using the index on time, which leads to all delayed jobs. Rows that another
--- statement has locked are left to the next round.
+-- Makes rechecks due when the epoch that runs their job has ended. This runs in every round, not only when an epoch ends, because a
+-- statement that was running at that time may have added another one. Locked rows are left to the next round.
 -- $1 term
-update gaia.scheduled_job
-set due_at = now()
+update gaia.scheduled_job set due_at = now()
 where ctid = any (array(
-    select a.ctid
-    from gaia.scheduled_job a
-    where a.worker is not null and a.reason = 'recheck' and a.due_at + interval '0' > now()
-      and exists (select from gaia.leader where term = $1)
-      and not gaia.epoch_lives(a.worker, a.epoch)
-    for update of a skip locked))
+    select recheck.* from gaia.rechecked_epoch owner, lateral (
+        select ctid from gaia.scheduled_job where worker = owner.worker and epoch = owner.epoch and due_at > now() and reason = 'recheck'
+        order by due_at for update skip locked) recheck
+    where not gaia.epoch_lives(owner.worker, owner.epoch) and exists (select from gaia.leader where term = $1)))
 returning 1;
+
+-- name: postponeRechecks
+-- Postpones the rechecks that are soon due, if their jobs still run in a live epoch. A message for such a job would only be parked again.
+-- $1 term, $2 the time until the next recheck in ms
+update gaia.scheduled_job set due_at = now() + gaia.from_ms($2::int8)
+where ctid = any (array(
+    select recheck.* from gaia.rechecked_epoch owner, lateral (
+        select ctid from gaia.scheduled_job recheck
+        where worker = owner.worker and epoch = owner.epoch and reason = 'recheck'
+          and due_at > now() and due_at < now() + gaia.from_ms($2::int8 / 3)
+          and exists (
+            select from gaia.job_by_key(recheck.subsystem, recheck.key) job
+            where (job.state, job.worker, job.epoch) = ('running', owner.worker, owner.epoch))
+        order by due_at for update skip locked) recheck
+    where gaia.epoch_lives(owner.worker, owner.epoch) and exists (select from gaia.leader where term = $1)));

@@ -8,11 +8,11 @@ create or replace function gaia.note_subsystems() returns trigger
 language plpgsql as $$
 begin
     insert into gaia.subsystem (name)
-    select distinct s from unnest(new.subsystems) s where not exists (select from gaia.known_subsystem where name = s) order by s
+    select distinct served from unnest(new.subsystems) served
+    where not exists (select from gaia.known_subsystem where name = served) order by served
     on conflict (name) do update set since = now();
     return null;
-end
-$$;
+end $$;
 create or replace trigger worker_subsystems after insert on gaia.worker
 for each row execute function gaia.note_subsystems();
 
@@ -22,9 +22,9 @@ for each row execute function gaia.note_subsystems();
 create or replace function gaia.takes(the_type text) returns boolean
 language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    return exists (select from gaia.job_type t where t.name = the_type)
-        or exists (select from gaia.known_subsystem s where s.name = split_part(the_type, '.', 1))
-        and not exists (select from gaia.job_type t where split_part(t.name, '.', 1) = split_part(the_type, '.', 1));
+    return exists (select from gaia.job_type where name = the_type)
+        or exists (select from gaia.known_subsystem where name = split_part(the_type, '.', 1))
+        and not exists (select from gaia.job_type where split_part(name, '.', 1) = split_part(the_type, '.', 1));
 end $$;
 
 -- Whether a subsystem is in the mode 'fair'.
@@ -39,31 +39,29 @@ create or replace function gaia.type_refusal(the_type text, out cause text, out 
 language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
 declare
     the_subsystem constant text := split_part(the_type, '.', 1);
-    is_subsystem_known constant boolean := exists (select from gaia.known_subsystem s where s.name = the_subsystem);
+    is_subsystem_known constant boolean := exists (select from gaia.known_subsystem where name = the_subsystem);
     -- A name that differs in more characters is not a typing error.
     fewest integer := least(3, length(the_type) / 4) + 1;
     closest text;
     candidate text;
+    -- Two rows of the Levenshtein table: the distances from a prefix of the candidate to each prefix of the type.
     previous integer[];
     present integer[];
 begin
     for candidate in
-        select t.name from gaia.job_type t
-        where abs(length(t.name) - length(the_type)) < fewest
-        order by t.name collate "C"
-        limit 200
+        select name from gaia.job_type where abs(length(name) - length(the_type)) < fewest order by name collate "C" limit 200
     loop
         previous := array(select generate_series(0, length(the_type)));
-        for i in 1..length(candidate) loop
-            present := array[i];
-            for j in 1..length(the_type) loop
+        for candidate_end in 1..length(candidate) loop
+            present := array[candidate_end];
+            for type_end in 1..length(the_type) loop
                 present := present || least(
-                    previous[j + 1] + 1, present[j] + 1,
-                    previous[j] + (substr(candidate, i, 1) <> substr(the_type, j, 1))::integer);
+                    previous[type_end + 1] + 1, present[type_end] + 1,
+                    previous[type_end] + (substr(candidate, candidate_end, 1) <> substr(the_type, type_end, 1))::integer);
             end loop;
             previous := present;
-            -- The distance can only grow from here.
-            exit when (select min(x) from unnest(present) x) >= fewest;
+            -- No later row has a smaller distance than this one. So we stop when the candidate can no longer be the closest.
+            exit when fewest <= all (present);
         end loop;
         if previous[length(the_type) + 1] < fewest then
             fewest := previous[length(the_type) + 1];
@@ -78,16 +76,15 @@ begin
             '''gaia types'' lists the known types; a new type is known once a worker that has its handler has started'
         else 'Start a Swift worker that serves it, or add it for workers in other languages: '
             || gaia.shell_command('gaia subsystem add %s --pull', the_subsystem) end;
-end
-$$;
+end $$;
 
 -- Whether a live worker runs jobs of this type. A worker that reports no types of a subsystem that it serves takes all of them.
 create or replace function gaia.is_served(the_type text) returns boolean
 language sql stable as $$
     select exists (
-        select from gaia.worker w, split_part(the_type, '.', 1) as subsystem
-        where w.state = 'live' and w.lease_until > now() and w.mode <> 'intake' and subsystem = any (w.subsystems)
-          and (w.types ? the_type or not exists (select from jsonb_object_keys(w.types) t where starts_with(t, subsystem || '.'))))
+        select from gaia.worker, split_part(the_type, '.', 1) as subsystem
+        where state = 'live' and lease_until > now() and mode <> 'intake' and subsystem = any (subsystems)
+          and (types ? the_type or not exists (select from jsonb_object_keys(types) handled where starts_with(handled, subsystem || '.'))))
 $$;
 
 revoke execute on function gaia.note_subsystems from public;

@@ -6,16 +6,17 @@
 -- $1 subsystems, $2 types, $3 summaries, $4 schemas, $5 attempts at most, $6 timeout of an attempt in ms, $7 repeatable
 with subsystems as (
     insert into gaia.subsystem (name)
-    select distinct s from unnest($1::text[]) s where not exists (select from gaia.known_subsystem where name = s) order by s
+    select distinct served from unnest($1::text[]) served
+    where not exists (select from gaia.known_subsystem where name = served) order by served
     on conflict (name) do update set since = now()
 )
-insert into gaia.job_type as t (name, summary, schema, attempts_max, timeout_ms, repeatable)
+insert into gaia.job_type as stored (name, summary, schema, attempts_max, timeout_ms, repeatable)
 select * from unnest($2::text[], $3::text[], $4::text[], $5::int4[], $6::int8[], $7::bool[]) as reported (name)
 order by name
 on conflict (name) do update
 set summary = excluded.summary, schema = excluded.schema, attempts_max = excluded.attempts_max,
     timeout_ms = excluded.timeout_ms, repeatable = excluded.repeatable, changed_at = now()
-where (t.summary, t.schema, t.attempts_max, t.timeout_ms, t.repeatable)
+where (stored.summary, stored.schema, stored.attempts_max, stored.timeout_ms, stored.repeatable)
     is distinct from (excluded.summary, excluded.schema, excluded.attempts_max, excluded.timeout_ms, excluded.repeatable);
 
 -- name: knownTypes
@@ -30,12 +31,12 @@ union all
 -- release that is gone.
 -- $1 at most
 with live as materialized (
-    select distinct on (s.key) s.key as name, s.value as schema
+    select distinct on (handler.key) handler.key as name, handler.value as schema
     from (
         select distinct on (types_hash) id, types from gaia.worker
         where state <> 'gone' and lease_until > now() order by types_hash, id desc
-    ) w, jsonb_each_text(w.types) s
-    order by s.key, w.id desc
+    ) newest, jsonb_each_text(newest.types) handler
+    order by handler.key, newest.id desc
 ), schemas as materialized (
     select jsonb_object_agg(name, schema) as by_name from live
 )
@@ -43,32 +44,30 @@ select name, summary, coalesce((select by_name from schemas) ->> name, schema) a
 from gaia.job_type order by name limit $1;
 
 -- name: otherHandlers
--- The schemas of a type in other releases than the one that asks: those of live workers, and that of the worker that started last.
--- That worker may be restarting.
+-- The schemas that a type has in other releases than that of the worker that asks. They come from the live workers, and from
+-- gaia.job_type, because the worker that started last may just be restarting.
 -- $1 type; $2 its schema in the worker that asks, null if that has no handler; $3 the release of that worker, $4 its version
 with releases as materialized (
     select distinct on (types_hash, release, version) types, release, version
     from gaia.worker
     where state <> 'gone' and lease_until > now()
 )
-select r.types ->> $1::text as schema, true as is_live
-from releases r
-where r.types ->> $1::text is not null
-  and (r.types ->> $1::text, r.release, r.version) is distinct from ($2::text, $3::text, $4::text)
+select types ->> $1::text as schema, true as is_live
+from releases
+where types ->> $1::text is not null and (types ->> $1::text, release, version) is distinct from ($2::text, $3::text, $4::text)
 union all
-select t.schema, false from gaia.job_type t where t.name = $1::text and t.schema is distinct from $2::text;
+select schema, false from gaia.job_type where name = $1::text and schema is distinct from $2::text;
 
 -- name: needsSubsystem
 -- What still needs a subsystem: a worker that serves it, a schedule, or a job that waits in the ledger.
 -- $1 subsystem
 select
-    (select w.name from gaia.worker w where w.state <> 'gone' and w.mode <> 'intake' and $1 = any (w.subsystems)
-        order by w.id limit 1) as worker,
-    (select c.name from gaia.cron c where split_part(c.type, '.', 1) = $1 order by c.name limit 1) as schedule,
+    (select name from gaia.worker where state <> 'gone' and mode <> 'intake' and $1 = any (subsystems) order by id limit 1) as worker,
+    (select name from gaia.cron where split_part(type, '.', 1) = $1 order by name limit 1) as schedule,
     coalesce(
-        (select a.key from gaia.scheduled_job a where a.subsystem = $1 order by a.key limit 1),
-        (select o.key from gaia.backlog o where o.subsystem = $1 limit 1),
-        (select d.key from gaia.open_dependency d where d.subsystem = $1 order by d.key limit 1)) as job;
+        (select key from gaia.scheduled_job where subsystem = $1 order by key limit 1),
+        (select key from gaia.backlog where subsystem = $1 limit 1),
+        (select key from gaia.open_dependency where subsystem = $1 order by key limit 1)) as job;
 
 -- name: forgetTypes
 -- Removes a type, or a subsystem with all its types. Its gaia.backlog_clock stays, so that the tokens of its groups never fall.
@@ -83,10 +82,11 @@ with subsystems as (
 select (select count(*) from subsystems) + (select count(*) from types) as forgotten;
 
 -- name: subsystemSetMode
+-- Sets the mode of a subsystem. One that remote workers serve must stay 'fair'.
 -- $1 subsystem, $2 mode
 with changed as (
-    insert into gaia.subsystem as s (name, mode) values ($1, $2)
-    on conflict (name) do update set mode = excluded.mode where excluded.mode = 'fair' or not s.is_remote
+    insert into gaia.subsystem (name, mode) values ($1, $2)
+    on conflict (name) do update set mode = excluded.mode where excluded.mode = 'fair' or not subsystem.is_remote
     returning 1
 )
 select exists (select from changed) as is_set, pg_notify('gaia_control', '')::text as notified;

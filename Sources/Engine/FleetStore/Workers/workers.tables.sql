@@ -1,7 +1,7 @@
 -- Workers and the leading dispatcher: who is alive, and which job types they can run.
 --
--- For example, a worker registers with epoch 1, and renews its lease every few seconds. If it dies, the leader ends that epoch. Other workers
--- can then claim its jobs. A worker has one row, however many jobs it runs, so renewing a lease is one update.
+-- For example, a worker registers with epoch 1, and renews its lease every few seconds. If it dies, the leader ends that epoch. Other
+-- workers can then claim its jobs. A worker has one row, however many jobs it runs, so renewing a lease is one update.
 --
 -- Job types stay known after their workers are gone. So the fleet can report jobs that wait for a worker, and can refuse a job that no
 -- worker could ever run.
@@ -21,7 +21,7 @@ create table gaia.worker (
     busy integer not null default 0,
     -- Slots and jobs of each subsystem: {"api": {"slots": 20, "busy": 3, "waiting": 0}}.
     load jsonb not null default '{}',
-    -- The jobs, as SUBSYSTEM/KEY, whose handlers still run 5 s after it has asked them to stop. Each renewal sets it.
+    -- The jobs, as SUBSYSTEM/KEY, whose handlers still run 5 s after the worker cancelled them. Updated with each renewal.
     not_stopping text[] not null default '{}',
     -- Rises when the worker loses or releases its lease. Other workers can then claim the jobs of the old epoch.
     epoch integer not null default 1,
@@ -30,7 +30,7 @@ create table gaia.worker (
     started_at timestamptz not null default now(),
     renewed_at timestamptz not null default now(),
     gone_at timestamptz,
-    -- It has reported the messages that it held after this time: see gaia.queue.
+    -- The worker's last report of the messages that it holds is from after this time: see gaia.queue.
     reported_at timestamptz,
     -- The broker may have lost messages that the worker had received. If it dies before this time, its last results are published
     -- again. '-infinity' when that is done.
@@ -61,9 +61,9 @@ create table gaia.leader (
     -- The leader's advisory lock is released when its session ends. A leader that hangs or is cut off may keep its session, so it
     -- must also renew its term.
     renewed_at timestamptz not null default now(),
-    -- It has no session for the lock, and leads until it resigns or a follower deposes it.
+    -- True if the leader has no session for the lock. It then leads until it resigns or a follower deposes it.
     is_leased boolean not null default false,
-    -- A follower that is connected to the broker can depose it.
+    -- True if the leader has lost the broker. A follower that is connected to the broker can then depose it.
     lacks_broker boolean not null default false,
     -- Its database role, for gaia doctor.
     role text not null default session_user

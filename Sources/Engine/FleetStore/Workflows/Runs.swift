@@ -166,8 +166,8 @@ extension RunJob {
         try self.init(
             identity: JobIdentity(subsystem: row.get("subsystem"), key: row.get("key")), type: row.get("type"),
             state: row.get("state"), attempt: row.get("attempt"), isCleanup: row.get("is_cleanup"),
-            createdAt: row.get("created_at", as: PostgresTimestamp.self).iso8601,
-            finishedAt: row.get("finished_at", as: PostgresTimestamp?.self)?.iso8601, errorCode: row.get("error_code"),
+            createdAt: row.time("created_at"),
+            finishedAt: row.optionalTime("finished_at"), errorCode: row.get("error_code"),
             errorMessage: row.get("error_message"),
             parent: parent.flatMap { JobType.isSubsystem($0.subsystem) ? $0 : nil }, isCalled: row.get("is_called"),
             after: upstream.prefix(Self.afterMax).compactMap { JobIdentity($0) },
@@ -244,8 +244,7 @@ extension FleetStore {
             if counts.isEmpty, cancellation == nil { return nil }
             return try RunSummary(
                 name: name, counts: counts, isCut: first.get("is_cut"),
-                startedAt: first.get("started_at", as: PostgresTimestamp?.self)?.iso8601, lastEndAt: ends.max(),
-                cancellation: cancellation,
+                startedAt: first.optionalTime("started_at"), lastEndAt: ends.max(), cancellation: cancellation,
                 isOutlived: states.allSatisfy { try $0.get("is_outlived", as: Bool?.self) == true })
         }
     }
@@ -310,8 +309,7 @@ extension FleetStore {
     /// - Parameter jobs: those that have ended and run again, as `SUBSYSTEM/KEY`.
     package func retryRun(_ name: String, repeating jobs: [String] = []) async throws -> RunRetryAnswer {
         let row = try await pool.execute(SQL.retryRun, [.text(name), .textArray(jobs)]).only()
-        let word: String = try row.get("outcome")
-        guard let outcome = RunRetryAnswer.Outcome(rawValue: word) else { throw UnknownState(name: word) }
+        let outcome = try RunRetryAnswer.Outcome(stored: row.get("outcome"))
         return try RunRetryAnswer(
             outcome: outcome, retried: row.get("retried"), wasCancelled: row.get("was_cancelled"),
             busyJob: row.get("busy_job", as: String?.self).flatMap { JobIdentity($0) })

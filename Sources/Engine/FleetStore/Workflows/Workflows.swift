@@ -135,11 +135,10 @@ package final class LedgerWorkflows: JobWorkflows {
         _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool,
         by attempt: JobContext
     ) async throws {
-        func text(_ value: String?) -> PostgresValue { value.map { .text($0) } ?? .null }
         let arguments: [PostgresValue] = [
-            .text(attempt.type.subsystem), .text(attempt.key), .int64(attempt.token), text(attempt.traceparent),
+            .text(attempt.type.subsystem), .text(attempt.key), .int64(attempt.token), .optional(attempt.traceparent),
             .text("[\(jobs.map(\.line).joined(separator: ","))]"), .text(after.document),
-            text(next?.subsystem), text(next?.key), .bool(always), .bool(onFailure),
+            .optional(next?.subsystem), .optional(next?.key), .bool(always), .bool(onFailure),
         ]
         let (ended, end) = AsyncStream.makeStream(of: Never.self)
         // One write at a time. Otherwise many handlers could keep all connections busy until the worker's lease has ended.
@@ -188,7 +187,7 @@ package final class LedgerWorkflows: JobWorkflows {
     }
 
     private static func result(_ row: PostgresRow) throws -> UpstreamResult {
-        let job = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+        let job = try row.identity()
         let isMessage = try row.get(6, as: Bool.self)
         return try UpstreamResult(
             job: job, state: row.get(2, as: String?.self).flatMap(JobState.init(rawValue:)),

@@ -5,30 +5,31 @@
 --
 -- Whoever changes the dependencies of a job locks that job's row first. So a job cannot get a dependency while it is released.
 
--- The dependencies that keep a job waiting now. The condition does not match dependency_open, or the planner could read all of it.
+-- The dependencies that keep a job waiting now. The condition on `state` must not match that of the index dependency_open, or the planner
+-- could read that whole index.
 create or replace view gaia.open_dependency as
-select d.* from gaia.dependency d
-where d.state not in ('met', 'closed')
-  and (select j.waits_for = 'jobs' from gaia.job j where j.subsystem = d.subsystem and j.key = d.key);
+select * from gaia.dependency
+where state not in ('met', 'closed')
+  and (select waits_for = 'jobs' from gaia.job where job.subsystem = dependency.subsystem and job.key = dependency.key);
 
 -- The entries of a valid list such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, the stricter entry
--- counts. `is_mixed`: only some of them have on_failure.
+-- counts. `is_mixed`: the list names the job both with and without on_failure.
 create or replace function gaia.upstreams(after jsonb)
 returns table (subsystem text, key text, always boolean, on_failure boolean, is_mixed boolean)
 language sql immutable as $$
     select split_part(job, '/', 1), substr(job, strpos(job, '/') + 1), bool_and(always or on_failure), bool_and(on_failure),
         bool_or(on_failure) and not bool_and(on_failure)
     from (
-        select coalesce(e ->> 'job', e #>> '{}') as job, coalesce(e -> 'always' = 'true', false) as always,
-            coalesce(e -> 'on_failure' = 'true', false) as on_failure
-        from jsonb_array_elements(after) e
-    ) entry
+        select coalesce(entry ->> 'job', entry #>> '{}') as job, coalesce(entry -> 'always' = 'true', false) as always,
+            coalesce(entry -> 'on_failure' = 'true', false) as on_failure
+        from jsonb_array_elements(after) entry
+    ) parsed
     group by job
 $$;
 
--- Whether one of the first jobs is the last job, or comes after it, directly or through others. Cancelled jobs count, because a
--- clean-up job waits through them. It searches from both ends, in turns and ever further. So it costs only as much as the smaller
--- side, and a chain is cheap to build from either end.
+-- Whether one of the jobs in `subsystems` and `keys` is the job `the_key`, or waits for it, directly or through others. Cancelled jobs
+-- count, because a clean-up job waits through them. The search runs from both ends in turns, with a growing budget. So it costs only as
+-- much as the smaller side, and a chain is cheap to build from either end.
 create or replace function gaia.depends_on(subsystems text[], keys text[], the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 declare
@@ -40,10 +41,9 @@ begin
         with recursive downstream (subsystem, key) as (
             select the_subsystem, the_key
             union
-            select d.* from downstream n, lateral (
-                select subsystem, key from gaia.dependency
-                where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key and progress || '' <> 'done' and plan_token is null
-                offset 0) d
+            select dependency.subsystem, dependency.key
+            from downstream, gaia.dependencies_on(downstream.subsystem || '/' || downstream.key) dependency
+            where progress <> 'done' and plan_token is null
         ), part as materialized (select * from downstream limit budget)
         select count(*), exists (select * from part intersect select * from unnest(subsystems, keys))
         into visited, is_found from part;
@@ -52,9 +52,8 @@ begin
         with recursive upstream (subsystem, key) as (
             select * from unnest(subsystems, keys)
             union
-            select d.* from upstream n, lateral (
-                select upstream_subsystem, upstream_key from gaia.dependency
-                where subsystem || '/' || key = n.subsystem || '/' || n.key and progress <> 'done' and plan_token is null offset 0) d
+            select upstream_subsystem, upstream_key from upstream, gaia.pending_dependencies_of(upstream.subsystem || '/' || upstream.key)
+            where plan_token is null
         )
         select count(*), bool_or(subsystem = the_subsystem and key = the_key)
         into visited, is_found from (select * from upstream limit budget) part;
@@ -66,7 +65,7 @@ end $$;
 
 -- Adds dependencies to a job that the caller has locked. Returns false, and adds none, if they would close a cycle. It cannot
 -- see the rows of other open transactions, so the leader checks again.
--- It refuses an unknown subsystem. Otherwise the job would wait for a week.
+-- An unknown subsystem is an error, because the job would otherwise wait for a week for a job that cannot come.
 create or replace function gaia.add_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
 declare
@@ -77,9 +76,9 @@ declare
     mixed text;
     unknown text;
 begin
-    select array_agg(u.subsystem), array_agg(u.key), array_agg(u.always), array_agg(u.on_failure),
-        min(u.subsystem || '/' || u.key) filter (where u.is_mixed)
-    into subsystems, keys, flags, failure_flags, mixed from gaia.upstreams(after) u;
+    select array_agg(subsystem), array_agg(key), array_agg(always), array_agg(on_failure),
+        min(subsystem || '/' || key) filter (where is_mixed)
+    into subsystems, keys, flags, failure_flags, mixed from gaia.upstreams(after);
     if mixed is not null then
         raise exception '''after'' names % with and without on_failure', mixed
             using errcode = 'invalid_parameter_value', hint = 'name it once';
@@ -88,8 +87,8 @@ begin
         raise exception 'a job that runs after a failure cannot have a group, because that failure can block the group'
             using errcode = 'invalid_parameter_value', hint = 'remove the group';
     end if;
-    select s into unknown from (select distinct unnest(subsystems)) u (s)
-    where not exists (select from gaia.known_subsystem where name = s);
+    select subsystem into unknown from (select distinct unnest(subsystems)) named (subsystem)
+    where not exists (select from gaia.known_subsystem where name = named.subsystem);
     if found then
         raise exception '''after'' names a job of the subsystem ''%'', which does not exist', unknown
             using errcode = 'invalid_parameter_value', hint = 'write SUBSYSTEM/KEY, also if the key contains a slash';
@@ -98,8 +97,8 @@ begin
         return false;
     end if;
     insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure)
-    select the_subsystem, the_key, u.* from unnest(subsystems, keys, flags, failure_flags) as u (subsystem, key, always, on_failure)
-    order by u.subsystem, u.key
+    select the_subsystem, the_key, * from unnest(subsystems, keys, flags, failure_flags) as upstream (subsystem, key, always, on_failure)
+    order by upstream.subsystem, upstream.key
     on conflict do nothing;
     perform gaia.wake_dependencies(the_subsystem, the_key, subsystems, keys);
     return true;
@@ -108,16 +107,15 @@ end $$;
 -- Whether a job has all of these dependencies. A handler may have added others.
 --
 -- A failover can lose a job that was released, while its message is still in a queue. The job then comes back from the message,
--- without dependencies. It had them and they were met, so whoever repeats its enqueue or a fan-out before it gets no error.
+-- without dependencies. They were met before its release, so return true. Repeating its enqueue or fan-out then succeeds.
 create or replace function gaia.has_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
 language sql stable as $$
     select not exists (
-        select from gaia.upstreams(after) u
-        where not exists (
-            select from gaia.dependency d
-            where d.subsystem = the_subsystem and d.key = the_key and d.upstream_subsystem = u.subsystem
-              and d.upstream_key = u.key and d.always = u.always and d.on_failure = u.on_failure and not d.is_call
-            offset 0))
+        select from gaia.upstreams(after) wanted
+        where (
+            select always = wanted.always and on_failure = wanted.on_failure and not is_call from gaia.dependency
+            where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, wanted.subsystem, wanted.key)
+        ) is not true)
         or not exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and not is_call and plan_token is null)
             and exists (
                 select from gaia.job
@@ -130,7 +128,7 @@ create or replace function gaia.make_wait(the_subsystem text, the_key text, afte
 language plpgsql as $$
 begin
     delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
-    -- Left by an earlier job with this key, if somebody deleted it by hand. Met dependencies would never release this one.
+    -- If somebody has deleted an earlier job with this key by hand, its dependencies are still here. Met ones would never release this job.
     delete from gaia.dependency where subsystem = the_subsystem and key = the_key;
     if not gaia.add_dependencies(the_subsystem, the_key, after) then
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
@@ -139,7 +137,7 @@ begin
     perform gaia.hold_back(the_subsystem, the_key);
     update gaia.job set is_cleanup = true
     where subsystem = the_subsystem and key = the_key and finished_at is null and (select bool_and(always) from gaia.upstreams(after));
-    -- The job of an erased person has ended already.
+    -- The job of an erased person has ended when it was stored. Its result must still be published.
     if not gaia.is_unfinished(the_subsystem, the_key) then
         perform gaia.publish_now(the_subsystem, the_key);
     end if;
@@ -148,8 +146,8 @@ end $$;
 
 -- Does what gaia.enqueue does, for a job that waits for other jobs.
 --   select gaia.enqueue_after('["api/a", {"job": "api/b", "always": true}]', 'api.request.v1', '{"url": "http://…"}', 'report');
--- A malformed list or a cycle is an error: invalid_parameter_value (22023). So is an existing job that does not wait for these
--- jobs: unique_violation (23505). It runs with the rights of the schema's owner, so that a service need not update jobs.
+-- Errors: invalid_parameter_value (22023) for a malformed list or a cycle; unique_violation (23505) if the job exists and does not wait
+-- for these jobs. It runs with the rights of the schema's owner, so that a service needs no right to update jobs.
 create or replace function gaia.enqueue_after(
     after jsonb, type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
@@ -172,13 +170,14 @@ begin
         raise exception '''after'' can name at most 100000 jobs' using errcode = 'invalid_parameter_value',
             hint = 'let several jobs wait for a part each, and wait for those';
     end if;
-    select e into flawed
-    from jsonb_array_elements(after) e, lateral (select coalesce(e ->> 'job', e #>> '{}') as job) n
-    where (n.job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and n.job !~ '^ordered/' and strpos(n.job, '/') <= 41
-        and octet_length(n.job) - strpos(n.job, '/') <= 200
-        and case jsonb_typeof(e) when 'object'
-            then e - 'job' - 'always' - 'on_failure' = '{}' and coalesce(jsonb_typeof(e -> 'always'), 'boolean') = 'boolean'
-                and coalesce(jsonb_typeof(e -> 'on_failure'), 'boolean') = 'boolean' and not e @> '{"always": true, "on_failure": true}'
+    select entry into flawed
+    from jsonb_array_elements(after) entry, lateral (select coalesce(entry ->> 'job', entry #>> '{}') as job) named
+    where (job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and job !~ '^ordered/' and strpos(job, '/') <= 41
+        and octet_length(job) - strpos(job, '/') <= 200
+        and case jsonb_typeof(entry) when 'object'
+            then entry - 'job' - 'always' - 'on_failure' = '{}' and coalesce(jsonb_typeof(entry -> 'always'), 'boolean') = 'boolean'
+                and coalesce(jsonb_typeof(entry -> 'on_failure'), 'boolean') = 'boolean'
+                and not entry @> '{"always": true, "on_failure": true}'
             else true end
     ) is not true
     limit 1;
@@ -206,9 +205,10 @@ begin
     return answer;
 end $$;
 
--- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. Those
--- without a subject get the attempt's, so that they are erased with it. Those without a run join its run, unless they
--- are debounced. They start when the job has succeeded or waits, unless this is a call or the job undoes its steps. Returns
+-- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. A job without a
+-- subject gets that of its parent, so that they are erased together. A job without a run joins its parent's run, unless it is debounced.
+-- The jobs start when the parent has succeeded or begins a wait. If this is a call, or the parent undoes its steps, they start at once.
+-- Returns
 -- - 'enqueued';
 -- - 'fenced': the attempt no longer owns its job;
 -- - 'absent': there is no job `next`;
@@ -221,8 +221,9 @@ language plpgsql as $$
 declare
     children constant jsonb := (
         select jsonb_agg(jsonb_build_object(
-            'job', split_part(j ->> 'type', '.', 1) || '/' || (j ->> 'key'), 'always', is_always, 'on_failure', is_on_failure))
-        from jsonb_array_elements(jobs) j);
+            'job', split_part(document ->> 'type', '.', 1) || '/' || (document ->> 'key'),
+            'always', is_always, 'on_failure', is_on_failure))
+        from jsonb_array_elements(jobs) document);
     child jsonb;
     is_next_waiting boolean;
     the_subject text;
@@ -233,52 +234,48 @@ declare
     child_subsystem text;
 begin
     if next_key is not null then
-        -- Before the token is checked: however long this transaction takes from here, `next` is not released without its jobs.
+        -- Lock the follow-up job first, so that it cannot start before the new jobs have become its dependencies.
         select waits_for = 'jobs' into is_next_waiting from gaia.job where subsystem = next_subsystem and key = next_key for share;
         if not found then
             return 'absent';
         end if;
     end if;
-    select j.subject, j.run, j.is_cleanup or j.is_undoing, not (fan_out.is_call or j.is_undoing),
-        case when j.revisions ? '' then coalesce(j.waited_token, 0) end
-    into the_subject, the_run, is_from_cleanup, is_held, corrected_since from gaia.job j
-    where j.subsystem = the_subsystem and j.key = the_key and j.token = the_token and j.state = 'running'
-      and gaia.lock_lives(j.worker, j.epoch, null);
+    select subject, run, is_cleanup or is_undoing, not (is_call or is_undoing), case when revisions ? '' then coalesce(waited_token, 0) end
+    into the_subject, the_run, is_from_cleanup, is_held, corrected_since from gaia.job
+    where subsystem = the_subsystem and key = the_key and token = the_token and state = 'running' and gaia.lock_lives(worker, epoch, null);
     if not found then
         return 'fenced';
     end if;
     if next_key is not null and (
-        is_next_waiting is not true
-        or not gaia.depends_on(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
-        -- An earlier attempt may have done all this.
+        is_next_waiting is not true or not gaia.depends_on(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
+        -- An earlier attempt may have made the same fan-out, and `next` may have been released since.
         return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
     end if;
-    -- By key, which is the order of locks. But the jobs of groups must arrive in the order of the list.
+    -- Jobs are enqueued in the order of their keys, which is the order of locks. But jobs with a group keep the order of the list.
     for child in
-        select j from jsonb_array_elements(jobs) with ordinality as e (j, number)
-        order by case when j ? 'group' then number end, split_part(j ->> 'type', '.', 1), j ->> 'key'
+        select document from jsonb_array_elements(jobs) with ordinality as entry (document, number)
+        order by case when document ? 'group' then number end, split_part(document ->> 'type', '.', 1), document ->> 'key'
     loop
         child_subsystem := split_part(child ->> 'type', '.', 1);
         if corrected_since is not null then
             -- An operator has corrected this job's payload. A child that still waits for this job gets its new payload too.
-            update gaia.job c
+            update gaia.job
             set payload = child ->> 'payload',
-                payload_hash = case when payload_hash is not null then sha256(convert_to(child ->> 'payload', 'UTF8')) end
+                payload_hash = case when payload_hash is not null then gaia.text_hash(child ->> 'payload') end
             where subsystem = child_subsystem and key = child ->> 'key' and not erased and not details_removed
               and not gaia.is_same_json(payload, child ->> 'payload') and exists (
-                  select from gaia.dependency d
-                  where (d.subsystem, d.key, upstream_subsystem, upstream_key) = (c.subsystem, c.key, the_subsystem, the_key)
+                  select from gaia.dependency
+                  where (subsystem, key, upstream_subsystem, upstream_key) = (job.subsystem, job.key, the_subsystem, the_key)
                     and plan_token > corrected_since);
         end if;
         if gaia.enqueue_after(
             after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
             coalesce(child ->> 'subject', the_subject), coalesce((child ->> 'max_attempts')::integer, 0),
-            (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff',
+            gaia.from_ms((child ->> 'deadline_ms')::bigint), child ->> 'backoff',
             coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
-            (child ->> 'debounce_ms')::bigint * interval '1 millisecond',
-            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond',
+            gaia.from_ms((child ->> 'debounce_ms')::bigint), gaia.from_ms((child ->> 'debounce_max_ms')::bigint),
             coalesce(child ->> 'run', case when not child ? 'debounce_ms' then the_run end),
-            coalesce((child ->> 'expires_at')::timestamptz, now() + (child ->> 'expires_in_ms')::bigint * interval '1 millisecond')
+            coalesce((child ->> 'expires_at')::timestamptz, now() + gaia.from_ms((child ->> 'expires_in_ms')::bigint))
         ) = 'scheduled' then
             update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, is_child = fan_out.is_call,
                 is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run

@@ -1,24 +1,21 @@
 -- How the leader releases, blocks and cancels the jobs that wait for other jobs. See dependencies.functions.sql.
 --
 -- gaia.judge compares one dependency with the ledger. It looks only at the upstream job and at that job's own dependencies. So a
--- change travels down a workflow one job at a time, through gaia.wake. A pass over all open dependencies finds what gaia.wake
--- has missed.
+-- change travels down a workflow one job at a time, through gaia.wake. The leader also makes a regular pass over all open dependencies
+-- (`SQL.dependencyReview`), which finds what gaia.wake has missed.
 
--- Has the leader judge the dependencies on a job. It takes 1,000 at most, and leaves the others to the pass.
+-- Has the leader judge the dependencies on a job. It takes 1,000 at most, and leaves the others to the pass. Returns
+-- whether there were any.
 create or replace function gaia.wake_dependents(the_subsystem text, the_key text) returns boolean
 language plpgsql as $$
 begin
     insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)
-    select subsystem, key, upstream_subsystem, upstream_key from gaia.dependency
-    where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || the_key and progress || '' <> 'done'
-    limit 1000;
-    if not found then
-        return false;
-    end if;
-    return true;
+    select subsystem, key, upstream_subsystem, upstream_key from gaia.dependencies_on(the_subsystem || '/' || the_key)
+    where progress <> 'done' limit 1000;
+    return found;
 end $$;
 
--- The same for the dependencies of a job on these upstream jobs.
+-- Has the leader judge the dependencies of a job on these upstream jobs, also 1,000 at most.
 create or replace function gaia.wake_dependencies(the_subsystem text, the_key text, subsystems text[], keys text[]) returns void
 language plpgsql as $$
 begin
@@ -26,17 +23,17 @@ begin
     select the_subsystem, the_key, * from unnest(subsystems[:1000], keys[:1000]);
 end $$;
 
--- A job has ended, or runs again. Has the leader judge the dependencies on it, and its own.
+-- When a job has ended or runs again, this has the leader judge the dependencies on it, and its own.
 create or replace function gaia.wake_workflow(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 begin
     perform gaia.wake_dependents(the_subsystem, the_key);
     perform gaia.wake_dependencies(the_subsystem, the_key, array_agg(upstream_subsystem), array_agg(upstream_key))
-    from (
-        select * from gaia.dependency where subsystem || '/' || key = the_subsystem || '/' || the_key and progress <> 'done' limit 1000) d
+    from (select * from gaia.pending_dependencies_of(the_subsystem || '/' || the_key) limit 1000) pending
     having count(*) > 0;
 end $$;
 
+-- A dead letter blocks the jobs that wait for its job, so they are judged again when it comes or goes.
 create or replace function gaia.dead_letter_changed() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 begin
@@ -56,31 +53,31 @@ end $$;
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
 language sql immutable as $$ select state = 'cancelled' and errors -> -1 ->> 'code' is not distinct from 'not-needed' $$;
 
--- Whether a job cannot go on without an operator. It is indeterminate or blocked, or it waits for such children, or is behind such a job
--- or a failed one in its group.
+-- Whether a job cannot go on without an operator. That is so if it is indeterminate, if a dependency blocks it, or if it waits only for
+-- children that need an operator. It is also so if the first job of its group needs an operator, or has failed and blocks the group.
 create or replace function gaia.needs_operator(the_subsystem text, the_key text, depth integer default 0) returns boolean
 language plpgsql stable as $$
 declare
-    j record;
-    one gaia.step;
+    stored record;
+    wait gaia.step;
     head gaia.job;
 begin
-    select state, waits_for, finished_at, steps, group_name into j from gaia.job where subsystem = the_subsystem and key = the_key;
-    if not found or j.finished_at is not null or j.state = 'running' or depth > (gaia.step_limits()).call_depth then
-        return j.state is not distinct from 'indeterminate';
-    elsif j.waits_for = 'jobs' then
+    select state, waits_for, finished_at, steps, group_name into stored from gaia.job where subsystem = the_subsystem and key = the_key;
+    if not found or stored.finished_at is not null or stored.state = 'running' or depth > (gaia.step_limits()).call_depth then
+        return stored.state is not distinct from 'indeterminate';
+    elsif stored.waits_for = 'jobs' then
         return gaia.is_blocked(the_subsystem, the_key);
     end if;
-    for one in select * from gaia.awaited_steps(the_subsystem, the_key) where j.steps > 0 loop
-        if one.kind <> 'call' or not gaia.needs_operator(one.child_subsystem, one.child_key, depth + 1) then
+    for wait in select * from gaia.awaited_steps(the_subsystem, the_key) where stored.steps > 0 loop
+        if wait.kind <> 'call' or not gaia.needs_operator(wait.child_subsystem, wait.child_key, depth + 1) then
             return false;
         end if;
     end loop;
-    if found or j.group_name is null then
+    if found or stored.group_name is null then
         return found;
     end if;
     select * into head from gaia.job
-    where subsystem = the_subsystem and key = (select gaia.group_head(the_subsystem, j.group_name)) and key <> the_key;
+    where subsystem = the_subsystem and key = (select gaia.group_head(the_subsystem, stored.group_name)) and key <> the_key;
     return case when not found then false when head.finished_at is not null then gaia.blocks_group(head)
                 else gaia.needs_operator(the_subsystem, head.key, depth + 1) end;
 end $$;
@@ -89,24 +86,24 @@ end $$;
 create or replace function gaia.progress_of(the_subsystem text, the_key text) returns text
 language plpgsql stable as $$
 declare
-    j record;
+    stored record;
     least_progress text;
 begin
-    select finished_at, state = 'succeeded' or gaia.is_not_needed(state, errors) as is_well
-    into j from gaia.job where subsystem = the_subsystem and key = the_key;
+    select finished_at, state = 'succeeded' or gaia.is_not_needed(state, errors) as has_ended_well
+    into stored from gaia.job where subsystem = the_subsystem and key = the_key;
     if not found then
         return null;
-    elsif j.finished_at is null and not gaia.needs_operator(the_subsystem, the_key) then
+    elsif stored.finished_at is null and not gaia.needs_operator(the_subsystem, the_key) then
         return 'busy';
     end if;
     select progress into least_progress from gaia.dependency
     where subsystem || '/' || key = the_subsystem || '/' || the_key and progress <> 'done'
     order by progress limit 1;
     return case when least_progress in ('busy', 'ignored') then least_progress
-        when least_progress is null and j.is_well then 'done' else 'stopped' end;
+        when least_progress is null and stored.has_ended_well then 'done' else 'stopped' end;
 end $$;
 
--- The time of the tick that a key names, if its schedule exists. schedules.functions.sql makes these keys.
+-- If a key is that of a scheduled (cron) job, and the schedule exists: the time of its tick. schedules.functions.sql makes these keys.
 create or replace function gaia.tick_of(the_subsystem text, the_key text) returns timestamptz
 language plpgsql stable as $$
 declare
@@ -122,108 +119,107 @@ begin
     end;
 end $$;
 
--- What a dependency must become. `verdict` is its state, or why its job must be cancelled: 'cancelled', 'not-needed', 'dropped' or
--- 'absent'. PostgreSQL inlines this function, so keep it one stable SQL statement.
-create or replace function gaia.judge(d gaia.dependency)
+-- What a dependency must become. PostgreSQL inlines this function, so keep it one stable SQL statement.
+-- - verdict: its new state, or why its job must be cancelled: 'cancelled', 'not-needed', 'dropped' or 'absent'.
+-- - progress: its new progress.
+-- - has_ignored: the progress of the upstream job comes from an 'ignored' dependency, so it can be out of date.
+-- - is_behind: the upstream job itself waits for other jobs.
+-- - can_be_cycle: gaia.break_cycle must check this dependency.
+create or replace function gaia.judge(dependency gaia.dependency)
 returns table (verdict text, progress text, has_ignored boolean, is_behind boolean, can_be_cycle boolean)
 language sql stable as $$
     select case
-            when d.state = 'closed' then d.state
-            when d.always and j.can_wait then case when p.progress in ('busy', 'ignored') then 'waiting' else 'met' end
-            when d.state = 'met' then d.state
-            when j.is_waiting is not true then 'closed'
-            when u.state = 'succeeded' or u.has_planned then 'met'
-            when u.state = 'cancelled' then case when u.is_not_needed then 'not-needed' else 'cancelled' end
-            -- An operator has dropped it, or has resolved it as discarded.
-            when u.state = 'discarded' and not exists (
-                select from gaia.discarded_job f where f.subsystem = d.upstream_subsystem and f.key = d.upstream_key offset 0)
-            then 'dropped'
-            when u.state is null then coalesce(m.verdict, 'waiting')
-            when u.state = 'discarded' or gaia.needs_operator(d.upstream_subsystem, d.upstream_key) then 'blocked'
+            when dependency.state = 'closed' then 'closed'
+            when dependency.always and dependent.can_wait then
+                case when latest.progress in ('busy', 'ignored') then 'waiting' else 'met' end
+            when dependency.state = 'met' then 'met'
+            when dependent.is_waiting is not true then 'closed'
+            when upstream.state = 'succeeded' or upstream.has_planned then 'met'
+            when upstream.state = 'cancelled' then case when upstream.is_not_needed then 'not-needed' else 'cancelled' end
+            -- An operator has dropped the failed job, or has resolved it as discarded.
+            when upstream.state = 'discarded'
+                and not exists (select from gaia.discarded_by_key(dependency.upstream_subsystem, dependency.upstream_key)) then 'dropped'
+            when upstream.state is null then coalesce(missing.verdict, 'waiting')
+            when upstream.state = 'discarded' or gaia.needs_operator(dependency.upstream_subsystem, dependency.upstream_key) then 'blocked'
             else 'waiting' end,
-        case when p.progress not in ('busy', 'ignored') then p.progress
-            when j.is_waiting or d.always and j.can_wait or exists (
-                select from gaia.dependency n
-                where n.upstream_subsystem || '/' || n.upstream_key = d.subsystem || '/' || d.key and n.progress || '' <> 'done' offset 0)
+        case when latest.progress not in ('busy', 'ignored') then latest.progress
+            -- The progress matters only while the dependent job waits, or while another job depends on that one.
+            when dependent.is_waiting or dependency.always and dependent.can_wait or exists (
+                select from gaia.dependencies_on(dependency.subsystem || '/' || dependency.key) later where later.progress <> 'done')
             then 'busy' else 'ignored' end,
-        p.progress = 'ignored', u.is_waiting is true,
-        not d.acyclic and p.progress = 'busy' and (u.is_waiting or u.state = 'cancelled') is true
-    from (select) one
+        latest.progress = 'ignored', upstream.is_waiting is true,
+        not dependency.acyclic and latest.progress = 'busy' and (upstream.is_waiting or upstream.state = 'cancelled') is true
+    from (select) one_row
     left join lateral (
-        -- A job that has not started can wait again.
-        select waits_for = 'jobs' as is_waiting,
-            waits_for = 'jobs' or not gaia.has_begun(j) and finished_at is null as can_wait
-        from gaia.job j where subsystem = d.subsystem and key = d.key offset 0
-    ) j on true
+        -- A job that was released but has not started can wait again.
+        select waits_for = 'jobs' as is_waiting, waits_for = 'jobs' or not gaia.has_begun(job) and finished_at is null as can_wait
+        from gaia.job_by_key(dependency.subsystem, dependency.key) job
+    ) dependent on true
     left join lateral (
         select state, waits_for = 'jobs' as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed,
-            waited_token >= d.plan_token as has_planned
-        from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
-    ) u on true
+            waited_token >= dependency.plan_token as has_planned
+        from gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key)
+    ) upstream on true
     cross join lateral (
-        select case when u.state is null then coalesce((
+        -- If the ledger does not have the upstream job, its message may be dead-lettered. Otherwise it has a week to arrive.
+        select case when upstream.state is null then coalesce((
             select case
                 when dropped_at is not null then 'dropped'
-                when exists (select from gaia.cancellation c where c.subsystem = l.subsystem and c.key = l.key offset 0) then 'cancelled'
+                when exists (select from gaia.cancellation_by_key(letter.subsystem, letter.key)) then 'cancelled'
                 else 'blocked' end
-            from gaia.dead_letter l
-            where subsystem = d.upstream_subsystem and key = d.upstream_key
-              and (dropped_at is null or dropped_at >= d.since or d.state = 'blocked')),
-            case when d.state <> 'blocked' and d.since < now() - interval '7 days'
-                and (gaia.tick_of(d.upstream_subsystem, d.upstream_key) > now() - interval '7 days') is not true
-                -- It may be one of the messages that have waited in its queue since that week.
-                and not exists (select from gaia.queue_wait where subsystem = d.upstream_subsystem and since < d.since + interval '7 days')
+            from gaia.dead_letter_by_key(dependency.upstream_subsystem, dependency.upstream_key) letter
+            where dropped_at is null or dropped_at >= dependency.since or dependency.state = 'blocked'),
+            case when dependency.state <> 'blocked' and dependency.since < now() - interval '7 days'
+                and (gaia.tick_of(dependency.upstream_subsystem, dependency.upstream_key) > now() - interval '7 days') is not true
+                -- If messages from that week still wait in its queue, it may be one of them.
+                and not exists (
+                    select from gaia.queue_wait
+                    where subsystem = dependency.upstream_subsystem and since < dependency.since + interval '7 days')
                 then 'absent' end)
             end as verdict
         offset 0
-    ) m
+    ) missing
     cross join lateral (
         select case
-            when d.progress = 'done' and d.state in ('met', 'closed') or u.has_planned then 'done'
-            when u.state in ('running', 'retrying') then 'busy'
-            when u.state is not null then gaia.progress_of(d.upstream_subsystem, d.upstream_key)
-            when m.verdict is not null then 'stopped'
-            -- Retention has deleted it.
-            when d.progress = 'stopped' and j.can_wait is not true then 'stopped'
-            -- It will be cancelled when it arrives.
-            when not d.always and exists (
-                select from gaia.cancellation c where c.subsystem = d.upstream_subsystem and c.key = d.upstream_key offset 0)
-            then 'stopped'
+            when dependency.progress = 'done' and dependency.state in ('met', 'closed') or upstream.has_planned then 'done'
+            when upstream.state in ('running', 'retrying') then 'busy'
+            when upstream.state is not null then gaia.progress_of(dependency.upstream_subsystem, dependency.upstream_key)
+            when missing.verdict is not null then 'stopped'
+            -- The upstream job had stopped, and retention has deleted it since.
+            when dependency.progress = 'stopped' and dependent.can_wait is not true then 'stopped'
+            -- The upstream job will be cancelled when it arrives.
+            when not dependency.always
+                and exists (select from gaia.cancellation_by_key(dependency.upstream_subsystem, dependency.upstream_key)) then 'stopped'
             else 'busy' end as progress
         offset 0
-    ) p
+    ) latest
 $$;
 
--- Whether nothing before the `always` dependencies of a job runs or can run. Their progress says so, but an operator may just have
--- retried a job. So this follows all that is not done, in one snapshot, and wakes the dependencies that are out of date. Returns
--- false also if there are more than `rows_max`.
+-- Whether no job before the `always` dependencies of a job runs or can run. Their stored progress says so, but an operator may just have
+-- retried an earlier job. So this judges all earlier dependencies that are not done, in one snapshot, and wakes those that are out of
+-- date. If it reaches `rows_max` dependencies, it gives up and returns false.
 create or replace function gaia.is_all_stopped(the_subsystem text, the_key text, rows_max integer) returns boolean
 language plpgsql as $$
 declare
     visited bigint;
     outdated bigint;
 begin
-    with recursive earlier (subsystem, key, row_id) as (
-        select upstream_subsystem, upstream_key, ctid from gaia.dependency
-        where subsystem || '/' || key = the_subsystem || '/' || the_key and progress <> 'done' and always
-    ), jobs (job) as (
-        select subsystem || '/' || key from earlier
+    with recursive direct as (
+        select dependency from gaia.pending_dependencies_of(the_subsystem || '/' || the_key) dependency where always
+    ), earlier (job) as (
+        select (dependency).upstream_subsystem || '/' || (dependency).upstream_key from direct
         union
-        select d.job from jobs n, lateral (
-            select upstream_subsystem || '/' || upstream_key as job from gaia.dependency
-            where subsystem || '/' || key = n.job and progress <> 'done' offset 0) d
+        select upstream_subsystem || '/' || upstream_key from earlier, gaia.pending_dependencies_of(earlier.job)
     ), part as materialized (
-        select row_id from earlier
+        select dependency from direct
         union all
-        select d.ctid from jobs n, lateral (
-            select ctid from gaia.dependency where subsystem || '/' || key = n.job and progress <> 'done' offset 0) d
+        select dependency from earlier, gaia.pending_dependencies_of(earlier.job) dependency
         limit rows_max
     ), woken as (
         insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)
-        select o.* from part, lateral (
-            select d.subsystem, d.key, d.upstream_subsystem, d.upstream_key from gaia.dependency d, gaia.judge(d) v
-            where d.ctid = part.row_id and (v.progress = 'busy' or d.state = 'blocked' and v.verdict in ('waiting', 'met'))
-            offset 0) o
+        select (dependency).subsystem, (dependency).key, (dependency).upstream_subsystem, (dependency).upstream_key
+        from part, gaia.judge(dependency) judged
+        where judged.progress = 'busy' or (dependency).state = 'blocked' and judged.verdict in ('waiting', 'met')
         limit 1000
         returning 1
     )
@@ -231,23 +227,22 @@ begin
     return outdated = 0 and visited is distinct from rows_max;
 end $$;
 
--- Ends the wait of a locked job whose dependencies are all met. Returns false if it must wait on.
+-- Ends the wait of a locked job whose dependencies are all met. Returns false if the job must go on waiting.
 create or replace function gaia.end_wait(the_subsystem text, the_key text, rows_max integer) returns boolean
 language plpgsql as $$
 declare
     the_job constant text := the_subsystem || '/' || the_key;
 begin
-    if exists (select from gaia.dependency where subsystem || '/' || key = the_job and progress <> 'done' and always) then
+    if exists (select from gaia.pending_dependencies_of(the_job) where always) then
         if not gaia.is_all_stopped(the_subsystem, the_key, rows_max) then
             return false;
         end if;
     end if;
     if exists (select from gaia.dependency where subsystem || '/' || key = the_job and on_failure) then
         if not exists (
-            select from gaia.dependency d
-            where d.subsystem || '/' || d.key = the_job and d.on_failure and d.progress || '' <> 'done' and (
-                select u.state = 'succeeded' or gaia.is_not_needed(u.state, u.errors) from gaia.job u
-                where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key) is not true) then
+            select from gaia.pending_dependencies_of(the_job) where on_failure and (
+                select job.state = 'succeeded' or gaia.is_not_needed(job.state, job.errors)
+                from gaia.job_by_key(upstream_subsystem, upstream_key) job) is not true) then
             return gaia.cancel_at_once(the_subsystem, the_key, 'it runs only on failure, and nothing has failed', 'not-needed');
         end if;
     end if;
@@ -255,13 +250,13 @@ begin
     return true;
 end $$;
 
--- Judges the dependencies of one job on these upstream jobs, and then releases, blocks or cancels the job. Returns whether anything
--- has changed. A locked job is left to the next review. `rows_max` is for gaia.is_all_stopped.
+-- Checks whether these upstream jobs let a job start, and then releases, blocks or cancels the job. Returns whether anything
+-- has changed. A job that another transaction has locked is left to the next pass. `rows_max` limits gaia.is_all_stopped.
 create or replace function gaia.settle_dependencies(the_subsystem text, the_key text, subsystems text[], keys text[], rows_max integer)
 returns boolean
 language plpgsql as $$
 declare
-    job record;
+    locked record;
     edge record;
     is_absent boolean;
     is_waiting boolean;
@@ -270,26 +265,27 @@ declare
     blocker text;
     has_changed boolean := false;
 begin
-    select type, waits_for, steps into job from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
+    select type, waits_for, steps into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
     is_absent := not found;
     if is_absent and exists (select from gaia.job where subsystem = the_subsystem and key = the_key) then
         return false;
     end if;
-    is_waiting := job.waits_for is not distinct from 'jobs';
+    is_waiting := locked.waits_for is not distinct from 'jobs';
     was_blocked := gaia.is_blocked(the_subsystem, the_key);
     old_progress := gaia.progress_of(the_subsystem, the_key);
 
-    -- Row by row: as a join, PostgreSQL could read all dependencies of the job for each page.
+    -- Verdicts that cancel the job come first.
     for edge in
-        select e.*, e.subsystem || '/' || e.key as upstream
-        from (select distinct * from unnest(subsystems, keys)) as u (subsystem, key), lateral (
-            select u.*, d.ctid as row_id, d.state as old_state, d.progress as old_progress, d.plan_token, v.*
-            from gaia.dependency d, gaia.judge(d) v
-            where (d.subsystem, d.key, d.upstream_subsystem, d.upstream_key) = (the_subsystem, the_key, u.subsystem, u.key)
-            offset 0) e
-        -- An absent job cannot be locked, so it may have been stored since. Then it has wake-ups of its own.
+        select given.*, judged.*, given.subsystem || '/' || given.key as upstream
+        from (select distinct * from unnest(subsystems, keys)) as given (subsystem, key), lateral (
+            select dependency.ctid as row_id, dependency.state as old_state, dependency.progress as old_progress, plan_token, judge.*
+            from gaia.dependency, gaia.judge(dependency)
+            where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, given.subsystem, given.key)
+            offset 0) judged
+        -- An absent job cannot be locked, so it may be stored at any moment. It then has new dependencies, and wake-ups of its own. The
+        -- loop names rows by `row_id`, so that it cannot write to those.
         where not (is_absent and exists (select from gaia.job where subsystem = the_subsystem and key = the_key))
-        order by e.verdict not in ('cancelled', 'dropped', 'absent'), e.verdict <> 'not-needed', e.subsystem, e.key
+        order by verdict not in ('cancelled', 'dropped', 'absent'), verdict <> 'not-needed', given.subsystem, given.key
     loop
         if edge.verdict in ('cancelled', 'not-needed', 'dropped', 'absent') then
             -- A retry of the upstream job locks it too. So the retry either prevents this cancellation or sees it.
@@ -302,6 +298,7 @@ begin
                 else 'did not arrive within a week' end), case edge.verdict when 'not-needed' then edge.verdict else 'cancelled' end);
         end if;
         if edge.has_ignored and edge.progress = 'busy' then
+            -- This job needs the progress of the upstream job, so the leader must check the ignored dependencies of that job again.
             with resumed as (
                 update gaia.dependency set progress = 'busy'
                 where ctid = any (array(
@@ -310,9 +307,7 @@ begin
                 returning subsystem, key, upstream_subsystem, upstream_key
             )
             insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key) select * from resumed;
-            if found then
-                has_changed := true;
-            end if;
+            has_changed := has_changed or found;
         end if;
         if edge.verdict = 'met' and edge.plan_token is not null then
             delete from gaia.dependency where ctid = edge.row_id;
@@ -320,22 +315,23 @@ begin
             continue;
         end if;
         continue when (edge.verdict, edge.progress) = (edge.old_state, edge.old_progress);
-        -- One event for each cause: only the first job behind it has one.
+        -- One failure can block a long chain of jobs, and only the first of them gets the event 'job.blocked'. If this job is directly
+        -- behind another failure already, it has had its event, and `blocker` becomes ''.
         if edge.verdict = 'blocked' and edge.old_state <> 'blocked' and not edge.is_behind and blocker is null then
             blocker := case when was_blocked and exists (
-                select from gaia.dependency b
-                where b.subsystem = the_subsystem and b.key = the_key and b.state = 'blocked' and (
-                    select waits_for from gaia.job where subsystem = b.upstream_subsystem and key = b.upstream_key
-                ) is distinct from 'jobs') then '' else edge.upstream end;
+                select from gaia.dependency
+                where subsystem = the_subsystem and key = the_key and state = 'blocked'
+                  and (select waits_for from gaia.job_by_key(upstream_subsystem, upstream_key)) is distinct from 'jobs'
+            ) then '' else edge.upstream end;
         end if;
-        -- The week of an absent job starts again when its message is published again.
+        -- An absent upstream job has a week to arrive. If its dead letter is published again, that week starts again.
         update gaia.dependency
         set state = edge.verdict, progress = edge.progress,
             since = case when progress = 'stopped' and edge.progress in ('busy', 'ignored') then now() else since end
         where ctid = edge.row_id;
         has_changed := true;
         if edge.verdict = 'waiting' and not is_waiting then
-            -- It was released, and an operator has retried a job before it.
+            -- The job was released already, but an operator has retried a job before it. So it must wait again.
             perform gaia.hold_back(the_subsystem, the_key);
             is_waiting := true;
         end if;
@@ -345,34 +341,35 @@ begin
     end if;
     if blocker <> '' then
         insert into gaia.outbox (topic, type, subject, data)
-        values ('job.blocked', 'job.blocked', the_key, jsonb_build_object('type', job.type, 'key', the_key, 'upstream', blocker));
+        values ('job.blocked', 'job.blocked', the_key, jsonb_build_object('type', locked.type, 'key', the_key, 'upstream', blocker));
     end if;
 
     if is_waiting then
-        -- From the end, because the leader works from the start. During a long transaction the index keeps the entries of met rows.
+        -- Is any dependency still open? The leader settles them in ascending order, and during a long transaction the index keeps the
+        -- entries of the met ones. So the search begins at the other end.
         perform from gaia.dependency where subsystem = the_subsystem and key = the_key and state in ('waiting', 'blocked')
         order by upstream_subsystem desc, upstream_key desc limit 1;
         if not found then
             if not gaia.end_wait(the_subsystem, the_key, rows_max) then
                 -- One dependency stays open, so that the pass comes back to the job.
                 update gaia.dependency set state = 'waiting'
-                where ctid = (
-                    select ctid from gaia.dependency where subsystem = the_subsystem and key = the_key and always
-                    order by progress = 'done' limit 1);
+                where (subsystem, key, upstream_subsystem, upstream_key) = (
+                    select subsystem, key, upstream_subsystem, upstream_key from gaia.dependency
+                    where subsystem = the_subsystem and key = the_key and always order by progress = 'done' limit 1);
                 has_changed := false;
             end if;
         end if;
     end if;
-    -- A caller's progress has changed before its dependency on the child.
-    if gaia.is_blocked(the_subsystem, the_key) <> was_blocked or gaia.progress_of(the_subsystem, the_key) <> old_progress or job.steps > 0
-    then
+    -- A job with steps can be a caller. Its progress has changed with its child, before this call, so the comparison would miss that.
+    if gaia.is_blocked(the_subsystem, the_key) <> was_blocked or gaia.progress_of(the_subsystem, the_key) <> old_progress
+        or locked.steps > 0 then
         perform gaia.wake_dependents(the_subsystem, the_key);
     end if;
     return has_changed;
 end $$;
 
--- Cancels a job if this dependency of it is part of a cycle, and ends the dependency. Only transactions that did not see each other
--- can make one. Each dependency is checked after its commit, so the check of the last one sees the whole cycle.
+-- If the dependency of a job on the job `its_key` is part of a cycle, this cancels the job and closes the dependency. A cycle can only come
+-- from transactions that did not see each other. Each dependency is checked after its commit, so the last check sees the whole cycle.
 create or replace function gaia.break_cycle(the_subsystem text, the_key text, its_subsystem text, its_key text) returns void
 language plpgsql as $$
 declare

@@ -6,6 +6,10 @@
 -- - The leader passes over the stored jobs, again and again with growing pauses. Later passes find the jobs that transactions stored or
 --   claimed before they could see the request.
 
+-- A lookup like those in lookups.functions.sql.
+create or replace function gaia.jobs_of_run(the_run text) returns setof gaia.job
+language sql stable as $$ select * from gaia.job where run = the_run offset 0 $$;
+
 -- Raises an error unless this can name a run. `Job.flaw(inRun:)` in the program has the same rule.
 create or replace function gaia.check_run(run text) returns void
 language plpgsql immutable as $$
@@ -17,17 +21,18 @@ begin
 end $$;
 
 -- The state of a job as its run shows it: see `RunSummary.jobStates`.
-create or replace function gaia.state_in_run(j gaia.job) returns text
+create or replace function gaia.state_in_run(job gaia.job) returns text
 language sql stable as $$
     select case
-        when j.state = 'cancelled' and j.errors -> -1 ->> 'code' = 'not-needed' then 'skipped'
-        when j.is_child and j.state in ('discarded', 'cancelled') and not gaia.is_wanted(j, false) then 'caught'
-        when j.waits_for = 'jobs' then gaia.wait_of(j.subsystem, j.key, j.waits_for)
-        when j.finished_at is null and (j.steps > 0 or j.group_name is not null) and gaia.needs_operator(j.subsystem, j.key) then 'blocked'
-        else coalesce(gaia.wait_of(j.subsystem, j.key, j.waits_for), j.state) end
+        when gaia.is_not_needed(job.state, job.errors) then 'skipped'
+        when job.is_child and job.state in ('discarded', 'cancelled') and not gaia.is_wanted(job, false) then 'caught'
+        when job.waits_for = 'jobs' then gaia.wait_of(job.subsystem, job.key, job.waits_for)
+        when job.finished_at is null and (job.steps > 0 or job.group_name is not null)
+            and gaia.needs_operator(job.subsystem, job.key) then 'blocked'
+        else coalesce(gaia.wait_of(job.subsystem, job.key, job.waits_for), job.state) end
 $$;
 
--- Whether retention must still keep a job of this run. That is most likely the newest one.
+-- Whether retention must still keep any job of this run. The search begins with the newest job, which is the most likely one.
 create or replace function gaia.is_run_kept(the_run text) returns boolean
 language plpgsql stable as $$
 begin
@@ -36,20 +41,20 @@ begin
 end $$;
 
 -- Cancels a locked job if its run is cancelled, and returns whether it has done so.
-create or replace function gaia.cancel_with_run(j gaia.job) returns boolean
+create or replace function gaia.cancel_with_run(locked gaia.job) returns boolean
 language plpgsql as $$
 declare
-    reason constant text := gaia.run_cancel_reason(j.run, j.is_cleanup);
+    reason constant text := gaia.run_cancel_reason(locked.run, locked.is_cleanup);
 begin
-    if reason is null or j.finished_at is not null or j.is_undoing then
+    if reason is null or locked.finished_at is not null or locked.is_undoing then
         return false;
     end if;
-    perform gaia.cancel_at_once(j.subsystem, j.key, reason);
+    perform gaia.cancel_at_once(locked.subsystem, locked.key, reason);
     return true;
 end $$;
 
--- Cancels the next stored jobs for a request that the caller has locked. It waits for no job's row. Only if `is_patient`, it waits for an
--- open transaction that has asked to cancel one of these jobs before that job existed.
+-- Cancels the next page of a run's jobs, for a request that the caller has locked. Locked jobs are left to the leader. An open transaction
+-- may have asked to cancel one of the jobs before that job existed. With `is_patient` this waits for it, and otherwise it skips the job.
 create or replace function gaia.sweep_run(
     request gaia.run_cancellation, is_patient boolean,
     out cancelled integer, out requested integer, out spared integer, out is_complete boolean)
@@ -57,34 +62,34 @@ language plpgsql as $$
 declare
     jobs_max constant integer := 1000;
     seen integer := 0;
-    one record;
-    j gaia.job;
+    listed record;
+    locked gaia.job;
 begin
     select 0, 0, 0, true into cancelled, requested, spared, is_complete;
-    for one in
+    for listed in
         select created_at, subsystem, key, finished_at, is_cleanup from gaia.job
         where run = request.run and (created_at, subsystem, key) > (request.swept_time, request.swept_subsystem, request.swept_key)
         order by created_at, subsystem, key
         limit jobs_max
     loop
         seen := seen + 1;
-        continue when one.finished_at is not null;
-        if one.is_cleanup and not request.includes_cleanup then
+        continue when listed.finished_at is not null;
+        if listed.is_cleanup and not request.includes_cleanup then
             spared := spared + 1;
             continue;
         end if;
-        select * into j from gaia.job where subsystem = one.subsystem and key = one.key for no key update skip locked;
+        select * into locked from gaia.job where subsystem = listed.subsystem and key = listed.key for no key update skip locked;
         if not found then
             is_complete := false;
-            perform gaia.wake_later(one.subsystem, one.key);
+            perform gaia.wake_later(listed.subsystem, listed.key);
         end if;
-        continue when j.run is distinct from request.run or j.finished_at is not null;
+        continue when locked.run is distinct from request.run or locked.finished_at is not null;
         if is_patient then
-            perform gaia.cancel(j.subsystem, j.key, request.reason, false);
-        elsif not gaia.cancel_at_once(j.subsystem, j.key, request.reason) then
+            perform gaia.cancel(locked.subsystem, locked.key, request.reason, false);
+        elsif not gaia.cancel_at_once(locked.subsystem, locked.key, request.reason) then
             continue;
         end if;
-        if gaia.is_unfinished(j.subsystem, j.key) then
+        if gaia.is_unfinished(locked.subsystem, locked.key) then
             requested := requested + 1;
         else
             cancelled := cancelled + 1;
@@ -93,7 +98,7 @@ begin
     if seen = jobs_max then
         is_complete := false;
         update gaia.run_cancellation
-        set sweep_at = now(), swept_time = one.created_at, swept_subsystem = one.subsystem, swept_key = one.key
+        set sweep_at = now(), swept_time = listed.created_at, swept_subsystem = listed.subsystem, swept_key = listed.key
         where hash = request.hash;
     else
         update gaia.run_cancellation
@@ -116,13 +121,13 @@ declare
     request gaia.run_cancellation;
 begin
     perform gaia.check_run(run);
-    insert into gaia.run_cancellation as r (hash, run, reason, includes_cleanup)
-    values (gaia.run_hash(run), run, left(coalesce(reason, 'cancelled'), 500), includes_cleanup is true)
+    insert into gaia.run_cancellation as stored (hash, run, reason, includes_cleanup)
+    values (gaia.text_hash(run), run, left(coalesce(reason, 'cancelled'), 500), includes_cleanup is true)
     on conflict on constraint run_cancellation_pkey do update
-    set run = excluded.run, includes_cleanup = r.includes_cleanup or excluded.includes_cleanup, swept_time = default
-    returning r.* into request;
+    set run = excluded.run, includes_cleanup = stored.includes_cleanup or excluded.includes_cleanup, swept_time = default
+    returning stored.* into request;
     select * into cancelled, requested, spared, is_complete from gaia.sweep_run(request, true);
-    is_known := exists (select from gaia.job j where j.run = run);
+    is_known := exists (select from gaia.jobs_of_run(run));
 end $$;
 
 revoke execute on function gaia.cancel_with_run, gaia.sweep_run, gaia.cancel_run from public;

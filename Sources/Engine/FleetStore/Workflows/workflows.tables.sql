@@ -10,7 +10,8 @@ create table gaia.dependency (
     key text not null,
     upstream_subsystem text not null,
     upstream_key text not null,
-    -- Whether the job waits until nothing runs any more, instead of for a success. With `on_failure`, it then needs a failure.
+    -- False: the job waits for the upstream job to succeed. True: it waits until neither that job nor any job before it can run any
+    -- more. With `on_failure`, it then runs only if something has failed.
     always boolean not null,
     on_failure boolean not null default false check (always or not on_failure),
     -- The job has called the upstream job, and waits in a step. Such a row is 'closed', and only carries the progress of the child.
@@ -20,15 +21,18 @@ create table gaia.dependency (
     plan_token bigint,
     -- What the leader saw last. 'blocked': the upstream job needs an operator. 'closed': the job itself was cancelled.
     state text not null default 'waiting' check (state in ('waiting', 'blocked', 'met', 'closed')),
-    -- About the upstream job and all jobs before it. 'busy': one runs or can run. 'ignored': the same when last seen, but no job
-    -- wants to know. 'stopped': none can run without an operator. 'done': all have succeeded. The first three sort in this order.
+    -- The progress of the upstream job and of all jobs before it. gaia.progress_of relies on the alphabetical order of the first three.
+    -- 'busy': one of them runs or can run.
+    -- 'ignored': it was 'busy' when last seen, but no job needs to know, so the leader has stopped checking.
+    -- 'stopped': none can run without an operator.
+    -- 'done': all have succeeded.
     progress text not null default 'busy' check (progress in ('busy', 'ignored', 'stopped', 'done')),
     since timestamptz not null default now(),
     -- Whether the leader has checked that this row is not part of a cycle.
     acyclic boolean not null default false,
     primary key (subsystem, key, upstream_subsystem, upstream_key)
 ) with (autovacuum_vacuum_scale_factor = 0.02);
--- An expression, so that only one index fits each query. While the table is empty, the planner finds them all equally good.
+-- While the table is empty, the planner finds all indexes equally good. So some are on an expression, and only one fits each query.
 create index dependency_upstream on gaia.dependency ((upstream_subsystem || '/' || upstream_key));
 create index dependency_open on gaia.dependency (subsystem, key, upstream_subsystem, upstream_key)
     where state in ('waiting', 'blocked') or progress = 'busy';
@@ -44,7 +48,7 @@ create table gaia.run_cancellation (
     requested_at timestamptz not null default now(),
     reason text not null,
     includes_cleanup boolean not null,
-    -- When the leader looks at the stored jobs of the run, and the last one that it has seen in this pass.
+    -- When the leader next looks at the stored jobs of the run, and the last job that it has seen in the current pass.
     sweep_at timestamptz not null default now(),
     swept_time timestamptz not null default '-infinity',
     swept_subsystem text not null default '',

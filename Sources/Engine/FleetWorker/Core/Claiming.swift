@@ -7,6 +7,7 @@ package struct CrashSuspect: Sendable {
     package let arrival: Arrival
     package let ownership: Ownership
     package let owner: WorkerEpoch
+    let claimedAt: ContinuousClock.Instant
 }
 
 /// A delivery of a job that has already finished.
@@ -25,7 +26,6 @@ package struct Claiming: Sendable {
     var stores: Batcher<Arrival>
     /// Repeats of jobs that already run in this worker.
     var repeats = Batcher<Arrival>()
-    var holds = Batcher<Arrival>()
     var finished = Batcher<FinishedDelivery>()
     var suspects = Batcher<CrashSuspect>(batchMax: 1)
     /// Whether a suspect runs now.
@@ -50,7 +50,7 @@ package struct Claiming: Sendable {
 
     /// Whether the next batch can start. There is one batch at a time, so no statement names a job twice.
     func isReady(at now: ContinuousClock.Instant) -> Bool {
-        claims.isEmpty && claims.isReady(at: now) && repeats.isEmpty && holds.isEmpty && suspects.isEmpty && !isAlone
+        claims.isEmpty && claims.isReady(at: now) && repeats.isEmpty && suspects.isEmpty && !isAlone
     }
 
     /// Since when claims have only found locked rows. Locked jobs are tried again every second, so if the last one was seen long
@@ -60,7 +60,7 @@ package struct Claiming: Sendable {
     }
 
     var isIdle: Bool {
-        claims.isEmpty && repeats.isEmpty && holds.isEmpty && finished.isEmpty && suspects.isEmpty
+        claims.isEmpty && repeats.isEmpty && finished.isEmpty && suspects.isEmpty
             && unconfirmed.isEmpty && unpublished.isEmpty && stores.isEmpty
     }
 
@@ -76,7 +76,6 @@ package struct Claiming: Sendable {
         consider(claims.wakeAt)
         consider(stores.wakeAt)
         consider(repeats.wakeAt)
-        consider(holds.wakeAt)
         consider(finished.wakeAt)
         consider(suspects.wakeAt)
         consider(unconfirmed.wakeAt)
@@ -97,13 +96,12 @@ extension WorkerCore {
             if let batch = claiming.repeats.next(at: now) { ask(.classify(batch, owner)) }
             if !database.isUnreachable, let batch = claiming.unconfirmed.next(at: now) { ask(.disown(batch, owner)) }
         }
-        if let batch = claiming.holds.next(at: now) { ask(.hold(batch)) }
         if let batch = claiming.finished.next(at: now) { ask(.waiters(batch)) }
         if !database.isUnreachable, let batch = claiming.unpublished.next(at: now) { ask(.publishResults(batch)) }
     }
 
     /// Takes waiting deliveries for all free slots, and sorts them: new jobs to claim, repeats of running jobs, and jobs of
-    /// paused types.
+    /// paused types, which wait in the backlog.
     private mutating func startClaims() {
         guard isAcceptingJobs, lease.owner != nil, !lease.isUncertain, claiming.isReady(at: now) else { return }
         let batch = intake.take(atMost: BatchLimit.claim)
@@ -113,12 +111,8 @@ extension WorkerCore {
             case .adopted: intake.release(arrival.identity.subsystem)
             case .duplicate: claiming.repeats.add(arrival)
             case .none where pauses.isPaused(type: arrival.job.type):
-                if arrival.tag.message != nil {
-                    claiming.holds.add(arrival)
-                } else {
-                    intake.release(arrival.identity.subsystem)
-                    requeue([arrival])
-                }
+                intake.release(arrival.identity.subsystem)
+                if arrival.tag.message != nil { claiming.stores.add(arrival) } else { requeue([arrival]) }
             case .none: claiming.claims.add(arrival)
             }
         }
@@ -147,7 +141,8 @@ extension WorkerCore {
             // Crash table: "before or in the handler". The job of a lost worker is claimed like a new one, with a higher token.
             if case .claimed(let ownership) = answer {
                 if ownership.isSuspect {
-                    claiming.suspects.add(CrashSuspect(arrival: arrival, ownership: ownership, owner: owner))
+                    claiming.suspects.add(
+                        CrashSuspect(arrival: arrival, ownership: ownership, owner: owner, claimedAt: now))
                 } else if let run = begin(arrival, ownership, owner) {
                     runs.append(run)
                 }
@@ -195,14 +190,6 @@ extension WorkerCore {
         refusals.add(RejectedDelivery(arrival.whole, Rejection(reason, why), tag: arrival.tag))
     }
 
-    mutating func held(_ batch: [Arrival], _ held: Set<JobIdentity>) {
-        let kept = batch.filter { held.contains($0.identity) }
-        for arrival in kept { intake.release(arrival.identity.subsystem) }
-        if !kept.isEmpty { actions.append(.acknowledge(kept.compactMap(\.tag.message))) }
-        // The others already run or have finished. Classifying them tells which.
-        claiming.repeats.add(contentsOf: batch.filter { !held.contains($0.identity) })
-    }
-
     private func isPaused(_ suspect: CrashSuspect) -> Bool { pauses.isPaused(type: suspect.arrival.job.type) }
 
     mutating func startAlone(_ suspect: CrashSuspect, _ isOurs: Bool) {
@@ -222,12 +209,12 @@ extension WorkerCore {
             handBack(arrival, ownership, owner)
             return nil
         }
-        return running.begin(arrival, ownership, owner, at: now)
+        return addRun(arrival, ownership, owner)
     }
 
     /// Releases a job that was claimed but not started.
     mutating func handBack(_ arrival: Arrival, _ ownership: Ownership, _ owner: WorkerEpoch) {
-        let run = running.begin(arrival, ownership, owner, at: now)
+        let run = addRun(arrival, ownership, owner)
         intake.release(arrival.identity.subsystem)
         settle(run, .handedBack)
     }
@@ -263,7 +250,7 @@ extension WorkerCore {
     /// A claim, a store or a refusal can end a job, so ``Request/publishResults(_:)`` follows for every returned message.
     mutating func returnUnclaimed() {
         let unconfirmed = claiming.claims.removeAll()
-        let withSlots = unconfirmed + claiming.repeats.removeAll() + claiming.holds.removeAll()
+        let withSlots = unconfirmed + claiming.repeats.removeAll()
         for arrival in withSlots { intake.release(arrival.identity.subsystem) }
         let all = withSlots + claiming.stores.removeAll() + claiming.finished.removeAll().map(\.arrival)
         let refused = refusals.removeAll()
@@ -281,7 +268,7 @@ extension WorkerCore {
     /// How long jobs have waited although the worker should have claimed them; nil while claims make progress.
     package func stall(at now: Instant) -> Duration? {
         guard !isDraining, !claiming.isAlone, claiming.suspects.isEmpty else { return nil }
-        let stages = [claiming.claims, claiming.stores, claiming.repeats, claiming.holds].map(\.since)
+        let stages = [claiming.claims, claiming.stores, claiming.repeats].map(\.since)
         let open = (stages + picking.lanes.map(\.since) + [claiming.lockedSince(at: now)]).compactMap(\.self).min()
         guard let since = open ?? intake.claimableSince.map({ max($0, claiming.lastAnswerAt) }),
             now - since >= Claiming.stallLimit

@@ -92,6 +92,16 @@ package struct Intake: Sendable {
         return lanes[subsystem]?.messages ?? []
     }
 
+    /// The same for some messages of any subsystem.
+    mutating func removeMessages(where matches: (Arrival) -> Bool) -> [Arrival] {
+        var removed: [Arrival] = []
+        for name in order {
+            removed += lanes[name]?.messages.filter(matches) ?? []
+            lanes[name]?.messages.removeAll(where: matches)
+        }
+        return removed
+    }
+
     package func loads(_ slots: [String: Int]) -> [String: SlotShares.Load] {
         var loads: [String: SlotShares.Load] = [:]
         for (name, lane) in lanes {

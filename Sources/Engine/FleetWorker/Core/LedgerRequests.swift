@@ -20,11 +20,11 @@ extension WorkerCore {
         case claim([Arrival], WorkerEpoch)
         /// Find out what to do with repeats of jobs that already run in this worker.
         case classify([Arrival], WorkerEpoch)
+        /// Let the ledger take the place of the messages of these claimed jobs.
+        case handOver([Arrival], WorkerEpoch)
         /// Put these messages into the backlog, in this order. Several can have the same key.
         case store([Arrival], WorkerEpoch)
         case backlog(BacklogRequest)
-        /// Keep jobs of a paused type in the database.
-        case hold([Arrival])
         /// Record that this job is about to run alone.
         case runAlone(CrashSuspect)
         /// Read who waits for the results of jobs that have already finished.
@@ -44,16 +44,17 @@ extension WorkerCore {
     package enum Response: Sendable {
         /// The response to `claim`, and with `isRepeat` to `classify`.
         case claims([Arrival], [ClaimAnswer], WorkerEpoch, isRepeat: Bool)
+        case handedOver([Arrival], [ClaimAnswer])
         case stored([Arrival], [ClaimAnswer], WorkerEpoch)
         /// The jobs that were picked, those that their handlers cannot parse, and how long until a pick can find more.
         case picked(BacklogRequest, [Arrival], refused: [RejectedDelivery], wait: Duration?)
-        /// The jobs of the request, and which of them the database keeps now.
-        case held([Arrival], Set<JobIdentity>)
         /// Whether this worker still owns the job.
         case alone(CrashSuspect, Bool)
         /// The stored results to publish.
         case finished([Publication])
         case refused(Publication)
+        /// The response to `refuse` if a worker of another release may be able to run the job.
+        case forOtherRelease(Arrival)
         case completed([CompletionResult])
         /// Whether the worker still has its lease.
         case renewed(Bool, WorkerEpoch, asked: Instant)
@@ -72,15 +73,13 @@ extension WorkerCore {
             if isRepeat { claiming.repeats.done(at: now) } else { claiming.claims.done(at: now) }
             (claiming.lastAnswerAt, claiming.locked) = (now, nil)
             claimed(batch, answers, owner)
+        case .handedOver(let arrivals, let answers): handedOver(arrivals, answers)
         case .stored(let batch, let answers, let owner):
             claiming.stores.done(at: now)
             claiming.locked = nil
             claimed(batch, answers, owner, haveSlots: false)
             for subsystem in Set(batch.map(\.identity.subsystem)) { expectJobs(of: subsystem) }
         case .picked(let request, let arrivals, let refused, let wait): picked(request, arrivals, refused, wait: wait)
-        case .held(let batch, let held):
-            claiming.holds.done(at: now)
-            self.held(batch, held)
         case .alone(let suspect, let isOurs):
             claiming.suspects.done(at: now)
             startAlone(suspect, isOurs)
@@ -93,6 +92,9 @@ extension WorkerCore {
                 picking[subsystem]?.parkedUntil = now + Picking.parkingPauseMax
             }
             publishing.add([publication])
+        case .forOtherRelease(let arrival):
+            refusals.done(at: now)
+            arrive([arrival])
         case .completed(let batch):
             settledRuns.done(at: now)
             completed(batch)
@@ -109,9 +111,10 @@ extension WorkerCore {
         switch request {
         case .claim(let batch, _): claimFailed(batch, failure, \.claims)
         case .classify(let batch, _): claimFailed(batch, failure, \.repeats)
+        // The next look finds these messages again.
+        case .handOver: handOver.isAsking = false
         case .store(let batch, _): claimFailed(batch, failure, \.stores)
         case .backlog(let request): backlogFailed(request)
-        case .hold(let batch): claimFailed(batch, failure, \.holds)
         case .runAlone(let suspect):
             if failure.invalidData == nil, suspect.owner == lease.owner {
                 return claiming.suspects.failed([suspect], at: now, using: &random)

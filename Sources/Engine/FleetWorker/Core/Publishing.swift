@@ -17,7 +17,7 @@ package struct Publication: Sendable {
     package var taken: BacklogDelivery?
     /// Whether that job was parked for a worker of another release.
     package var isParked = false
-    /// Whether the required message is the delivery itself, which is moved to `gaia.dead` or `gaia.parked`.
+    /// Whether the required message is the delivery itself, which is moved to `gaia.dead`.
     package var isDeadLetter = false
     /// Whether a required message is not tried again: it is too large, or `gaia.dead` has refused it.
     package var isFlawed = false

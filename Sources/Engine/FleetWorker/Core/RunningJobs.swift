@@ -35,7 +35,7 @@ package struct RunningJobs: Sendable {
     package struct Entry: Sendable {
         package let run: Run
         /// The delivery to acknowledge. It changes if the connection was lost and the broker redelivered the message. Nil if the
-        /// message was already returned to the broker.
+        /// message was already returned to the broker, or the ledger has taken its place.
         var tag: DeliveryTag?
         package var interruption: Interruption?
         var interruptedAt: ContinuousClock.Instant?
@@ -112,6 +112,11 @@ package struct RunningJobs: Sendable {
         guard let tag = entries[identity]?.tag?.message else { return nil }
         entries[identity]?.tag = nil
         return tag
+    }
+
+    /// The jobs that were claimed before `time`, and whose handlers still run while their messages are unacknowledged.
+    func withMessages(claimedBefore time: ContinuousClock.Instant) -> [Run] {
+        entries.values.filter { $0.run.startedAt <= time && !$0.isSettled && $0.tag?.message != nil }.map(\.run).inOrder
     }
 
     /// Removes the deliveries of all jobs whose outcomes are decided but not written yet.

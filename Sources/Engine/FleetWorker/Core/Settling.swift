@@ -10,6 +10,7 @@ package struct RejectedDelivery: Sendable {
     package let tag: DeliveryTag
     /// How long a picked job has been in the backlog.
     var age = Duration.zero
+    let rejectedAt = ContinuousClock.now
 
     package init(_ delivery: AMQPDelivery, _ rejection: Rejection, tag: DeliveryTag? = nil) {
         (self.delivery, self.rejection, self.tag) = (delivery, rejection, tag ?? .message(delivery.tag))
@@ -113,7 +114,10 @@ extension WorkerCore {
     /// `gaia.dead`. Otherwise it would stay here, or be redelivered, forever.
     mutating func unstorable(_ settled: SettledRun, _ reason: String) {
         let run = settled.run
-        if case .discard = settled.settlement {
+        // A long job has no message to dead-letter, so its failure is first replaced by one that can be stored.
+        if case .discard(let failure) = settled.settlement,
+            running.entries[run.identity]?.tag != nil || failure.code == "output.unstorable"
+        {
             guard let tag = running.remove(run) else { return }
             var delivery = run.arrival.whole
             delivery.tag = tag.message ?? delivery.tag

@@ -25,6 +25,7 @@ import FleetStore
 /// | `Picking` | which messages go into the backlog; when jobs are picked from it, and settled | |
 /// | `Claiming` | what each answer to a claim means | dies before or after its claim, or again and again because of one job |
 /// | `RunningJobs` | which handlers run, and which are cancelled | |
+/// | `HandOver` | when the ledger takes the place of a message | |
 /// | `Settling` | what is recorded when a handler ends | dies while a completion commits |
 /// | `Publishing` | when a message can be acknowledged | dies before the result is published, or before the acknowledgement |
 /// | `LedgerRequests` | what to do when the ledger answers, or does not | |
@@ -49,6 +50,9 @@ package struct WorkerCore: Sendable {
         package var retryAgeMax = RetryPolicy.ageDefault
         /// How long the worker waits for database and broker after the drain time. What is not done then is redelivered.
         package var flush: Duration = .seconds(6)
+        /// How long a job runs before the ledger takes the place of its message.
+        package var handOver = Self.handOverDefault
+        package static let handOverDefault: Duration = .seconds(10)
         /// How often time limits are checked.
         package var sweep = Interruption.sweep
 
@@ -150,6 +154,7 @@ package struct WorkerCore: Sendable {
     package var running = RunningJobs()
     package internal(set) var claiming: Claiming
     var picking: Picking
+    var handOver: HandOver
     var refusals = Batcher<RejectedDelivery>(batchMax: 1)
     var settledRuns: Batcher<SettledRun>
     package internal(set) var publishing = Publishing()
@@ -168,6 +173,7 @@ package struct WorkerCore: Sendable {
         shares = SlotShares(declared: settings.slots, fixed: settings.fixed)
         claiming = Claiming(now: now)
         picking = Picking(subsystems: settings.slots.keys.sorted())
+        handOver = HandOver(dueAt: now)
         settledRuns = Batcher(batchMax: BatchLimit.completion, pace: Pace(now: now))
         random = SplitMix64(seed: seed)
     }
@@ -258,6 +264,7 @@ package struct WorkerCore: Sendable {
         }
         if case .leaving(let giveUpAt) = phase, now >= giveUpAt { return end(.timedOut) }
         if now >= shareAt { shareSlots() }
+        handOverMessages()
     }
 
     /// Starts every stage that can start now.
@@ -419,13 +426,19 @@ package struct WorkerCore: Sendable {
 
     /// Whether such a message of one of these subsystems had arrived by `time`.
     func holdsMessages(of subsystems: [String], from time: Instant) -> Bool {
-        unclaimedArrivals.contains {
-            $0.tag.message != nil && $0.delivered <= time && subsystems.contains($0.identity.subsystem)
+        // A rejected message can still turn out to be a job for another release.
+        let isRejecting = refusals.items.contains {
+            $0.rejectedAt <= time && subsystems.contains(FleetBroker.subsystem(ofQueue: $0.delivery.queue))
         }
+        return isRejecting
+            || unclaimedArrivals.contains {
+                $0.tag.message != nil && ($0.delivered <= time || $0.isForOtherRelease)
+                    && subsystems.contains($0.identity.subsystem)
+            }
     }
 
     private var unclaimedArrivals: [Arrival] {
-        intake.all + claiming.claims.items + claiming.stores.items + claiming.holds.items
+        intake.all + claiming.claims.items + claiming.stores.items
     }
 
     /// Which of these claims, which the ledger showed at `readAt`, belong to no job here. None if a claim from that time may

@@ -306,8 +306,7 @@ final class ContextAPI: Sendable {
                 "even with a full burst, \(units) units of '\(name)' take \(rule.timeBeyondBurst(units).text); "
                     + "ask with a longer 'wait', ask for fewer, or raise the burst")
         }
-        let wanted = UnitsRequest(
-            name: name, rule: rule.name, first: Double(units), wait: request.wait, more: 0, unused: 0)
+        let wanted = UnitsRequest(name: name, first: Double(units), wait: request.wait, more: 0, unused: 0)
         // If the first answer was lost, its units are lost too. The rate is kept.
         switch try await retryingOnce({ try await web.store.takeUnits([wanted], by: request.owner) })[0] {
         case .granted(let units, let ahead, let rate):

@@ -4,25 +4,23 @@
 -- Live pull workers with their jobs, each as a `SessionRecord`.
 -- $1 only this name, $2 only the workers and jobs of this subsystem, $3 at most
 select json_strip_nulls(json_build_object(
-    'name', w.name, 'kind', p.profile -> 'kind', 'host', w.host, 'status', l.status, 'subsystems', w.subsystems, 'slots', w.slots,
-    'capabilities', p.profile -> 'capabilities', 'question', p.question, 'answer', p.answer, 'lesson', p.profile -> 'lesson',
-    'zone', case when p.profile -> 'hours' <> '[]' then p.profile -> 'zone' end,
-    'hours', array(select h from jsonb_array_elements(p.profile -> 'hours') h order by h ->> 'from'),
-    'busy_for_ms', case when p.busy_until > now() then (extract(epoch from p.busy_until - now()) * 1000)::int8 end,
-    'lease_ms', (extract(epoch from w.lease_until - now()) * 1000)::int8,
+    'name', name, 'kind', profile -> 'kind', 'host', host, 'status', status, 'subsystems', subsystems, 'slots', slots,
+    'capabilities', profile -> 'capabilities', 'question', question, 'answer', answer, 'lesson', profile -> 'lesson',
+    'zone', case when profile -> 'hours' <> '[]' then profile -> 'zone' end,
+    'hours', array(select hours from jsonb_array_elements(profile -> 'hours') hours order by hours ->> 'from'),
+    'busy_for_ms', case when busy_until > now() then gaia.to_ms(busy_until - now()) end,
+    'lease_ms', gaia.to_ms(lease_until - now()),
     'jobs', array(
         select json_build_object(
-            'id', c.subsystem || '/' || c.key, 'title', d -> 'title', 'lesson', d -> 'lesson', 'paths', coalesce(d -> 'paths', '[]'),
-            'attempt', c.attempt, 'running_ms', (extract(epoch from now() - c.claimed_at) * 1000)::int8,
-            'fraction', c.progress -> 'fraction', 'note', c.progress -> 'note')
-        from gaia.pull_claim c, gaia.pull_details(c.subsystem, c.key) d
-        where c.worker = w.id and c.epoch = w.epoch and c.subsystem = coalesce($2::text, c.subsystem)
-        order by c.taken_at, c.turn)))::text
-from gaia.live_pull_worker l
-cross join lateral (select * from gaia.worker where id = l.id offset 0) w
-cross join lateral (select * from gaia.pull_worker where worker = l.id offset 0) p
-where l.name = coalesce($1::text, l.name) and coalesce($2::text = any (l.subsystems), true)
-order by w.name
+            'id', subsystem || '/' || key, 'title', details -> 'title', 'lesson', details -> 'lesson',
+            'paths', coalesce(details -> 'paths', '[]'), 'attempt', attempt, 'running_ms', gaia.to_ms(now() - claimed_at),
+            'fraction', progress -> 'fraction', 'note', progress -> 'note')
+        from gaia.pull_claims_of(live.id, live.epoch), gaia.pull_details(subsystem, key) details
+        where subsystem = coalesce($2::text, subsystem)
+        order by taken_at, turn)))::text
+from gaia.live_pull_worker live
+where name = coalesce($1::text, name) and coalesce($2::text = any (subsystems), true)
+order by name
 limit $3;
 
 -- name: sessionDrain
@@ -34,11 +32,11 @@ with drained as (
 update gaia.pull_worker set drained = true where worker = (select id from drained);
 
 -- name: sessionAnswer
--- Answers the question of a session. It gets the answer with its next renewal.
+-- Answers the question of a session. The session gets the answer with its next renewal.
 -- $1 name, $2 answer, $3 the SHA-256 of the question that the operator saw, or null
 update gaia.pull_worker set answer = $2
 where worker = (select id from gaia.live_pull_worker where name = $1) and question is not null
-  and ($3::text is null or $3 = encode(sha256(convert_to(question, 'UTF8')), 'hex'));
+  and ($3::text is null or $3 = encode(gaia.text_hash(question), 'hex'));
 
 -- name: sessionStates
 select id, status from gaia.live_pull_worker;
@@ -46,6 +44,5 @@ select id, status from gaia.live_pull_worker;
 -- name: sessionQuestion
 -- What the worker of a job has asked a person, while it waits for the answer.
 -- $1 subsystem, $2 key
-select q.question
-from gaia.job j join gaia.pull_worker q on q.worker = j.worker
-where j.subsystem = $1 and j.key = $2 and q.question is not null and q.answer is null;
+select question from gaia.pull_worker
+where worker = (select worker from gaia.job where subsystem = $1 and key = $2) and question is not null and answer is null;

@@ -1,8 +1,12 @@
 -- Pull workers: their subsystems and their leases.
 
+-- name: subsystemLock
+-- Keeps Swift workers from starting until this transaction ends: see gaia.check_worker_mode. The bytes of the lock class spell "GAIW".
+select pg_advisory_xact_lock(x'47414957'::integer, 0)::text;
+
 -- name: subsystemPull
--- Lets pull workers serve a subsystem, or changes its settings. Null keeps a setting. The statement locks the table before it reads
--- the workers, so no Swift worker can start in between. It returns a Swift worker that prevents the switch.
+-- Follows `SQL.subsystemLock`. Lets pull workers serve a subsystem, or changes its settings. Null keeps a setting. If a Swift worker serves
+-- the subsystem, it changes nothing and returns that worker's name.
 -- $1 name, $2 attempts at most, $3 claim limit in ms, $4 repeatable
 with serving as (
     select name from gaia.worker where state <> 'gone' and mode = 'push' and $1 = any (subsystems) limit 1
@@ -12,11 +16,11 @@ with serving as (
     on conflict (name) do update set mode = 'fair', is_remote = true
     returning name
 ), stored as (
-    insert into gaia.pull_subsystem as p
+    insert into gaia.pull_subsystem as kept
     select name, coalesce($2::int4, 10), coalesce($3::int8, 600000), coalesce($4::bool, true) from switched
     on conflict (name) do update
-    set attempts_max = coalesce($2::int4, p.attempts_max), claim_limit_ms = coalesce($3::int8, p.claim_limit_ms),
-        repeatable = coalesce($4::bool, p.repeatable)
+    set attempts_max = coalesce($2::int4, kept.attempts_max), claim_limit_ms = coalesce($3::int8, kept.claim_limit_ms),
+        repeatable = coalesce($4::bool, kept.repeatable)
 )
 select name from serving;
 
@@ -35,21 +39,20 @@ select name from gaia.check_pull_worker($1, $2, $3, $4);
 select id, epoch from gaia.register_pull_worker($1, $2, $3::jsonb, $4::jsonb, $5, $6, $7);
 
 -- name: pullTypes
--- Makes the types of a registration known, like `SQL.rememberTypes`. What it leaves out comes from the subsystem. A type
--- does not become repeatable while a live worker relies on the opposite.
+-- Makes the types of a registration known, like `SQL.rememberTypes`. Settings that a type leaves out come from its subsystem. A type
+-- does not become repeatable while a live worker has registered it as not repeatable.
 -- $1 types, $2 summaries, $3 schemas, $4 attempts at most, $5 repeatable
-insert into gaia.job_type as t (name, summary, schema, attempts_max, timeout_ms, repeatable)
-select n.name, n.summary, n.schema, coalesce(n.attempts_max, p.attempts_max), p.claim_limit_ms,
-    p.repeatable and n.repeatable is not false and n.name <> all (array(
-        select distinct jsonb_array_elements_text(o.profile -> 'unrepeatable')
-        from gaia.live_pull_worker w cross join lateral (select profile from gaia.pull_worker where worker = w.id offset 0) o))
-from unnest($1::text[], $2::text[], $3::text[], $4::int4[], $5::bool[]) as n (name, summary, schema, attempts_max, repeatable)
-join gaia.pull_subsystem p on p.name = split_part(n.name, '.', 1)
-order by n.name
+insert into gaia.job_type as known (name, summary, schema, attempts_max, timeout_ms, repeatable)
+select given.name, summary, schema, coalesce(given.attempts_max, defaults.attempts_max), claim_limit_ms,
+    defaults.repeatable and given.repeatable is not false
+        and given.name <> all (array(select distinct jsonb_array_elements_text(profile -> 'unrepeatable') from gaia.live_pull_worker))
+from unnest($1::text[], $2::text[], $3::text[], $4::int4[], $5::bool[]) as given (name, summary, schema, attempts_max, repeatable)
+join gaia.pull_subsystem defaults on defaults.name = split_part(given.name, '.', 1)
+order by given.name
 on conflict (name) do update
 set summary = excluded.summary, schema = excluded.schema, attempts_max = excluded.attempts_max, timeout_ms = excluded.timeout_ms,
     repeatable = excluded.repeatable, changed_at = now()
-where (t.summary, t.schema, t.attempts_max, t.timeout_ms, t.repeatable)
+where (known.summary, known.schema, known.attempts_max, known.timeout_ms, known.repeatable)
     is distinct from (excluded.summary, excluded.schema, excluded.attempts_max, excluded.timeout_ms, excluded.repeatable);
 
 -- name: pullTypesCheck
@@ -60,7 +63,7 @@ select gaia.check_pull_types($1, $2, $3)::text;
 -- Renews the lease of a pull worker, and stores what it says about itself. Null changes nothing.
 -- $1 worker, $2 epoch, $3 lease in ms, $4 busy for ms, $5 its question for a person; '' for none; $6 jobs whose handlers do not stop
 with renewed as (
-    update gaia.worker set lease_until = now() + $3 * interval '1 millisecond', renewed_at = now(),
+    update gaia.worker set lease_until = now() + gaia.from_ms($3), renewed_at = now(),
         not_stopping = case when cardinality($6::text[]) = 0 then '{}'::text[] else array(
             select subsystem || '/' || key from gaia.backlog
             where worker = $1 and epoch = $2 and subsystem || '/' || key = any ($6) order by 1) end
@@ -68,7 +71,7 @@ with renewed as (
     returning id
 )
 update gaia.pull_worker
-set busy_until = coalesce(now() + $4::int8 * interval '1 millisecond', busy_until),
+set busy_until = coalesce(now() + gaia.from_ms($4::int8), busy_until),
     question = nullif(coalesce($5::text, question), ''),
     answer = case when coalesce($5::text, question) = question then answer end
 where worker = (select id from renewed) and num_nonnulls($4::int8, $5::text) > 0;
@@ -77,16 +80,13 @@ where worker = (select id from renewed) and num_nonnulls($4::int8, $5::text) > 0
 -- What a pull worker learns when it renews its lease: `Renewal` in openapi.json.
 -- $1 worker
 select json_build_object(
-    'status', w.status,
-    'answer', (select answer from gaia.pull_worker where worker = w.id),
+    'status', status, 'answer', answer,
     'jobs', array(
         select json_build_object(
-            'id', c.subsystem || '/' || c.key, 'token', c.token,
-            'cancel', (select x.reason from gaia.cancellation x where x.subsystem = c.subsystem and x.key = c.key and not c.is_undoing))
-        from gaia.pull_claim c
-        where c.worker = w.id and c.epoch = w.epoch))::text
-from gaia.live_pull_worker w
-where w.id = $1;
+            'id', subsystem || '/' || key, 'token', token,
+            'cancel', (select reason from gaia.cancellation where subsystem = claim.subsystem and key = claim.key and not claim.is_undoing))
+        from gaia.pull_claims_of(live.id, live.epoch) claim))::text
+from gaia.live_pull_worker_by_id($1) live;
 
 -- name: pullLeft
 -- After `SQL.releaseWorker`: gives the jobs of a worker that has left to others. No row: it did not leave in this epoch.

@@ -1,76 +1,75 @@
--- The locks and permits of pull workers. They are those of locks.sql and limits.sql, so they end with the worker's epoch.
+-- The locks and permits of pull workers. They are the engine's own locks and permits, so they end with the worker's epoch.
 --
--- A Swift handler gives them back when its scope ends. Here gaia.pull_hold says which claim has each of them. They are released in the
--- transaction that completes the job. If a claim ends in another way, the next request for the name or the leader releases them.
+-- A Swift worker remembers which handler has which of them, and gives them back when the handler's scope ends. For a pull worker,
+-- gaia.pull_hold remembers which claim has each. They are released in the transaction that completes the job. If a claim ends in
+-- another way, the next request for the name or the leader releases them.
 
--- How many locks and permits a worker can hold or wait for.
-create or replace function gaia.pull_holds_max() returns integer language sql immutable as 'select 1000';
-
--- Whether the claim of a hold still owns its job.
-create or replace function gaia.hold_lives(h gaia.pull_hold) returns boolean
+-- Whether a hold still counts: it was not released, and its claim still owns its job.
+create or replace function gaia.hold_lives(hold gaia.pull_hold) returns boolean
 language plpgsql stable as $$
 begin
-    return not h.is_returned and gaia.epoch_lives(h.worker, h.epoch) and exists (
-        select from gaia.job j
-        where j.subsystem = h.subsystem and j.key = h.key and (j.state, j.token, j.worker, j.epoch) = ('running', h.token, h.worker, h.epoch));
+    return not hold.is_returned and gaia.epoch_lives(hold.worker, hold.epoch) and exists (
+        select from gaia.job_by_key(hold.subsystem, hold.key)
+        where (state, token, worker, epoch) = ('running', hold.token, hold.worker, hold.epoch));
 end $$;
 
--- Reports the permits that a worker holds of a name, and asks for `more`. Returns how many more it can have; null if there is no limit.
-create or replace function gaia.share_held_permits(h gaia.pull_hold, more integer) returns integer
+-- Reports how many permits of the hold's name its worker has, and asks for `more`. Returns how many more the worker can have, or null if
+-- the name has no concurrency. The caller has called gaia.lock_permits, so that the count stays true.
+create or replace function gaia.share_held_permits(hold gaia.pull_hold, more integer) returns integer
 language plpgsql as $$
 declare
-    used integer;
-    share record;
+    used constant integer := (
+        select count(*) from gaia.pull_hold where name = hold.name and is_permit and worker = hold.worker and epoch = hold.epoch);
+    last_turn constant bigint := coalesce((select turn from gaia.limit_permit where name = hold.name and worker = hold.worker), 0);
 begin
-    -- The lock of gaia.limit_share, so that the count stays true.
-    perform pg_advisory_xact_lock(1195460932, hashtext(h.name));
-    used := (select count(*) from gaia.pull_hold where name = h.name and is_permit and worker = h.worker and epoch = h.epoch);
-    select * into share from gaia.limit_share(
-        h.worker, h.epoch, coalesce((select turn from gaia.limit_permit where name = h.name and worker = h.worker), 0) + 1,
-        array[h.name], array[(select name from gaia.limit_of(h.name))], array[used], array[used + more]);
-    return case when share.answer <> 'unlimited' then share.permits - used end;
+    return (
+        select case when answer <> 'unlimited' then permits - used end
+        from gaia.limit_share(hold.worker, hold.epoch, last_turn + 1, array[hold.name], array[used], array[used + more]));
 end $$;
 
--- Releases locks and permits. A lock that a guarded write still uses is left to the leader.
+-- Releases locks and permits. A lock cannot be released while a write that it guards is running. We mark such a hold as returned, and the
+-- leader releases it later.
 create or replace function gaia.release_holds(holds gaia.pull_hold[]) returns void
 language plpgsql as $$
 declare
-    h gaia.pull_hold;
+    hold gaia.pull_hold;
 begin
-    -- All calls use the same order, so that two of them cannot deadlock.
-    for h in select * from unnest(holds) order by is_permit, hashtext(name), name, id loop
-        if h.is_permit then
-            perform pg_advisory_xact_lock(1195460932, hashtext(h.name));
-            delete from gaia.pull_hold where id = h.id;
-            perform gaia.share_held_permits(h, 0);
-        elsif (select answer from gaia.lock_leave(h.worker, h.epoch, array[h.name], array[h.id])) = 'left' then
-            delete from gaia.pull_hold where id = h.id;
+    -- All calls lock the names in the same order, so that two of them cannot deadlock.
+    for hold in select * from unnest(holds) order by is_permit, hashtext(name), name, id loop
+        if hold.is_permit then
+            perform gaia.lock_permits(hold.name);
+            delete from gaia.pull_hold where id = hold.id;
+            perform gaia.share_held_permits(hold, 0);
+        elsif (select answer from gaia.lock_leave(hold.worker, hold.epoch, array[hold.name], array[hold.id])) = 'left' then
+            delete from gaia.pull_hold where id = hold.id;
         else
-            update gaia.pull_hold set is_returned = true where id = h.id and not is_returned;
+            update gaia.pull_hold set is_returned = true where id = hold.id and not is_returned;
         end if;
     end loop;
 end $$;
 
--- One try of a claim to get a lock or a permit. With a wait above 0 it stays in line for the next try. A repeat changes nothing.
+-- A claim tries once to get a lock or a permit. If `wait_ms` is above 0, it stays in line for its next try. A repeat changes nothing.
 -- Answers: 'held' (with the token of a lock), 'busy', 'closed' (for `pause_ms`), 'stale' (the claim has ended), 'too-many'.
 create or replace function gaia.take_hold(
     the_worker bigint, the_epoch integer, the_subsystem text, the_key text, the_token bigint, wants_permit boolean, the_name text,
     the_use bigint, wait_ms bigint, out answer text, out lock_token bigint, out pause_ms bigint)
 language plpgsql as $$
 declare
+    -- How many locks and permits a worker can hold or wait for.
+    holds_max constant integer := 1000;
     wanted gaia.pull_hold;
     room integer;
 begin
     select the_worker, the_epoch, the_subsystem, the_key, the_token, wants_permit, the_name, false
     into wanted.worker, wanted.epoch, wanted.subsystem, wanted.key, wanted.token, wanted.is_permit, wanted.name, wanted.is_returned;
     if wants_permit then
-        perform pg_advisory_xact_lock(1195460932, hashtext(the_name));
+        perform gaia.lock_permits(the_name);
     elsif not gaia.lock_name(the_name, true) then
         answer := 'busy';
         return;
     end if;
     perform gaia.release_holds(array(
-        select h from gaia.pull_hold h where name = the_name and is_permit = wants_permit and not gaia.hold_lives(h) limit 100));
+        select hold from gaia.pull_hold hold where name = the_name and is_permit = wants_permit and not gaia.hold_lives(hold) limit 100));
     if not gaia.hold_lives(wanted) then
         answer := 'stale';
         return;
@@ -79,17 +78,18 @@ begin
     where (worker, epoch, name, is_permit, subsystem, key, token)
         = (the_worker, the_epoch, the_name, wants_permit, the_subsystem, the_key, the_token);
     if wanted.id is null then
-        if (select count(*) from gaia.pull_hold where worker = the_worker and epoch = the_epoch) >= gaia.pull_holds_max() then
+        if (select count(*) from gaia.pull_hold where worker = the_worker and epoch = the_epoch) >= holds_max then
             answer := 'too-many';
             return;
         end if;
         if wants_permit then
             pause_ms := gaia.ms_until((select closed_until from gaia.limit_of(the_name)));
             room := case when pause_ms is null then gaia.share_held_permits(wanted, 1) else 0 end;
+            -- The claim gets no permit and will not try again. So its worker no longer wants one.
             if room <= 0 and (pause_ms is not null or wait_ms <= 0) then
                 perform gaia.share_held_permits(wanted, 0);
             end if;
-            -- A name without a limit needs no row.
+            -- If the name has no concurrency, `room` is null. The claim can then go on, and needs no row.
             answer := case when pause_ms is not null then 'closed' when room <= 0 then 'busy' when room is null then 'held' end;
             if answer is not null then
                 return;
@@ -106,8 +106,9 @@ begin
         return;
     end if;
     update gaia.pull_hold set is_returned = false where id = wanted.id and is_returned;
-    select case e.answer when 'held' then 'held' when 'fenced' then 'stale' else 'busy' end, e.token into answer, lock_token
-    from gaia.lock_enter(the_worker, the_epoch, array[the_name], array[wanted.id], array[the_subsystem || '/' || the_key], array[wait_ms]) e;
+    select case entered.answer when 'held' then 'held' when 'fenced' then 'stale' else 'busy' end, entered.token into answer, lock_token
+    from gaia.lock_enter(
+        the_worker, the_epoch, array[the_name], array[wanted.id], array[the_subsystem || '/' || the_key], array[wait_ms]) entered;
     if answer <> 'held' and wait_ms <= 0 then
         perform gaia.release_holds(array[wanted]);
     end if;

@@ -1,15 +1,15 @@
 -- Who pull workers are: their views, and how they register. A refused request raises an error with an SQLSTATE of class GA: see
 -- `PullRefusal`.
 
--- Only one kind of worker serves a subsystem.
+-- Refuses a Swift worker for a subsystem that pull workers serve. Every Swift worker runs this, so it must use no table of this feature.
 create or replace function gaia.check_worker_mode() returns trigger
 language plpgsql as $$
 declare
     pulled text;
 begin
-    -- Waits for a switch that is in progress: see `SQL.subsystemPull`.
-    lock table gaia.pull_subsystem in share mode;
-    select s.name into pulled from gaia.subsystem s where s.name = any (new.subsystems) and s.is_remote;
+    -- Waits while a subsystem is being switched to pull workers: see `SQL.subsystemLock`.
+    perform pg_advisory_xact_lock_shared(x'47414957'::integer, 0);
+    select name into pulled from gaia.subsystem where name = any (new.subsystems) and is_remote;
     if found then
         raise exception 'pull workers serve the subsystem %; to switch it to Swift workers: %', pulled,
             gaia.shell_command('gaia subsystem set %s --swift', pulled) using errcode = 'GA007';
@@ -21,26 +21,46 @@ for each row when (new.mode = 'push' and new.state <> 'gone') execute function g
 
 -- Pull workers whose epoch has not ended. Only those with the status 'ready' get jobs.
 create or replace view gaia.live_pull_worker as
-select w.id, w.epoch, w.name, w.subsystems, w.slots,
-    case when w.state = 'draining' then 'draining'
-        when p.question is not null and p.answer is null then 'waiting'
-        when p.busy_until > now() then 'busy'
-        else 'ready' end as status, p.types
-from gaia.worker w
-cross join lateral (select * from gaia.pull_worker where worker = w.id offset 0) p
-where w.state <> 'gone';
+select id, epoch, name, host, subsystems, slots, lease_until, pull.types, principal, profile, busy_until, question, answer,
+    case when state = 'draining' then 'draining'
+        when question is not null and answer is null then 'waiting'
+        when busy_until > now() then 'busy'
+        else 'ready' end as status
+from gaia.worker, lateral (select * from gaia.pull_worker where pull_worker.worker = worker.id offset 0) pull
+where state <> 'gone';
 
--- The jobs that pull workers run. A statement names a worker, or reads the claims of all.
+-- Pull workers that can take another job now: they have a free slot, and no job that must run alone.
+create or replace view gaia.free_pull_worker as
+select id, epoch, subsystems, types, held.jobs
+from gaia.live_pull_worker live,
+    lateral (select count(*) as jobs, max(priority) as priority from gaia.backlog where worker = live.id and epoch = live.epoch) held
+where status = 'ready' and held.jobs < slots and held.priority is distinct from 2000;
+
+-- The jobs that pull workers run. A statement must name one worker, or read the claims of all.
 create or replace view gaia.pull_claim as
-select b.subsystem, b.key, p.worker, b.epoch, j.token, b.request, b.taken_at, b.priority, b.turn, j.type, j.payload, j.attempt,
-    j.attempts_max, j.subject, j.group_name, j.traceparent, j.progress, j.claimed_at, j.deadline_at, j.run, j.steps, j.steps_started,
-    j.revisions, j.is_undoing
-from gaia.pull_worker p
-cross join lateral (select * from gaia.backlog where worker = p.worker offset 0) b
-cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j
-where j.state = 'running' and j.worker = b.worker and j.epoch = b.epoch;
+select entry.subsystem, entry.key, pull_worker.worker, entry.epoch, token, request, taken_at, entry.priority, turn, job.type, payload,
+    attempt, attempts_max, job.subject, job.group_name, traceparent, progress, claimed_at, deadline_at, run, steps, steps_started,
+    revisions, is_undoing
+from gaia.pull_worker,
+    lateral (select * from gaia.backlog where worker = pull_worker.worker offset 0) entry,
+    gaia.job_by_key(entry.subsystem, entry.key) job
+where job.state = 'running' and job.worker = entry.worker and job.epoch = entry.epoch;
 
--- The first of these subsystems that the scopes of a caller's grants `work:` do not cover for a worker's name.
+-- The next three functions are lookups like those in lookups.functions.sql.
+create or replace function gaia.live_pull_worker_by_id(the_worker bigint) returns setof gaia.live_pull_worker
+language sql stable as $$ select * from gaia.live_pull_worker where id = the_worker offset 0 $$;
+
+create or replace function gaia.pull_claims_of(the_worker bigint, the_epoch integer) returns setof gaia.pull_claim
+language sql stable as $$ select * from gaia.pull_claim where worker = the_worker and epoch = the_epoch offset 0 $$;
+
+-- A worker's row, if this principal has registered the worker.
+create or replace function gaia.owned_worker(the_principal text, the_worker bigint) returns setof gaia.worker
+language sql stable as $$
+    select * from gaia.worker
+    where id = the_worker and the_principal = (select principal from gaia.pull_worker where worker = the_worker) offset 0
+$$;
+
+-- The first of these subsystems for which a caller has no grant, or null. `scopes` has the scopes of the caller's grants `work:`.
 create or replace function gaia.missing_work_grant(scopes text[], subsystems text[], the_name text) returns text
 language plpgsql immutable as $$
 declare
@@ -54,14 +74,14 @@ begin
     return null;
 end $$;
 
--- The message of the error is the scope that is missing.
-create or replace function gaia.check_work_grants(scopes text[], w gaia.worker) returns void
+-- Raises an error if a grant is missing. Its message is the scope of that grant.
+create or replace function gaia.check_work_grants(scopes text[], worker gaia.worker) returns void
 language plpgsql as $$
 declare
-    missing constant text := gaia.missing_work_grant(scopes, w.subsystems, w.name);
+    missing constant text := gaia.missing_work_grant(scopes, worker.subsystems, worker.name);
 begin
     if missing is not null then
-        raise exception '%@%', missing, w.name using errcode = 'GA004';
+        raise exception '%@%', missing, worker.name using errcode = 'GA004';
     end if;
 end $$;
 
@@ -70,24 +90,21 @@ create or replace function gaia.check_pull_worker(the_principal text, scopes tex
 returns gaia.worker
 language plpgsql as $$
 declare
-    me gaia.worker;
+    caller gaia.worker;
 begin
-    select w.* into me
-    from gaia.worker w, gaia.pull_worker p
-    where w.id = the_worker and p.worker = the_worker and p.principal || '' = the_principal;
+    select * into caller from gaia.owned_worker(the_principal, the_worker);
     if not found then
-        raise exception 'no worker % is registered with this token; register with POST /v1/workers', the_worker
-            using errcode = 'GA001';
+        raise exception 'no worker % is registered with this token; register with POST /v1/workers', the_worker using errcode = 'GA001';
     end if;
-    perform gaia.check_work_grants(scopes, me);
-    if the_epoch is not null and (me.epoch <> the_epoch or me.state = 'gone') then
+    perform gaia.check_work_grants(scopes, caller);
+    if the_epoch is not null and (caller.epoch <> the_epoch or caller.state = 'gone') then
         raise exception 'this worker has no lease in epoch %, and others may run its jobs; stop them and register again',
             the_epoch using errcode = 'GA002';
     end if;
-    return me;
+    return caller;
 end $$;
 
--- Gives the jobs of a worker's ended epochs to others at once. Otherwise the leader's gaia.sweep_backlog does that.
+-- Gives the jobs of a worker's ended epochs to others at once. Without this call, the leader's gaia.sweep_backlog does it later.
 create or replace function gaia.rescue_pulled(the_worker bigint) returns void
 language plpgsql as $$
 declare
@@ -104,16 +121,56 @@ begin
     end loop;
 end $$;
 
--- The column `resent` after one more response has the jobs of a request, or all jobs if `the_request` is null.
-create or replace function gaia.resent_again(p gaia.pull_worker, the_epoch integer, the_request text) returns jsonb
+-- The new value of the column `resent` when the jobs of a request are sent once more. With a null request, all jobs are sent again.
+create or replace function gaia.resent_again(pull gaia.pull_worker, the_epoch integer, the_request text) returns jsonb
 language plpgsql stable as $$
 begin
     return (
         select coalesce(jsonb_object_agg(request, more) filter (where more > 0), '{}')
         from (
-            select request, coalesce((p.resent ->> request)::integer, 0) + coalesce(request = the_request, true)::integer as more
-            from gaia.pull_claim where worker = p.worker and epoch = the_epoch group by request
-        ) r);
+            select request, coalesce((pull.resent ->> request)::integer, 0) + coalesce(request = the_request, true)::integer as more
+            from gaia.pull_claim where worker = pull.worker and epoch = the_epoch group by request
+        ) counted);
+end $$;
+
+-- Raises an error unless a pull worker can register for these subsystems.
+create or replace function gaia.check_pull_subsystems(names text[], has_types boolean) returns void
+language plpgsql as $$
+declare
+    pushed text;
+begin
+    select given into pushed from unnest(names) given where not exists (select from gaia.subsystem where name = given and is_remote);
+    if found and not exists (select from gaia.subsystem where name = pushed)
+        and not exists (select from gaia.worker where pushed = any (subsystems)) then
+        raise exception 'the subsystem % is not set up for pull workers; to add it: %', pushed,
+            gaia.shell_command('gaia subsystem add %s --pull', pushed) using errcode = 'GA007';
+    elsif found then
+        raise exception 'Swift workers serve the subsystem %; to switch it: %', pushed,
+            gaia.shell_command('gaia subsystem set %s --pull', pushed) using errcode = 'GA007';
+    elsif has_types and exists (select from gaia.subsystem where name = any (names) and has_own_choice) then
+        raise exception 'the fleet itself defines the types of one of these subsystems; register without ''types''' using errcode = 'GA006';
+    end if;
+end $$;
+
+-- Raises an error if a principal cannot have another live worker. Retention keeps workers for days, which is too long for a client that
+-- registers and leaves in a loop. So this also deletes the principal's oldest workers that are gone.
+create or replace function gaia.make_room_for_worker(the_principal text, workers_max integer) returns void
+language plpgsql as $$
+begin
+    if (select count(*) from gaia.worker join gaia.pull_worker on pull_worker.worker = worker.id
+        where mode = 'remote' and state <> 'gone' and principal = the_principal) >= workers_max then
+        raise exception 'this token has % live workers; let some leave, or raise pull.workers', workers_max using errcode = 'GA008';
+    end if;
+    with deleted as (
+        delete from gaia.worker
+        where id = any (array(
+            select id from gaia.worker
+            where state = 'gone' and not exists (select from gaia.backlog where backlog.worker = worker.id) and id = any (array(
+                select worker from gaia.pull_worker where principal = the_principal order by worker desc offset 10 * workers_max))
+            for update skip locked))
+        returning id
+    )
+    delete from gaia.pull_worker where worker = any (array(select id from deleted));
 end $$;
 
 -- Registers a pull worker. If a live worker has this name and host, the caller takes its place. The jobs of that worker count as crashed,
@@ -124,33 +181,21 @@ create or replace function gaia.register_pull_worker(
 language plpgsql as $$
 declare
     wanted constant gaia.worker := jsonb_populate_record(null::gaia.worker, the_profile);
-    lease constant interval := lease_ms * interval '1 millisecond';
+    lease_end constant timestamptz := now() + gaia.from_ms(lease_ms);
     previous constant bigint := the_profile ->> 'previous';
-    me gaia.worker;
+    -- The row that the caller gets. At first it is the live worker with this name, if there is one.
+    stored gaia.worker;
     is_drained boolean;
-    -- Whether the live worker with this name is this process. Null if either has not said who it is.
+    -- Whether that live worker is the caller's process. Null if one of them has sent no `instance`.
     is_same boolean;
-    pushed text;
     -- The principals whose grants reserve the name, hashed like `the_principal`.
     owners constant text[] := array(
-        select encode(sha256(convert_to(t.principal, 'utf8')), 'hex') from gaia.token t, unnest(t.grants) g
-        where substring(g from '^work:[^@]*@(.*)') = wanted.name and (t.expires_at is null or t.expires_at > now()));
+        select encode(gaia.text_hash(principal), 'hex') from gaia.token, unnest(grants) granted
+        where substring(granted from '^work:[^@]*@(.*)') = wanted.name and (expires_at is null or expires_at > now()));
 begin
     perform gaia.check_work_grants(scopes, wanted);
-    select s into pushed from unnest(wanted.subsystems) s
-    where not exists (select from gaia.subsystem where name = s and is_remote);
-    if found and not exists (select from gaia.subsystem where name = pushed)
-        and not exists (select from gaia.worker where pushed = any (subsystems)) then
-        raise exception 'the subsystem % is not set up for pull workers; to add it: %', pushed,
-            gaia.shell_command('gaia subsystem add %s --pull', pushed) using errcode = 'GA007';
-    elsif found then
-        raise exception 'Swift workers serve the subsystem %; to switch it: %', pushed,
-            gaia.shell_command('gaia subsystem set %s --pull', pushed) using errcode = 'GA007';
-    end if;
-    if the_types <> '{}' and exists (select from gaia.subsystem where name = any (wanted.subsystems) and has_own_choice) then
-        raise exception 'the fleet itself defines the types of one of these subsystems; register without ''types''' using errcode = 'GA006';
-    end if;
-    if owners <> '{}' and not exists (select from unnest(scopes) s where substring(s from '@(.*)') = wanted.name) then
+    perform gaia.check_pull_subsystems(wanted.subsystems, the_types <> '{}');
+    if owners <> '{}' and not exists (select from unnest(scopes) scope where substring(scope from '@(.*)') = wanted.name) then
         raise exception 'the name ''%'' is reserved by the grant of another token; choose another name', wanted.name
             using errcode = 'GA003';
     end if;
@@ -158,110 +203,101 @@ begin
     perform pg_advisory_xact_lock(x'47414952'::integer, hashtext(the_principal));
     perform pg_advisory_xact_lock(x'47414950'::integer, hashtext(wanted.name));
     if the_principal = any (owners) then
-        -- A worker that took the name before it was reserved goes on under another one.
-        update gaia.worker w set name = left(w.name, 40) || '-' || left(gen_random_uuid()::text, 8)
-        from gaia.pull_worker p
-        where w.name = wanted.name and w.mode = 'remote' and w.state <> 'gone' and p.worker = w.id and p.principal <> all (owners);
+        -- A worker that took the name before it was reserved goes on under another name.
+        update gaia.worker set name = left(name, 40) || '-' || left(gen_random_uuid()::text, 8)
+        from gaia.pull_worker
+        where name = wanted.name and mode = 'remote' and state <> 'gone' and pull_worker.worker = worker.id and principal <> all (owners);
     end if;
-    select * into me from gaia.worker where name = wanted.name and mode = 'remote' and state <> 'gone' for no key update;
-    if found and (me.host <> wanted.host
-        or not exists (select from gaia.pull_worker where worker = me.id and principal = the_principal)) then
-        raise exception 'the name ''%'' is in use %; choose another name, or wait until its lease has ended', me.name,
-            case when me.host = wanted.host then 'with another token' else format('on the host ''%s''', me.host) end
+    select * into stored from gaia.worker where name = wanted.name and mode = 'remote' and state <> 'gone' for no key update;
+    if found and (stored.host <> wanted.host or not exists (select from gaia.owned_worker(the_principal, stored.id))) then
+        raise exception 'the name ''%'' is in use %; choose another name, or wait until its lease has ended', stored.name,
+            case when stored.host = wanted.host then 'with another token' else format('on the host ''%s''', stored.host) end
             using errcode = 'GA003';
     end if;
-    -- This also waits for a claim that is in progress.
+    -- This lock also waits for a claim that is in progress.
     select drained, profile ->> 'instance' = the_profile ->> 'instance' into is_drained, is_same
-    from gaia.pull_worker where worker = me.id for no key update;
-    if coalesce(not is_same, me.id <> previous) and exists (
-        select from gaia.pull_worker p join gaia.worker w on w.id = p.worker
-        where p.worker = previous and p.principal = the_principal and w.name = wanted.name and w.host = wanted.host) then
-        -- Otherwise two processes would end each other's epochs forever.
-        raise exception 'another process has registered as ''%'' since; give each process its own name', me.name using errcode = 'GA003';
+    from gaia.pull_worker where worker = stored.id for no key update;
+    -- The caller had this name, and another process has taken it. If the caller took it back, they would end each other's epochs forever.
+    if coalesce(not is_same, stored.id <> previous)
+        and exists (select from gaia.owned_worker(the_principal, previous) where name = wanted.name and host = wanted.host) then
+        raise exception 'another process has registered as ''%'' since; give each process its own name', stored.name
+            using errcode = 'GA003';
     end if;
-    if me.id is not null then
-        -- The caller gets or ends the jobs of that worker, and another JWT of the same user can have fewer grants.
-        me.subsystems := array(select distinct subsystem from gaia.pull_claim where worker = me.id and epoch = me.epoch);
-        perform gaia.check_work_grants(scopes, me);
-        if is_same or me.id = previous or the_profile -> 'continues' = 'true' then
+    if stored.id is not null then
+        -- The caller gets or ends the jobs of that worker, so it needs their grants. Another JWT of the same user can have fewer grants.
+        stored.subsystems := array(select distinct subsystem from gaia.pull_claim where worker = stored.id and epoch = stored.epoch);
+        perform gaia.check_work_grants(scopes, stored);
+        if is_same or stored.id = previous or the_profile -> 'continues' = 'true' then
             null;
-        elsif me.subsystems <> '{}' then
-            -- As if its lease had expired. It needs a new id, because a worker that begins another epoch has not crashed.
+        elsif stored.subsystems <> '{}' then
+            -- End the worker as if its lease had expired. The caller needs a new id: a worker that begins another epoch has not crashed.
             update gaia.worker set epoch = epoch + 1, state = 'gone', gone_at = now(), lease_until = now() - interval '1 millisecond'
-            where id = me.id;
-            perform gaia.rescue_pulled(me.id);
-            me := null;
+            where id = stored.id;
+            perform gaia.rescue_pulled(stored.id);
+            stored := null;
         elsif not is_same then
-            -- So that a late request of the other process, such as its 'leave', changes nothing.
-            update gaia.worker set epoch = epoch + 1 where id = me.id;
+            -- With a new epoch, a late request of the other process, such as its 'leave', changes nothing.
+            update gaia.worker set epoch = epoch + 1 where id = stored.id;
         end if;
     end if;
-    if me.id is null then
-        if (select count(*) from gaia.worker w join gaia.pull_worker p on p.worker = w.id
-            where w.mode = 'remote' and w.state <> 'gone' and p.principal = the_principal) >= workers_max then
-            raise exception 'this token has % live workers; let some leave, or raise pull.workers', workers_max
-                using errcode = 'GA008';
-        end if;
-        -- Retention keeps workers for days. That is too long for those of a client that registers and leaves in a loop.
-        delete from gaia.worker
-        where id = any (array(
-            select w.id from gaia.worker w
-            where w.state = 'gone' and not exists (select from gaia.backlog b where b.worker = w.id) and w.id = any (array(
-                select worker from gaia.pull_worker where principal = the_principal order by worker desc offset 10 * workers_max))
-            for update skip locked));
+    if stored.id is null then
+        perform gaia.make_room_for_worker(the_principal, workers_max);
         -- A process that was only cut off begins a new epoch in its old row. Then gaia.has_survived does not blame its jobs.
-        update gaia.worker w
-        set epoch = w.epoch + 1, state = case when p.drained then 'draining' else 'live' end, gone_at = null
-        from gaia.pull_worker p
-        where w.id = previous and w.name = wanted.name and w.host = wanted.host
-          and p.worker = w.id and p.principal = the_principal
-        returning w.* into me;
+        update gaia.worker set epoch = epoch + 1, state = case when drained then 'draining' else 'live' end, gone_at = null
+        from gaia.pull_worker
+        where id = previous and name = wanted.name and host = wanted.host and pull_worker.worker = worker.id and principal = the_principal
+        returning worker.* into stored;
     end if;
-    if me.id is null then
+    if stored.id is null then
         insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until, mode, state)
         values (
-            wanted.name, wanted.host, 0, the_version, wanted.subsystems, wanted.slots, now() + lease, 'remote',
+            wanted.name, wanted.host, 0, the_version, wanted.subsystems, wanted.slots, lease_end, 'remote',
             case when is_drained then 'draining' else 'live' end)
-        returning * into me;
+        returning * into stored;
     end if;
     update gaia.worker
-    set subsystems = wanted.subsystems, slots = wanted.slots, lease_until = now() + lease, renewed_at = now(), types = the_types,
-        types_hash = sha256(convert_to(the_types::text, 'UTF8')), release = the_profile ->> 'release'
-    where id = me.id
-    returning * into me;
+    set subsystems = wanted.subsystems, slots = wanted.slots, lease_until = lease_end, renewed_at = now(), types = the_types,
+        types_hash = gaia.text_hash(the_types::text), release = the_profile ->> 'release'
+    where id = stored.id
+    returning * into stored;
 
-    insert into gaia.pull_worker as p (worker, principal, profile, types, drained)
-    values (me.id, the_principal, the_profile, (select array_agg(t order by t) from jsonb_object_keys(the_types) t), is_drained is true)
+    insert into gaia.pull_worker (worker, principal, profile, types, drained)
+    values (
+        stored.id, the_principal, the_profile, (select array_agg(type order by type) from jsonb_object_keys(the_types) type),
+        is_drained is true)
     on conflict (worker) do update
-    -- The response has all its jobs again.
-    set profile = excluded.profile, types = excluded.types, poll = p.poll + 1, resent = gaia.resent_again(p, me.epoch, null);
+    -- The response to a registration has all jobs of the worker again.
+    set profile = excluded.profile, types = excluded.types, poll = pull_worker.poll + 1,
+        resent = gaia.resent_again(pull_worker, stored.epoch, null);
     if the_types <> '{}' then
         -- `SQL.pullTypes` follows, and must see the other workers that have these types.
         perform pg_advisory_xact_lock(x'47414959'::integer, 0);
     end if;
-    return me;
+    return stored;
 end $$;
 
--- Refuses more types than a subsystem can have, and a type that asks to be `repeatable` against the rule of its subsystem. It runs after
--- the types of a registration were stored.
-create or replace function gaia.check_pull_types(subsystems text[], types_max integer, repeatable text[]) returns void
+-- Runs after the types of a registration were stored. Refuses more types than a subsystem can have, and a type that asks to be repeatable
+-- although its subsystem is not.
+create or replace function gaia.check_pull_types(subsystems text[], types_max integer, repeatable_types text[]) returns void
 language plpgsql as $$
 declare
     crowded text;
     refused text;
 begin
-    select t into refused from unnest(check_pull_types.repeatable) t
-    where exists (select from gaia.pull_subsystem p where p.name = split_part(t, '.', 1) and not p.repeatable);
+    select type into refused from unnest(repeatable_types) type
+    where exists (select from gaia.pull_subsystem where name = split_part(type, '.', 1) and not repeatable);
     if found then
         raise exception '% cannot be repeatable, because its subsystem is not; to change that: %', refused,
             gaia.shell_command('gaia subsystem set %s --repeatable', split_part(refused, '.', 1)) using errcode = 'GA006';
     end if;
-    select s into crowded from unnest(subsystems) s
-    where (select count(*) from gaia.job_type where starts_with(name, s || '.')) > types_max;
+    select subsystem into crowded from unnest(subsystems) subsystem
+    where (select count(*) from gaia.job_type where starts_with(name, subsystem || '.')) > types_max;
     if found then
         raise exception 'the subsystem % can have at most % types; remove old ones with: gaia types remove TYPE', crowded, types_max
             using errcode = 'GA006';
     end if;
 end $$;
 
-revoke execute on function gaia.check_worker_mode, gaia.check_pull_worker, gaia.rescue_pulled, gaia.register_pull_worker from public;
+revoke execute on function
+    gaia.check_worker_mode, gaia.check_pull_worker, gaia.rescue_pulled, gaia.make_room_for_worker, gaia.register_pull_worker
+from public;

@@ -9,10 +9,11 @@ create table gaia.pull_subsystem (
     repeatable boolean not null
 );
 
--- What a pull worker has in addition to its row in gaia.worker.
+-- What a pull worker has in addition to its row in gaia.worker. With a foreign key, a failure in this table would stop the engine's
+-- retention. So `SQL.pullTidy` deletes the rows of workers that no longer exist.
 create table gaia.pull_worker (
-    worker bigint primary key references gaia.worker on delete cascade,
-    -- The SHA-256 of the principal that has registered it. Only that one can act as the worker.
+    worker bigint primary key,
+    -- The SHA-256 of the principal that has registered it. Only that principal can act as the worker.
     principal text not null,
     -- Its last registration, a `PullProfile`, without the types.
     profile jsonb not null,
@@ -25,15 +26,15 @@ create table gaia.pull_worker (
     -- For each claim request whose jobs were sent more than once: how many more responses may have reached the worker.
     resent jsonb not null default '{}',
     busy_until timestamptz,
-    -- It waits for a person while it has a question without an answer.
+    -- The worker waits for a person while it has a question without an answer.
     question text,
     answer text
 ) with (fillfactor = 50);
 create index pull_worker_principal on gaia.pull_worker (principal);
 create unique index worker_pull_name on gaia.worker (name) where mode = 'remote' and state <> 'gone';
 
--- How claims ended that did not succeed. A repeat of the request gets the same answer, even if the job has run again since. After a
--- success, the job's own row gives the answer.
+-- The outcomes of claims that did not succeed. If a worker reports an outcome again, it gets the same answer, even if the job has run
+-- again since. After a success, the job's own row gives the answer.
 create table gaia.pull_receipt (
     worker bigint not null,
     epoch integer not null,

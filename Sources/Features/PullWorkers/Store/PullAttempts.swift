@@ -333,7 +333,7 @@ extension FleetStore {
         return receipt
     }
 
-    /// Deletes the receipts that no repeat needs any more.
+    /// Deletes the receipts that no repeat needs any more, and the rows of workers that retention has deleted.
     package func tidyReceipts(term: Int64) async throws {
         try await pool.execute(SQL.pullTidy, [.int64(term), .int64(100_000)])
     }

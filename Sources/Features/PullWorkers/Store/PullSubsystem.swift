@@ -28,12 +28,11 @@ extension FleetStore {
     package func serveByPull(
         _ subsystem: String, attemptsMax: Int? = nil, claimLimit: Duration? = nil, isRepeatable: Bool? = nil
     ) async throws {
-        let serving = try await pool.execute(
-            SQL.subsystemPull,
-            [
-                .text(subsystem), attemptsMax.map { .int32(Int32(clamping: $0)) } ?? .null,
-                claimLimit.map { .int64($0.milliseconds) } ?? .null, isRepeatable.map { .bool($0) } ?? .null,
-            ])
+        let values: [PostgresValue] = [
+            .text(subsystem), attemptsMax.map { .int32(Int32(clamping: $0)) } ?? .null,
+            claimLimit.map { .int64($0.milliseconds) } ?? .null, isRepeatable.map { .bool($0) } ?? .null,
+        ]
+        let serving = try await pool.pipeline([(SQL.subsystemLock, []), (SQL.subsystemPull, values)])[1]
         if let worker: String = try serving.first?.get(0) {
             throw PullRefusal(
                 .wrongMode, "the Swift worker \(worker) serves \(subsystem); stop it first. No job is lost meanwhile")

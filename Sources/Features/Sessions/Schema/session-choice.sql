@@ -1,27 +1,26 @@
 -- Which task a session gets. docs/how-to/sessions.md has the rules.
+--
+-- Ready tasks are grouped into buckets: see gaia.ready_task. A claim finds the oldest task of each bucket whose paths are free, and then
+-- compares only those tasks.
 
 -- Sessions whose epoch has not ended.
 create or replace view gaia.live_session as
-select w.id, w.epoch, w.slots, w.status, s.capabilities
-from gaia.live_pull_worker w
-cross join lateral (select capabilities from gaia.session where worker = w.id offset 0) s
-where 'session' = any (w.subsystems);
+select id, status, capabilities
+from gaia.live_pull_worker live, lateral (select capabilities from gaia.session where worker = live.id offset 0) session
+where 'session' = any (subsystems);
 
 -- Sessions that can take another task now.
 create or replace view gaia.free_session as
-select w.id, w.epoch, w.capabilities, c.jobs
-from gaia.live_session w
-cross join lateral (select count(*) as jobs, max(priority) as priority from gaia.backlog where worker = w.id and epoch = w.epoch) c
-where w.status = 'ready' and c.jobs < w.slots and c.priority is distinct from 2000;
+select id, epoch, jobs, (select capabilities from gaia.session where worker = free.id)
+from gaia.free_pull_worker free where 'session' = any (subsystems);
 
--- The preferences that apply at this time of day.
+-- The preferences that apply at this time of day. They include those of sessions that have just gone.
 create or replace view gaia.current_preference as
-select p.worker, p.lesson, p.starts is null as is_own
-from gaia.preference p
-cross join lateral (select (now() at time zone p.zone)::time as local) l
-where case when p.starts is null then true
-    when p.starts < p.ends then l.local >= p.starts and l.local < p.ends
-    else l.local >= p.starts or l.local < p.ends end;
+select worker, lesson, starts is null as is_own
+from gaia.preference, lateral (select (now() at time zone zone)::time as local) clock
+where case when starts is null then true
+    when starts < ends then local >= starts and local < ends
+    else local >= starts or local < ends end;
 
 -- The oldest task of each bucket. It takes one index lookup per bucket, however many tasks there are (a loose index scan). The plan
 -- is made while the table is small, so it must not choose to read all tasks and sort them.
@@ -32,41 +31,41 @@ begin
     with recursive head as (
         (select * from gaia.ready_task order by bucket, since, turn limit 1)
         union all
-        select t.*
-        from head h
-        cross join lateral (select * from gaia.ready_task where bucket > h.bucket order by bucket, since, turn limit 1) t
+        select next.*
+        from head, lateral (select * from gaia.ready_task where bucket > head.bucket order by bucket, since, turn limit 1) next
     )
     select * from head;
 end $$;
 
 -- Buckets that no live session can take, and why.
 create or replace view gaia.stuck_bucket as
-select h.bucket, h.since,
-    case when h.capabilities = '{}' then 'no session is available'
-        else format('no session has the capabilities %s', array_to_string(h.capabilities, ', ')) end as reason
-from gaia.task_heads() h
-where not exists (select from gaia.live_session w where w.status <> 'draining' and w.capabilities @> h.capabilities);
+select bucket, since,
+    case when capabilities = '{}' then 'no session is available'
+        else format('no session has the capabilities %s', array_to_string(capabilities, ', ')) end as reason
+from gaia.task_heads() head
+where not exists (select from gaia.live_session where status <> 'draining' and capabilities @> head.capabilities);
 
--- A running task that overlaps with this one. '0' is the character after the slash.
-create or replace function gaia.path_user(t gaia.ready_task) returns text
+-- The key of a running task that overlaps with this one: it uses one of these paths, a directory above it, or something under it. The
+-- paths under 'a/' sort between 'a/' and 'a0'.
+create or replace function gaia.path_user(task gaia.ready_task) returns text
 language plpgsql stable as $$
 begin
     return coalesce(
-        (select u.key from unnest(t.prefixes) p, lateral (select key from gaia.used_path where path = p limit 1) u limit 1),
-        (select u.key
-            from unnest(t.paths) p, lateral (select key from gaia.used_path where path > p and path < left(p, -1) || '0' limit 1) u
-            limit 1));
+        (select key from unnest(task.prefixes) prefix, lateral (select key from gaia.used_path where path = prefix limit 1) above limit 1),
+        (select key from unnest(task.paths) own,
+            lateral (select key from gaia.used_path where path > own and path < left(own, -1) || '0' limit 1) under limit 1));
 end $$;
 
 -- The ten most important tasks that have paths and that a ready session can take. Each reserves its paths against lower priorities.
--- The first also reserves them against its own priority, so it is returned with the next higher one.
+-- The first also reserves them against its own priority, so it is returned with the next higher priority.
 create or replace function gaia.reserving_tasks(heads gaia.ready_task[], has_limits boolean) returns gaia.ready_task[]
 language plpgsql as $$
 declare
     tasks gaia.ready_task[] := '{}';
-    -- If all have one priority, only the first matters.
-    most integer := (
+    -- If all tasks have the same priority, only the first one matters. Null if no task has paths.
+    tasks_max integer := (
         select case when min(priority) = max(priority) then 1 when count(*) > 0 then 10 end from unnest(heads) where paths <> '{}');
+    -- The subjects that are at a limit: those of earlier rounds, and those of this round.
     closed text[] := '{}';
     limited text[];
 begin
@@ -74,38 +73,38 @@ begin
     if cardinality(heads) = 1 and not exists (select from gaia.ready_task where bucket = heads[1].bucket order by since, turn offset 1) then
         return tasks;
     end if;
-    -- A further round looks past the subjects that are at a limit.
+    -- If a round finds tasks whose subjects are at a limit, the next round looks past those subjects.
     for round in 1..10 loop
-        exit when most is null;
+        exit when tasks_max is null;
+        -- Both lists are sorted before they are filtered. So PostgreSQL looks up sessions and jobs only until it has enough rows.
         tasks := array(
-            select t
+            select task
             from (
-                select t
+                select task
                 from (
-                    select bucket from (select * from unnest(heads) where paths <> '{}' order by priority desc, since, turn offset 0) h
-                    where h.capabilities = '{}'
-                       or exists (select from gaia.live_session w where w.status = 'ready' and w.capabilities @> h.capabilities)
-                    limit case when closed = '{}' then most end
-                ) h
-                cross join lateral (
-                    select t, priority, since, turn from gaia.ready_task t
-                    where bucket = h.bucket and subject <> all (closed) order by since, turn limit most) n
+                    select bucket from (select * from unnest(heads) where paths <> '{}' order by priority desc, since, turn) head
+                    where capabilities = '{}'
+                       or exists (select from gaia.live_session where status = 'ready' and capabilities @> head.capabilities)
+                    limit case when closed = '{}' then tasks_max end
+                ) takeable, lateral (
+                    select task, priority, since, turn from gaia.ready_task task
+                    where bucket = takeable.bucket and subject <> all (closed) order by since, turn limit tasks_max
+                ) oldest
                 order by priority desc, since, turn
-                offset 0
-            ) n
+            ) ranked
             where (select finished_at is null and coalesce(deadline_at > now(), true)
-                    from gaia.job where subsystem = 'session' and key = (t).key)
-            limit most);
+                from gaia.job where subsystem = 'session' and key = (task).key)
+            limit tasks_max);
         limited := '{}';
         if has_limits then
             limited := array(
-                select subject from (select distinct subject from unnest(tasks) offset 0) s
+                select subject from (select distinct subject from unnest(tasks)) subjects
                 where (gaia.limit_room('session', null, subject)).room <= 0);
-            tasks := array(select t from unnest(tasks) t where t.subject <> all (limited));
+            tasks := array(select task from unnest(tasks) task where subject <> all (limited));
         end if;
-        exit when limited = '{}' and (tasks <> '{}' or most = 10);
+        exit when limited = '{}' and (tasks <> '{}' or tasks_max = 10);
         closed := closed || limited;
-        most := 10;
+        tasks_max := 10;
     end loop;
     if tasks <> '{}' then
         tasks[1].priority := tasks[1].priority + 1;
@@ -114,57 +113,62 @@ begin
 end $$;
 
 -- The tasks that have reserved a path of this one.
-create or replace function gaia.path_reservers(t gaia.ready_task, reserving gaia.ready_task[]) returns setof gaia.ready_task
+create or replace function gaia.path_reservers(task gaia.ready_task, reserving gaia.ready_task[]) returns setof gaia.ready_task
 language sql immutable as $$
-    select * from unnest(reserving) r where r.priority > t.priority and r.key <> t.key and (r.paths && t.prefixes or r.prefixes && t.paths)
+    select * from unnest(reserving) other
+    where other.priority > task.priority and other.key <> task.key and (other.paths && task.prefixes or other.prefixes && task.paths)
 $$;
 
--- For each bucket: the task with which a search begins, and the paths for which all tasks before it wait. No row if all its tasks wait.
+-- For each bucket: the task with which a search begins, and the paths for which all earlier tasks wait. That is the oldest task, unless a
+-- row of gaia.task_cursor is valid. A bucket has no row if all its tasks wait for paths.
 create or replace function gaia.search_starts(heads gaia.ready_task[], reserving gaia.ready_task[])
 returns table (task gaia.ready_task, skipped text[])
 language plpgsql stable rows 20 set enable_sort = off as $$
 declare
-    -- A cursor can be past the most important task, which its own reservation must not hold up.
+    -- The bucket of the most important task, if that task can start. Its cursors are ignored, because they can point past that task.
     open_bucket uuid;
     -- Each reserved path, with the highest priority that reserves it.
     reserved jsonb;
 begin
     if not exists (select from gaia.task_cursor order by bucket limit 1) then
-        return query select h, '{}'::text[] from unnest(heads) h;
+        return query select head, '{}'::text[] from unnest(heads) head;
         return;
     end if;
     open_bucket := case when gaia.path_user(reserving[1]) is null then reserving[1].bucket end;
-    reserved := (select jsonb_object_agg(p, r.priority order by r.priority) from unnest(reserving) r, unnest(r.paths) p);
+    reserved := (select jsonb_object_agg(path, priority order by priority) from unnest(reserving), unnest(paths) path);
     return query
-    select n.t, coalesce(c.paths, '{}')
-    from unnest(heads) h
+    select start.first_task, coalesce(cursor.paths, '{}')
+    from unnest(heads) head
     left join lateral (
-        select * from gaia.task_cursor c
-        where c.bucket = h.bucket and h.bucket is distinct from open_bucket and not exists (
-            select from unnest(c.paths) p
-            where case when (reserved -> p)::integer > h.priority then false
-                else not exists (select from gaia.used_path where path = p offset 0) end
-            offset 0)
-        order by c.since desc, c.turn desc
+        select * from gaia.task_cursor
+        -- A cursor is valid if none of its paths is free.
+        where bucket = head.bucket and head.bucket is distinct from open_bucket and not exists (
+            select from unnest(task_cursor.paths) awaited
+            where case when (reserved -> awaited)::integer > head.priority then false
+                else not exists (select from gaia.used_path where path = awaited offset 0) end)
+        order by since desc, turn desc
         limit 1
-    ) c on true
+    ) cursor on true
     cross join lateral (
-        select h as t where c.since is null
+        select head as first_task where cursor.since is null
         union all
-        (select t from gaia.ready_task t
-        where c.since < 'infinity' and t.bucket = h.bucket and (t.since, t.turn) >= (c.since, c.turn) order by t.since, t.turn limit 1)
-    ) n;
+        (select later from gaia.ready_task later
+        where cursor.since < 'infinity' and bucket = head.bucket and (since, turn) >= (cursor.since, cursor.turn)
+        order by since, turn limit 1)
+    ) start;
 end $$;
 
--- From a row of gaia.search_starts on, the oldest task of a bucket whose paths are free and whose subject is not at a limit. All null if
--- there is none. If the caller has the lock of the backlog, a long search leaves a cursor.
+-- Searches a bucket for the oldest task whose paths are free and whose subject is not at a limit. `task` and `skipped` are a row of
+-- gaia.search_starts. Returns nulls if there is no such task. If the caller has locked the backlog, a long search leaves a cursor.
 create or replace function gaia.first_open_task(
     task gaia.ready_task, skipped text[], reserving gaia.ready_task[], has_limits boolean, has_lock boolean) returns gaia.ready_task
 language plpgsql set enable_sort = off as $$
 declare
     -- A cursor with few paths stays valid for long. So the first rounds skip the paths of one task each, and later ones all used paths.
     narrow_rounds integer := 8;
+    -- The subjects that are at a limit.
     closed text[] := '{}';
+    -- The last task that could not start, and the paths for which it waits.
     held gaia.ready_task;
     blocking text[];
     skipped_paths jsonb;
@@ -184,90 +188,82 @@ begin
         -- Thousands of tasks can wait for the same paths. Searching the keys of two objects is much faster than index lookups for each.
         if blocking is not null or skipped_paths is null then
             skipped_paths := jsonb_object(skipped, skipped);
-            skipped_prefixes := (select jsonb_object(p, p) from gaia.path_prefixes(skipped) p);
+            skipped_prefixes := (select jsonb_object(list, list) from gaia.path_prefixes(skipped) list);
         end if;
         held := task;
-        select * into task from gaia.ready_task t
-        where t.bucket = held.bucket and (t.since, t.turn) > (held.since, held.turn)
-          and t.subject <> all (closed) and (not (skipped_paths ?| t.prefixes or skipped_prefixes ?| t.paths) or t.key = reserving[1].key)
-        order by t.since, t.turn
+        select * into task from gaia.ready_task
+        where bucket = held.bucket and (since, turn) > (held.since, held.turn)
+          and subject <> all (closed) and (not (skipped_paths ?| prefixes or skipped_prefixes ?| paths) or key = reserving[1].key)
+        order by since, turn
         limit 1;
         continue when not has_lock or narrow_rounds < 0 or closed <> '{}';
-        if (select task.key is null or (t.since, t.turn) < (task.since, task.turn) from gaia.ready_task t
-            where t.bucket = held.bucket and (t.since, t.turn) > (held.since, held.turn) order by t.since, t.turn offset 20 limit 1) then
+        -- If this round has passed more than 20 tasks, store a cursor for the next claim.
+        if (select task.key is null or (since, turn) < (task.since, task.turn) from gaia.ready_task
+            where bucket = held.bucket and (since, turn) > (held.since, held.turn) order by since, turn offset 20 limit 1) then
             -- A cursor with only some of these paths stays, because it can be valid for longer.
-            delete from gaia.task_cursor c where c.bucket = held.bucket and (c.paths @> skipped or not c.paths <@ skipped);
+            delete from gaia.task_cursor where bucket = held.bucket and (paths @> skipped or not paths <@ skipped);
             insert into gaia.task_cursor values (held.bucket, coalesce(task.since, 'infinity'), coalesce(task.turn, 0), skipped);
         end if;
     end loop;
     return task;
 end $$;
 
--- Whether a wait that began at this time still lasts. A time in the future means that the clock was set back. No task waits for that.
+-- Whether a wait that began at this time still lasts. A time in the future means that the clock was set back, and then the wait is over.
 create or replace function gaia.is_recent(moment timestamptz, wait interval) returns boolean
-language sql stable as $$
-    select moment > now() - wait and moment <= now() + interval '1 second'
-$$;
+language sql stable as $$ select moment > now() - wait and moment <= now() + interval '1 second' $$;
 
--- Whether a session can run a task. After it has given the task back, it must leave it to others for a while.
-create or replace function gaia.can_run(w gaia.free_session, t gaia.ready_task, affinity_wait interval) returns boolean
+-- Whether a session can run a task. A session that has given a task back must leave it to others for a while.
+create or replace function gaia.can_run(session gaia.free_session, task gaia.ready_task, affinity_wait interval) returns boolean
 language sql stable as $$
-    select w.capabilities @> t.capabilities and (w.jobs = 0 or t.priority < 2000)
-        and (w.id is distinct from t.last_worker or not gaia.is_recent(t.ready_at, affinity_wait))
+    select session.capabilities @> task.capabilities and (session.jobs = 0 or task.priority < 2000)
+        and (session.id is distinct from task.last_worker or not gaia.is_recent(task.ready_at, affinity_wait))
 $$;
 
 -- Whether a ready session prefers a task.
-create or replace function gaia.is_preferred(t gaia.ready_task, affinity_wait interval) returns boolean
+create or replace function gaia.is_preferred(task gaia.ready_task, affinity_wait interval) returns boolean
 language plpgsql stable as $$
 begin
     return exists (
-        select from gaia.current_preference p
-        cross join lateral (select * from gaia.live_session where id = p.worker offset 0) w
-        where p.lesson = t.lesson and w.status = 'ready' and w.capabilities @> t.capabilities
-          and (p.worker is distinct from t.last_worker or not gaia.is_recent(t.ready_at, affinity_wait)));
+        select from gaia.current_preference preference
+        where lesson = task.lesson and (worker is distinct from task.last_worker or not gaia.is_recent(task.ready_at, affinity_wait))
+          and (select status = 'ready' and capabilities @> task.capabilities from gaia.live_session where id = preference.worker));
 end $$;
 
--- How many tasks the pauses, and the limits of the subsystem and its type, let start now.
+-- How many tasks can start now under the pauses and limits of the subsystem and its type.
 create or replace function gaia.task_room(has_limits boolean) returns integer
-language plpgsql as $$
-begin
-    if exists (select from gaia.pause where scope in ('*', 'session', 'session.task.v1')) then
-        return 0;
-    elsif not has_limits then
-        return 1000000;
-    end if;
-    return least((gaia.limit_room('session', null, null)).room, (gaia.limit_room('session', 'session.task.v1', null)).room);
-end $$;
+language sql as $$
+    select least(gaia.start_room('session', null, null, has_limits), gaia.start_room('session', 'session.task.v1', null, has_limits))
+$$;
 
--- The key of the next task for a session. The order is: priority, the session's own lesson, the lessons of its hours, age. A task that
--- no session prefers ranks like the own lesson after `affinity_wait`, so it cannot starve.
-create or replace function gaia.next_task(me gaia.free_session, affinity_wait interval, has_limits boolean) returns text
+-- The key of the next task for a session. The order is: priority, rank, age. The rank is 0 for the session's own lesson, 1 for the lessons
+-- of its hours, and 2 for others. A task that no session prefers gets the rank 0 after `affinity_wait`, so it cannot starve.
+create or replace function gaia.next_task(caller gaia.free_session, affinity_wait interval, has_limits boolean) returns text
 language plpgsql as $$
 declare
-    heads constant gaia.ready_task[] := array(select h from gaia.task_heads() h);
+    heads constant gaia.ready_task[] := array(select head from gaia.task_heads() head);
     reserving constant gaia.ready_task[] := gaia.reserving_tasks(heads, has_limits);
     own text;
     preferred text[];
-    bucket record;
+    start record;
     task gaia.ready_task;
     rank integer;
     best gaia.ready_task;
     best_rank integer;
 begin
-    select min(p.lesson) filter (where p.is_own), array_agg(p.lesson) into own, preferred
-    from gaia.current_preference p where p.worker = me.id;
-    -- Buckets come in the best order that they can have. Paths and other sessions are read only for those that can still win.
-    for bucket in
-        select s.task as head, s.skipped, h.priority, h.since, h.turn,
-            case when h.lesson = own then 0 when h.lesson = any (preferred) then 1
-                when h.since <= now() - affinity_wait then 0 else 2 end as best_rank
-        from gaia.search_starts(heads, reserving) s, lateral (select (s.task).*) h
-        where me.capabilities @> h.capabilities
-        order by h.priority desc, 6, h.since, h.turn
+    select min(lesson) filter (where is_own), array_agg(lesson) into own, preferred from gaia.current_preference where worker = caller.id;
+    -- Buckets are sorted by the best rank that their tasks can have. So the loop can stop at the first bucket that can no longer win.
+    for start in
+        select search.task as head, skipped, priority, since, turn,
+            case when lesson = own then 0 when lesson = any (preferred) then 1
+                when since <= now() - affinity_wait then 0 else 2 end as rank_min
+        from gaia.search_starts(heads, reserving) search, lateral (select (search.task).*) columns
+        where caller.capabilities @> capabilities
+        order by priority desc, rank_min, since, turn
     loop
-        exit when (-best.priority, best_rank, best.since, best.turn) < (-bucket.priority, bucket.best_rank, bucket.since, bucket.turn);
-        task := gaia.first_open_task(bucket.head, bucket.skipped, reserving, has_limits, true);
-        continue when task.key is null or not gaia.can_run(me, task, affinity_wait);
+        exit when (-best.priority, best_rank, best.since, best.turn) < (-start.priority, start.rank_min, start.since, start.turn);
+        task := gaia.first_open_task(start.head, start.skipped, reserving, has_limits, true);
+        continue when task.key is null or not gaia.can_run(caller, task, affinity_wait);
+        -- The rank is null while the task is reserved for the sessions that prefer it.
         rank := case when task.lesson = own then 0 when task.lesson = any (preferred) then 1
             when gaia.is_preferred(task, affinity_wait) then case when not gaia.is_recent(task.since, affinity_wait) then 2 end
             when task.since <= now() - affinity_wait then 0 else 2 end;
@@ -280,7 +276,7 @@ begin
     return best.key;
 end $$;
 
--- What gaia.pick is for other subsystems. It takes one task at a time, because each one changes which paths are free.
+-- Picks tasks for a session, as gaia.pick does in other subsystems. It takes one task at a time, because each changes which paths are free.
 create or replace function gaia.pick_tasks(
     the_worker bigint, the_epoch integer, the_request text, wanted integer, affinity_wait interval) returns text[]
 language plpgsql as $$
@@ -288,29 +284,29 @@ declare
     keys text[] := '{}';
     stop_at timestamptz;
     has_limits boolean;
-    me gaia.free_session;
+    caller gaia.free_session;
     chosen text;
     stored record;
 begin
     if not exists (select from gaia.ready_task order by bucket limit 1) and gaia.backlog_wait_ms('session') is distinct from 0 then
         return keys;
     end if;
-    -- Other workers must not take the lock.
+    -- Pull workers of other subsystems call this too, and must not take the lock of this backlog.
     if not exists (select from gaia.worker where id = the_worker and 'session' = any (subsystems)) then
         return keys;
     end if;
     perform gaia.wake_backlog('session');
-    if exists (select from gaia.backlog where worker = the_worker and request = the_request and subsystem || '' = 'session') then
+    if exists (select from gaia.picked_for(the_worker, the_request) where subsystem = 'session') then
         return keys;
     end if;
     has_limits := gaia.has_limits('session');
-    -- A round can also drop a task. The bounds keep others from waiting for the lock if thousands were cancelled.
+    -- A round that finds an ended task only removes it. If thousands were cancelled, the two bounds keep others from waiting for the lock.
     stop_at := clock_timestamp() + interval '1 second';
     for round in 1..wanted + 100 loop
         exit when wanted = 0 or clock_timestamp() > stop_at or gaia.task_room(has_limits) = 0;
-        select * into me from gaia.free_session w where w.id = the_worker and w.epoch = the_epoch;
+        select * into caller from gaia.free_session where id = the_worker and epoch = the_epoch;
         exit when not found;
-        chosen := gaia.next_task(me, affinity_wait, has_limits);
+        chosen := gaia.next_task(caller, affinity_wait, has_limits);
         exit when chosen is null;
         select finished_at is null as is_open, deadline_at <= now() as is_late into stored
         from gaia.job where subsystem = 'session' and key = chosen;
@@ -320,7 +316,7 @@ begin
         end if;
         perform gaia.take('session', array[chosen], array[the_worker], array[the_epoch], array[the_request]);
         if stored.is_late then
-            -- The claim ends it, unless another transaction has locked the job.
+            -- A claim discards a job whose deadline has passed, unless another transaction has locked the job.
             perform gaia.claim_taken('session', array[chosen]);
             perform gaia.settle('session', array[chosen], array[taken_at], false, '1 second')
             from gaia.backlog where key = chosen and subsystem = 'session';
@@ -335,13 +331,14 @@ begin
     return keys;
 end $$;
 
--- The waiting sessions that should try to claim: about one for each open task, and those that prefer it first.
+-- The waiting sessions that should try to claim: about one for each task that can start. Sessions that prefer a task come first.
 create or replace function gaia.match_sessions(waiting bigint[], affinity_wait interval, most integer) returns bigint[]
 language plpgsql as $$
 declare
     has_limits boolean;
     chosen bigint[] := '{}';
     task gaia.ready_task;
+    -- How many sessions should be chosen after this bucket.
     goal integer;
     heads gaia.ready_task[];
     reserving gaia.ready_task[];
@@ -355,38 +352,37 @@ begin
     end if;
     has_limits := gaia.has_limits('session');
     most := least(most, cardinality(waiting), gaia.task_room(has_limits));
-    heads := array(select h from gaia.task_heads() h);
+    heads := array(select head from gaia.task_heads() head);
     reserving := gaia.reserving_tasks(heads, has_limits);
-    for start in select * from gaia.search_starts(heads, reserving) s order by (s.task).priority desc, (s.task).since, (s.task).turn loop
+    for start in
+        select * from gaia.search_starts(heads, reserving) search
+        order by (search.task).priority desc, (search.task).since, (search.task).turn
+    loop
         exit when cardinality(chosen) >= most;
         task := gaia.first_open_task(start.task, start.skipped, reserving, has_limits, false);
         continue when task.key is null;
         select cardinality(chosen) + count(*) into goal
         from (
-            select t from gaia.ready_task t
-            where bucket = task.bucket and (since, turn) >= (task.since, task.turn)
-            order by since, turn
-            limit most - cardinality(chosen)
+            select later from gaia.ready_task later where bucket = task.bucket and (since, turn) >= (task.since, task.turn)
+            order by since, turn limit most - cardinality(chosen)
         ) next
-        where (t).key = task.key or (t).paths = '{}'
-           or gaia.path_user(t) is null and not exists (select from gaia.path_reservers(t, reserving));
-        -- PostgreSQL computes only as many candidates as are read.
+        where (later).key = task.key or (later).paths = '{}'
+           or gaia.path_user(later) is null and not exists (select from gaia.path_reservers(later, reserving));
+        -- The list is sorted before it is filtered, so PostgreSQL looks up sessions only until it has enough. `+ 0` rules out the index
+        -- preference_worker.
         chosen := chosen || array(
-            select p.worker
+            select worker
             from (
                 select worker from gaia.current_preference
-                where lesson = task.lesson and worker + 0 = any (waiting) and worker <> all (chosen)
-                order by is_own desc offset 0
-            ) p
-            cross join lateral (select w from gaia.free_session w where w.id = p.worker offset 0) f
-            where gaia.can_run(f.w, task, affinity_wait)
+                where lesson = task.lesson and worker + 0 = any (waiting) and worker <> all (chosen) order by is_own desc
+            ) preferring
+            where (select gaia.can_run(session, task, affinity_wait) from gaia.free_session session where id = preferring.worker)
             limit greatest(0, goal - cardinality(chosen)));
         continue when cardinality(chosen) >= goal or gaia.is_recent(task.since, affinity_wait) and gaia.is_preferred(task, affinity_wait);
         chosen := chosen || array(
-            select n.id
-            from unnest(waiting) as n (id)
-            cross join lateral (select w from gaia.free_session w where w.id = n.id offset 0) f
-            where n.id <> all (chosen) and gaia.can_run(f.w, task, affinity_wait)
+            select worker from unnest(waiting) worker
+            where worker <> all (chosen)
+              and (select gaia.can_run(session, task, affinity_wait) from gaia.free_session session where id = worker)
             limit goal - cardinality(chosen));
     end loop;
     return chosen;

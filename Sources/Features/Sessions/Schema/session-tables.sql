@@ -13,13 +13,14 @@ create table gaia.lesson (
 );
 
 create table gaia.session (
-    worker bigint primary key references gaia.worker on delete cascade,
+    worker bigint primary key references gaia.pull_worker on delete cascade,
     capabilities text[] not null
 );
 
--- The lessons that a live session prefers: its own, which has no hours, and others at certain hours of the day.
+-- The lessons that a session prefers: its own, which has no hours, and others at certain hours of the day. The rows of a session that is
+-- gone stay until the leader's next `SQL.sessionsTidy`, so readers must check that the session lives.
 create table gaia.preference (
-    worker bigint not null references gaia.worker on delete cascade,
+    worker bigint not null references gaia.session on delete cascade,
     lesson text not null,
     starts time,
     ends time,
@@ -35,7 +36,7 @@ create table gaia.task (
     lesson text,
     title text not null,
     capabilities text[] not null,
-    -- Each begins and ends with a slash. So two tasks overlap if a path of one begins with a path of the other.
+    -- Each path begins and ends with a slash. So two tasks overlap if a path of one begins with a path of the other.
     paths text[] not null,
     -- The last notes of the sessions that worked on it.
     notes jsonb not null default '[]'
@@ -49,7 +50,7 @@ create table gaia.task_question (
     session text not null,
     question text not null,
     answer text,
-    -- Its session, until that withdraws the question or asks another. An answer can come after the session has given the task back.
+    -- The session that waits for the answer, even if it has given the task back. Null once it withdraws the question or asks another.
     worker bigint,
     primary key (key, number)
 );
@@ -77,6 +78,13 @@ create table gaia.ready_task (
     ready_at timestamptz not null default now()
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index ready_task_bucket on gaia.ready_task (bucket, since, turn);
+
+-- The claims of tasks whose start was announced with an event. The event for the end of a claim repeats the details.
+create table gaia.task_claim (
+    key text primary key,
+    worker bigint not null,
+    details jsonb not null
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 
 -- The paths of the tasks that are 'taken' in the backlog.
 create table gaia.used_path (

@@ -425,7 +425,7 @@ create or replace function usability.set_consent(learner text, is_granted boolea
     insert into usability.consent (learner_hash, is_granted) values (usability.hash($1), $2)
     on conflict (learner_hash) do update set is_granted = $2, at = now();
 
-    delete from gaia.erased_person where hash = gaia.person_hash($1) and $2;
+    delete from gaia.erased_person where hash = gaia.text_hash($1) and $2;
 
     update usability.member set state = 'away', since = now(), has_alert = false where learner = $1 and not $2;
 

@@ -71,9 +71,7 @@ private struct JobFinder {
         var answer = try await deadLetters()
         if records.isEmpty {
             if !answer.explanations.isEmpty { return answer }
-            let parked = try await parked(in: namedSubsystems())
-            // An empty queue does not mean that a worker has the job, if it may be parked.
-            answer.explanations = try await waitingUnclaimed(explainsEmptyQueue: parked.isEmpty) + parked
+            answer.explanations = try await waitingUnclaimed()
             return answer
         }
         var found: [JobExplanation] = []
@@ -82,7 +80,6 @@ private struct JobFinder {
             found.append(
                 try await explainer(hidesMessages: context.access.hides(record.type)).explain(record, diagnostics))
         }
-        found += try await parked(in: records.filter { $0.state == JobState.queued.rawValue }.map(\.identity.subsystem))
         answer.explanations = found + answer.explanations
         return answer
     }
@@ -128,30 +125,18 @@ private struct JobFinder {
         return ExplainJob.Answer(explanations: explanations, notes: found.gaps)
     }
 
-    private func parked(in subsystems: [String]) async throws -> [JobExplanation] {
-        var explanations: [JobExplanation] = []
-        for queue in subsystems.map(FleetBroker.parkedQueue) {
-            guard let count = try await broker.queueStatus(queue)?.messages, count > 0 else { continue }
-            let sentence =
-                "It may be parked for a worker of another release: \(queue) has \(Format.jobs(count)). "
-                + "To see which releases run what: gaia status"
-            explanations.append(JobExplanation(job: key, cause: "parked", sentence: sentence, timeline: []))
-        }
-        return explanations
-    }
-
     /// The subsystem that the user named, or else all.
     private func namedSubsystems() async throws -> [String] {
         if let named { return [named] }
         return try await context.store.knownTypes().subsystems.union(context.settings.features.subsystems).sorted()
     }
 
-    private func waitingUnclaimed(explainsEmptyQueue: Bool) async throws -> [JobExplanation] {
+    private func waitingUnclaimed() async throws -> [JobExplanation] {
         var explanations: [JobExplanation] = []
         for subsystem in try await namedSubsystems() {
             let waiting = try await broker.queueStatus(FleetBroker.jobsQueue(subsystem))?.messages ?? 0
             // If the user named the subsystem, explain its queue even if it is empty: a worker may have the job.
-            guard waiting > 0 || named != nil && explainsEmptyQueue else { continue }
+            guard waiting > 0 || named != nil else { continue }
             let (cause, sentence) = try await explainer().queue(subsystem)
             explanations.append(
                 JobExplanation(

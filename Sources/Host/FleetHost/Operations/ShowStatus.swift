@@ -116,11 +116,8 @@ package struct StatusView: Codable {
             subsystems.map(FleetBroker.jobsQueue) + [
                 FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue,
             ]
-        let parked = subsystems.map(FleetBroker.parkedQueue)
-        for name in names + parked {
+        for name in names {
             let status = try await session.queueStatus(name)
-            // These have jobs only during a deploy.
-            if parked.contains(name), status?.messages ?? 0 == 0 { continue }
             queues.append(
                 Queue(
                     name: name, messages: status.map { Int($0.messages) }, consumers: status.map { Int($0.consumers) }))
@@ -171,8 +168,7 @@ package struct StatusView: Codable {
             Leader(name: $0.name, term: $0.term, since: $0.since, leads: $0.leads)
         }
         pauses = ledger.pauses.map { Pauses.text($0.scope) }
-        scheduled = leading?.scheduledJobs ?? 0
-        overdue = leading?.overdue ?? 0
+        (scheduled, overdue) = (state.scheduledJobs, state.overdue)
         (waiting, blocked) = (state.waitingJobs, state.blockedJobs)
         var snapshot = FleetSnapshot(known: subsystems, startedAt: 0)
         snapshot.ledger.saw(ledger, at: 0)

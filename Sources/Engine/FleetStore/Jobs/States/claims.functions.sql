@@ -1,50 +1,56 @@
 -- What a claim writes, and what becomes of a job whose worker was lost.
+--
+-- A claim belongs to an epoch, which is one life of a worker. If the worker dies, the leader ends that epoch, but its jobs stay 'running'.
+-- The next claim of such a job sees that the epoch has ended, and applies gaia.without_owner before it takes the job.
 
--- How many workers the job has taken down, including the one that was just lost. Only workers count that were lost while they ran
--- the job and have begun no epoch since. A worker that was only cut off comes back, and its job is not to blame.
-create or replace function gaia.crashes_of(j gaia.job) returns smallint
+-- How many workers have crashed while they ran this job, including the one that was just lost. A worker that was only cut off comes back
+-- with a new epoch. The job is then not to blame, so each earlier loss in its errors is checked again.
+create or replace function gaia.crashes_of(job gaia.job) returns smallint
 language sql stable as $$
     select (
-        case when gaia.has_survived(j.worker, j.epoch) then 0 else 1 end
-        + case when j.crashes = 0 then 0 else least(j.crashes, (
+        case when gaia.has_survived(job.worker, job.epoch) then 0 else 1 end
+        + case when job.crashes = 0 then 0 else least(job.crashes, (
             select count(*)
-            from jsonb_array_elements(j.errors) e
-            where e ? 'lost' and not gaia.has_survived(
-                split_part(e ->> 'lost', '/', 1)::bigint, split_part(e ->> 'lost', '/', 2)::integer))) end)::smallint
+            from jsonb_array_elements(job.errors) error
+            where error ? 'lost' and not gaia.has_survived(
+                split_part(error ->> 'lost', '/', 1)::bigint, split_part(error ->> 'lost', '/', 2)::integer))) end)::smallint
 $$;
 
--- The rule for lost workers: a running job after it was taken from its epoch. It is queued, and the attempt does not count. But it ends
--- if it or a step that has begun must not be repeated, or if its worker died while it ran alone. A request to cancel it does not change that.
--- is_own: the epoch lives and claims the job again, because the answer to its claim was lost. So the job has not run.
-create or replace function gaia.without_owner(j gaia.job, is_own boolean) returns gaia.job
+-- The rule for lost workers. Takes a running job away from its epoch, and returns the changed row without writing it. Usually the job is
+-- 'queued' again, and the attempt does not count. A request to cancel the job does not change the result.
+-- - is_own: the epoch is alive and claims the job again, because it never got the answer to its claim. So the job has not run.
+create or replace function gaia.without_owner(job gaia.job, is_own boolean) returns gaia.job
 language plpgsql stable as $$
 begin
-    j.state := case
-        when j.steps_started > 0 then 'indeterminate'
-        when is_own and (j.repeatable or not gaia.may_have_ended(j.token)) then 'queued'
-        when not j.repeatable then 'indeterminate'
-        when j.alone and not gaia.has_survived(j.worker, j.epoch) then 'discarded'
+    job.state := case
+        -- A step that must not be repeated has begun, and has no result.
+        when job.steps_started > 0 then 'indeterminate'
+        -- After a failover or a restore, even the epoch's own job may have run: the database can have lost its completion.
+        when is_own and (job.repeatable or not gaia.may_have_ended(job.token)) then 'queued'
+        when not job.repeatable then 'indeterminate'
+        -- The worker died while it ran nothing else, so this job is the cause.
+        when job.alone and not gaia.has_survived(job.worker, job.epoch) then 'discarded'
         else 'queued' end;
     if not is_own then
-        j.crashes := gaia.crashes_of(j);
+        job.crashes := gaia.crashes_of(job);
     end if;
-    if j.state <> 'queued' or not (is_own or gaia.has_left(j.worker, j.epoch)) then
-        j.errors := gaia.with_error(j.errors, gaia.error_of(
-            j.subsystem, j.key, case when j.steps_started > 0 then 'step' else j.state end, j.attempt, j.worker)
-            -- For gaia.crashes_of.
-            || jsonb_build_object('lost', j.worker || '/' || j.epoch));
+    if job.state <> 'queued' or not (is_own or gaia.has_left(job.worker, job.epoch)) then
+        job.errors := gaia.with_error(job.errors, gaia.error_of(
+            job.subsystem, job.key, case when job.steps_started > 0 then 'step' else job.state end, job.attempt, job.worker)
+            -- gaia.crashes_of reads this field.
+            || jsonb_build_object('lost', job.worker || '/' || job.epoch));
     end if;
-    if j.state = 'queued' then
-        j.attempt := j.attempt - 1;
+    if job.state = 'queued' then
+        job.attempt := job.attempt - 1;
     else
-        j.finished_at := now();
+        job.finished_at := now();
     end if;
-    return j;
+    return job;
 end $$;
 
--- Applies that rule now, to those of these jobs whose epoch has ended, and then the requests to cancel them. Otherwise the next claim
--- does both. Returns their keys. Jobs that another transaction has locked are left out. The caller sees to it that the queued ones are
--- delivered again.
+-- Applies the rule for lost workers now, instead of at the next claim, and then any requests to cancel the jobs. It changes only running
+-- jobs whose epoch has ended, and skips those that another transaction has locked. Returns the keys of the changed jobs. The caller must
+-- have the queued ones delivered again.
 create or replace function gaia.rescue(the_subsystem text, keys text[]) returns text[]
 language plpgsql as $$
 declare
@@ -52,42 +58,40 @@ declare
     ended text[];
 begin
     with changed as (
-        update gaia.job j
+        update gaia.job
         set (state, attempt, token, crashes, alone, finished_at, errors) = (
-            select r.state, r.attempt, r.token + (r.state <> 'queued')::integer, r.crashes, false, r.finished_at, r.errors
-            from gaia.without_owner(j, false) r)
-        where j.ctid = any (array(
-            select lost.ctid
-            from unnest(keys) as n (key)
-            cross join lateral (
-                select ctid from gaia.job l
-                where subsystem = the_subsystem and key = n.key and state = 'running' and gaia.is_takeable(l)
-                for no key update skip locked
-            ) lost))
-        returning j.key, j.state
+            select freed.state, freed.attempt, freed.token + (freed.state <> 'queued')::integer, freed.crashes, false, freed.finished_at,
+                freed.errors
+            from gaia.without_owner(job, is_own => false) freed)
+        where ctid = any (array(
+            select lost.* from unnest(keys) as given (key), lateral (
+                select ctid from gaia.job
+                where subsystem = the_subsystem and key = given.key and state = 'running' and gaia.is_takeable(job)
+                for no key update skip locked) lost))
+        returning key, state
     )
     select coalesce(array_agg(key), '{}'), array_agg(key) filter (where state <> 'queued') into rescued, ended from changed;
-    perform gaia.publish_now(the_subsystem, key) from unnest(ended) as n (key);
-    perform gaia.cancel(the_subsystem, n.key, c.reason, false)
-    from unnest(rescued) as n (key)
-    cross join lateral (select reason from gaia.cancellation where subsystem = the_subsystem and key = n.key offset 0) c;
+    perform gaia.publish_now(the_subsystem, key) from unnest(ended) as job (key);
+    perform gaia.cancel(the_subsystem, job.key, cancellation.reason, false)
+    from unnest(rescued) as job (key), gaia.cancellation_by_key(the_subsystem, job.key) cancellation;
     return rescued;
 end $$;
 
--- Each claim in a group gets a higher token than this. So tokens rise across the jobs of a group.
+-- Tokens must rise from one job of a group to the next. So the claim of a job in a group gets a higher token than this one.
 create or replace function gaia.group_token(the_subsystem text) returns bigint
 language plpgsql stable as $$
 begin
     return (select token from gaia.backlog_clock where subsystem = the_subsystem);
 end $$;
 
--- The time in a message, which is from the clock of its producer or the broker. One that cannot be right counts as none.
+-- When a message was published. `sent` is from the producer's or the broker's clock. If it is missing or implausible: '-infinity'.
 create or replace function gaia.publish_time(sent timestamptz) returns timestamptz
 language sql stable as $$
     select case when now() - sent between interval '-1 second' and interval '90 days' then least(sent, now()) else '-infinity' end
 $$;
 
--- For a job's first attempt: how many microseconds the job has waited. Without a publish time, only its time in the ledger is known.
+-- How many microseconds a job has waited for its first attempt; null for later attempts. If its message had no publish time, only its
+-- time in the ledger counts.
 create or replace function gaia.first_wait(created timestamptz, queued timestamptz, started timestamptz, claimed timestamptz)
 returns bigint
 language sql immutable as $$
@@ -95,48 +99,65 @@ language sql immutable as $$
         (date_part('epoch', started - case when isfinite(queued) then queued else nullif(created, started) end) * 1e6)::bigint end
 $$;
 
--- What a claim writes into a stored job that can start. The job ends instead if gaia.without_owner ends it, if there is a request to
--- cancel it or its run, or if its deadline or its expiry has passed. It also ends if an earlier attempt has left a step that must not be
--- repeated without a result. PostgreSQL inlines this function, so keep it one stable SQL statement.
+-- The values that a claim writes into a stored job that can start. Usually the job becomes 'running'. But if the rule for lost workers
+-- ends it, or if there is an obstacle (see below), the job gets a final state instead.
+-- Keep this function one stable SQL statement, so that PostgreSQL can inline it.
 create or replace function gaia.claim_of(
-    j gaia.job, me bigint, my_epoch integer, is_cancelled boolean, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
+    job gaia.job, the_worker bigint, the_epoch integer, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
 returns table (
     state text, attempt integer, attempts_max integer, token bigint, worker bigint, epoch integer, claimed_at timestamptz,
     due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
     finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz, aged_from timestamptz, deadline_at timestamptz,
     expires_at timestamptz)
 language sql stable as $$
-    select case when has_ended then (free).state when cause = 'cancelled' then cause when cause in ('deadline', 'expired') then 'discarded'
-            when cause = 'step' then 'indeterminate' else 'running' end,
-        (free).attempt + (not has_ended and cause is null)::integer,
-        case j.attempts_max when 0 then type_attempts_max else j.attempts_max end,
-        greatest(j.token + 1, lowest_token, case when j.group_name is not null then gaia.group_token(j.subsystem) + 1 end),
-        me, my_epoch, now(), coalesce(j.due_at, case when j.claimed_at is null then j.not_before end), null::timestamptz,
-        null::timestamptz, is_repeatable, (free).crashes, case when has_ended or cause is not null then now() end,
-        case when has_ended or cause is null then (free).errors
-            else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null, j.run)) end,
-        case when has_started or j.retried_at is null and j.queued_at is not null then j.queued_at
-            else least(greatest(j.created_at, j.retried_at, coalesce(j.due_at, j.not_before)), now()) end,
-        case when has_started then j.started_at else now() end, coalesce(j.aged_from, now()),
-        coalesce(j.deadline_at, new_deadline), coalesce(new_deadline, j.expires_at)
+    select
+        case when has_ended then (freed).state
+            when obstacle = 'step' then 'indeterminate'
+            when obstacle = 'cancelled' then 'cancelled'
+            when obstacle in ('deadline', 'expired') then 'discarded'
+            else 'running' end as state,
+        (freed).attempt + starts::integer as attempt,
+        case job.attempts_max when 0 then type_attempts_max else job.attempts_max end as attempts_max,
+        greatest(job.token + 1, lowest_token, case when job.group_name is not null then gaia.group_token(job.subsystem) + 1 end) as token,
+        the_worker, the_epoch, now() as claimed_at,
+        coalesce(job.due_at, case when job.claimed_at is null then job.not_before end) as due_at,
+        null::timestamptz as not_before, null::timestamptz as message_seen_at, is_repeatable, (freed).crashes,
+        case when not starts then now() end as finished_at,
+        case when has_ended or obstacle is null then (freed).errors
+            else gaia.with_error((freed).errors, gaia.error_of(job.subsystem, job.key, obstacle, (freed).attempt, null, job.run))
+            end as errors,
+        case when has_started or job.retried_at is null and job.queued_at is not null then job.queued_at
+            else least(greatest(job.created_at, job.retried_at, coalesce(job.due_at, job.not_before)), now()) end as queued_at,
+        case when has_started then job.started_at else now() end as started_at,
+        coalesce(job.aged_from, now()) as aged_from,
+        coalesce(job.deadline_at, new_deadline) as deadline_at,
+        coalesce(new_deadline, job.expires_at) as expires_at
     from (
-        select *, (free).finished_at is not null as has_ended, j.started_at >= coalesce(j.retried_at, '-infinity') as has_started,
-            case when j.deadline_at is null and (free).finished_at is null and cause is null then now() + j.deadline end as new_deadline
-        from (
-            select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
-                case when j.steps_started > 0 then 'step'
-                    when not j.is_undoing and (is_cancelled or gaia.run_cancel_reason(j.run, j.is_cleanup) is not null) then 'cancelled'
-                    when j.deadline_at <= now() then 'deadline'
-                    when j.expires_at <= now() and j.claimed_at is null then 'expired' end as cause
-            offset 0
-        ) f
-    ) f
+        select
+            -- The job without its previous owner, if it had one.
+            case when job.state = 'running' then gaia.without_owner(job, job.worker = the_worker and job.epoch = the_epoch)
+                else job end as freed,
+            -- Why the job must not run, or null. 'step': an earlier attempt has begun a step that must not be repeated.
+            case when job.steps_started > 0 then 'step'
+                when not job.is_undoing and (
+                    exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
+                    or gaia.run_cancel_reason(job.run, job.is_cleanup) is not null) then 'cancelled'
+                when job.deadline_at <= now() then 'deadline'
+                when job.expires_at <= now() and job.claimed_at is null then 'expired' end as obstacle
+        offset 0
+    ) checked,
+    lateral (select (freed).finished_at is not null as has_ended, (freed).finished_at is null and obstacle is null as starts) verdict,
+    lateral (
+        -- has_started: the job has had an attempt since it was stored, or since an operator last ran it again.
+        select job.started_at >= coalesce(job.retried_at, '-infinity') as has_started,
+            case when starts and job.deadline_at is null then now() + job.deadline end as new_deadline
+    ) timing
 $$;
 
--- Claims the jobs of 'taken' rows of the backlog, each for the epoch that has taken it. This is `SQL.claim` for remote workers. Returns
--- the keys of the jobs that this epoch runs now, in the given order; a repeat of the call changes nothing. The caller settles the other
--- rows: their jobs have ended, cannot start, or are locked by another transaction. A job of priority 2000 counts as running alone.
--- - attempts_max: for jobs that have none, if gaia.job_type does not have their type.
+-- `SQL.claim` for remote workers, which take their jobs from the backlog. Each job with a 'taken' row there is claimed for the epoch that
+-- has taken it. Returns the keys of the jobs that now run in those epochs, in the given order. A repeat of the call changes nothing.
+-- The caller must settle the backlog rows of the other jobs: they have ended, cannot start, or are locked by another transaction.
+-- - attempts_max: for a job that has none, if gaia.job_type does not have its type either.
 -- - repeatable: false if no job of the subsystem can be repeated.
 create or replace function gaia.claim_taken(
     the_subsystem text, keys text[], attempts_max integer default 10, repeatable boolean default true) returns text[]
@@ -147,41 +168,37 @@ declare
     running text[];
 begin
     with taken as materialized (
-        select n.number, n.key, b.*
-        from unnest(keys) with ordinality as n (key, number)
-        cross join lateral (
-            select worker, epoch, type, priority from gaia.backlog
-            where key = n.key and subsystem = the_subsystem and state || '' = 'taken'
-            offset 0
-        ) b
+        select given.number, given.key, entry.worker, entry.epoch, entry.type, entry.priority
+        from unnest(keys) with ordinality as given (key, number), gaia.backlog_by_key(the_subsystem, given.key) entry
+        where entry.state = 'taken'
+    ), owners as materialized (
+        select distinct worker, epoch from taken
     ), locked as materialized (
-        select t.*, j.*, exists (
-            select from gaia.cancellation c where c.subsystem = the_subsystem and c.key = t.key offset 0) as is_cancelled,
-            coalesce(known.attempts_max, claim_taken.attempts_max, 10) as attempts_max,
-            claim_taken.repeatable is not false and known.repeatable is not false as repeatable
-        from taken t
-        cross join lateral (
-            select ctid as row_id, state = 'running' and worker = t.worker and epoch = t.epoch as is_own
-            from gaia.job j
-            where subsystem = the_subsystem and key = t.key
-              and (gaia.is_takeable(j) or state = 'running' and worker = t.worker and epoch = t.epoch)
-            for no key update skip locked
-        ) j
-        left join lateral (select attempts_max, repeatable from gaia.job_type where name = t.type offset 0) known on true
-        where (t.worker, t.epoch) not in (
-            select * from (select distinct worker, epoch from taken offset 0) e where not gaia.epoch_lives(e.worker, e.epoch))
+        select taken.*, stored.*,
+            coalesce((select attempts_max from gaia.job_type where name = taken.type), claim_taken.attempts_max, 10) as attempts_max,
+            claim_taken.repeatable is not false
+                and (select repeatable from gaia.job_type where name = taken.type) is not false as repeatable
+        from taken, lateral (
+            select ctid as row_id, state = 'running' and worker = taken.worker and epoch = taken.epoch as is_own
+            from gaia.job
+            where subsystem = the_subsystem and key = taken.key
+              and (gaia.is_takeable(job) or state = 'running' and worker = taken.worker and epoch = taken.epoch)
+            for no key update skip locked) stored
+        where (taken.worker, taken.epoch) not in (select * from owners where not gaia.epoch_lives(owners.worker, owners.epoch))
     ), claimed as (
-        update gaia.job j
+        update gaia.job
         set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
             finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
-                select * from gaia.claim_of(j, l.worker, l.epoch, l.is_cancelled, lowest_token, l.attempts_max, l.repeatable)),
-            alone = l.priority = 2000, waits_for = null
-        from locked l
-        where j.ctid = l.row_id and not l.is_own
-        returning l.number, j.key, j.state
+                select * from gaia.claim_of(
+                    job, locked.worker, locked.epoch, lowest_token, locked.attempts_max, locked.repeatable)),
+            -- The backlog gives this priority to a job that must run alone: see gaia.backlog_priority.
+            alone = locked.priority = 2000, waits_for = null
+        from locked
+        where job.ctid = locked.row_id and not locked.is_own
+        returning locked.number, job.key, job.state
     )
     select array_agg(key order by number) into running
-    from (select number, key from claimed where state = 'running' union all select number, key from locked where is_own) r;
+    from (select number, key from claimed where state = 'running' union all select number, key from locked where is_own) owned;
     return coalesce(running, '{}');
 end $$;
 

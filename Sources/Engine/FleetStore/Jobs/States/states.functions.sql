@@ -15,26 +15,30 @@
 -- | null      | the time in `not_before`
 -- | jobs      | its upstream jobs have ended
 -- | step      | a sleep is over, a signal comes, or a child ends. `not_before` is the first time limit of these waits
--- | resume    | its type is no longer paused
 --
 -- In this table, "waiting" stands for scheduled and retrying, and "ended" for the last four states.
 --
--- | transition | from                     | to                  | when                                                          | written by
--- | claim      | waiting, queued, running | running, ended      | a worker takes the job, or finds that it must not run         | SQL.claimNew, gaia.claim_of
--- | complete   | running                  | any other           | the attempt ends                                              | SQL.succeed, SQL.complete
--- | unclaim    | running                  | queued              | the claim has not reached a handler                           | gaia.unclaim_jobs
--- | rescue     | running                  | queued, ended       | its worker was lost                                           | gaia.rescue
--- | queue      | waiting                  | queued              | it is due, and is published or added to the backlog           | gaia.queue_jobs
--- | hold       | waiting, queued          | waiting             | it arrives while its type is paused                           | SQL.hold
--- | hold back  | waiting, queued          | scheduled           | it must wait for other jobs                                   | gaia.hold_back
--- | end        | waiting, queued, running | ended               | it is cancelled, refused or replaced, or it expires           | gaia.end_job
--- | resolve    | indeterminate            | ended               | an operator decides that it has succeeded or failed           | gaia.end_job
--- | restart    | ended                    | queued, scheduled   | an operator or its caller runs it again                       | gaia.restart_jobs
--- | erase      | any but succeeded        | cancelled           | the only person that it was for is erased                     | gaia.cancel_erased
+-- | transition | from                     | to                | when                                                    | written by
+-- | claim      | waiting, queued, running | running, ended    | a worker takes the job, or finds that it must not run   | SQL.claimNew, gaia.claim_of
+-- | complete   | running                  | any other         | the attempt ends                                        | SQL.succeed, SQL.complete
+-- | unclaim    | running                  | queued            | the claim has not reached a handler                     | gaia.unclaim_jobs
+-- | rescue     | running                  | queued, ended     | its worker was lost                                     | gaia.rescue
+-- | queue      | waiting                  | queued            | it is due, and is published or added to the backlog     | gaia.queue_jobs
+-- | hold back  | waiting, queued          | scheduled         | it must wait for other jobs                             | gaia.hold_back
+-- | end        | waiting, queued, running | ended             | it is cancelled, refused or replaced, or it expires     | gaia.end_job
+-- | resolve    | indeterminate            | ended             | an operator decides that it has succeeded or failed     | gaia.end_job
+-- | restart    | ended                    | queued, scheduled | an operator or its caller runs it again                 | gaia.restart_jobs
+-- | erase      | any but succeeded        | cancelled         | the only person that it was for is erased               | gaia.cancel_erased
 --
--- Unless a function says otherwise, its caller has locked the jobs.
+-- For example, a job with a delay is stored as 'scheduled'. When it is due, the leader publishes it, and it is 'queued'. A worker claims
+-- it, and it is 'running'. If that attempt fails, the job is 'retrying' until it is due again. If the next one succeeds, it is 'succeeded'.
+--
+-- The statements of workers are in states.queries.sql, and the rules for claims and lost workers in claims.functions.sql.
+-- effects.functions.sql has what else a change of state causes. The other transitions follow here. Their callers must have locked the
+-- jobs, unless a comment says otherwise. A "scheduled row" is a row of gaia.scheduled_job: it tells the leader when to publish a job.
 
--- Lets due jobs start. A job whose worker was lost stays 'running' until its next claim. `has_message`: the jobs were just published.
+-- Makes due jobs 'queued'. A job whose worker was lost stays 'running', so that its next claim applies the rule for lost workers.
+-- - has_message: true if the jobs were just published to the broker, false if they were added to the backlog.
 create or replace function gaia.queue_jobs(subsystems text[], keys text[], has_message boolean) returns void
 language plpgsql as $$
 begin
@@ -46,7 +50,8 @@ begin
     where job.subsystem = due.subsystem and job.key = due.key and job.finished_at is null;
 end $$;
 
--- Makes a job wait for its dependencies. If it has a delay, due_at keeps the end of that. A message that is under way will be parked.
+-- Makes a job wait for its upstream jobs. If the job has a delay, due_at remembers when that delay ends. If its message is already in
+-- the broker, the worker that receives it cannot claim the job: see `SQL.classify`.
 create or replace function gaia.hold_back(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 begin
@@ -54,46 +59,49 @@ begin
     set state = 'scheduled', waits_for = 'jobs', not_before = 'infinity', message_seen_at = null,
         due_at = coalesce(nullif(not_before, 'infinity'), due_at)
     where subsystem = the_subsystem and key = the_key and finished_at is null;
-    -- The job of an erased person ends when it is stored. Its scheduled row must stay, to publish its result.
+    -- A job for an erased person has ended as soon as it is stored. Such a job keeps its scheduled row, which publishes its result.
     if found then
         delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
     end if;
 end $$;
 
--- Sets the time at which a waiting job is published. A job that waits in a step keeps that reason, because a signal can still come first.
+-- Sets the time at which the leader publishes a waiting job. The job then waits only for that time. The exception is a job that waits in
+-- a step: it keeps that reason, because a signal can still wake it earlier.
 create or replace function gaia.make_due(the_subsystem text, the_key text, due timestamptz) returns void
 language plpgsql as $$
 declare
     the_reason text;
 begin
-    update gaia.job set waits_for = case waits_for when 'step' then waits_for end, not_before = due,
+    update gaia.job
+    set waits_for = case waits_for when 'step' then waits_for end, not_before = due,
         -- A job that waits for its next attempt keeps the time at which it was first due.
         due_at = case when waits_for is null and gaia.has_begun(job) then due_at else due end
     where subsystem = the_subsystem and key = the_key
     returning case when gaia.has_begun(job) then 'retry' else 'scheduled' end into the_reason;
     insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, due, the_reason)
     on conflict (subsystem, key) do update set due_at = due, reason = the_reason, worker = null, epoch = null;
-    -- A trigger tells the leader about a job that is due now, and its poll finds later times.
+    -- A trigger notifies the leader of a job that is due now, and the leader's poll finds one that is due much later. This covers the gap.
     if due > now() and due < now() + interval '1 minute' then
         perform pg_notify('gaia_scheduled_job', '');
     end if;
 end $$;
 
--- Takes back claims that no handler has seen, so their attempts do not count. Returns the jobs whose tokens still owned them. This
--- function locks the jobs itself.
+-- Takes back claims that never reached a handler, so their attempts do not count. A job that no longer runs under the given token is not
+-- changed. Returns the jobs that are 'queued' again. This function locks the jobs itself.
 create or replace function gaia.unclaim_jobs(subsystems text[], keys text[], tokens bigint[]) returns table (subsystem text, key text)
 language sql as $$
     update gaia.job
     set state = 'queued', attempt = attempt - 1,
-        -- If this claim has started the deadline or the age, the next one starts them again.
+        -- A job's deadline and age count from its first claim. If we take back that claim, the next one starts them again.
         deadline_at = nullif(deadline_at, claimed_at + deadline), aged_from = nullif(aged_from, claimed_at)
     from (select * from unnest(subsystems, keys, tokens) as claim (subsystem, key, token) order by subsystem, key) claim
     where job.subsystem = claim.subsystem and job.key = claim.key and job.token = claim.token and job.state = 'running'
     returning job.subsystem, job.key
 $$;
 
--- Ends a job without a completion. The new token fences off any attempt that still runs. `error` comes from gaia.new_error or
--- gaia.error_of, and can be null for a success. With `publishes` false, the caller must publish the result.
+-- Ends a job although no worker has reported an outcome. The token rises, so an attempt that still runs can no longer write to the job.
+-- - error: from gaia.new_error or gaia.error_of. It can be null for a success.
+-- - publishes: if false, the caller must have the result published.
 create or replace function gaia.end_job(
     the_subsystem text, the_key text, new_state text, error jsonb, the_output text default null, publishes boolean default true)
 returns void
@@ -111,9 +119,9 @@ begin
     end if;
 end $$;
 
--- Lets jobs that have ended run again, in this order. Their attempts, their age and their deadline start again, and they no longer expire.
--- - note: what to add to their errors, from gaia.new_error.
--- - payloads: a new payload or null for each job.
+-- Lets jobs that have ended run again, in the given order. Their attempts, age and deadline start from zero, and they no longer expire.
+-- - note: the entry to add to their errors, from gaia.new_error.
+-- - payloads: for each job a new payload, or null to keep the old one.
 -- - repeated: the jobs that start from the beginning with a new idempotency key, as SUBSYSTEM/KEY.
 create or replace function gaia.restart_jobs(
     subsystems text[], keys text[], note jsonb, payloads text[] default null, repeated text[] default '{}') returns void
@@ -133,11 +141,11 @@ begin
         set state = case when wait_end is null then 'queued' else 'scheduled' end, not_before = wait_end,
             token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null, retried_at = now(),
             due_at = null, aged_from = null, deadline_at = null, expires_at = null, outlived = false,
-            -- A job that has failed while it undid its steps goes on undoing them.
+            -- If a job failed while it was undoing its steps, it goes on undoing them.
             is_undoing = is_undoing and state <> 'cancelled' and not is_repeated,
             payload = coalesce(new_payload, payload),
             payload_hash = case when payload_hash is not null or new_payload is not null
-                                then sha256(convert_to(coalesce(new_payload, payload), 'UTF8')) end,
+                then gaia.text_hash(coalesce(new_payload, payload)) end,
             revisions = case when new_payload is not null or is_repeated then gaia.with_revision(revisions, '{""}') else revisions end,
             -- A job that was discarded for a cycle goes to the end of its group. In its old place it would close the cycle again.
             group_position = case when errors -> -1 ->> 'code' = 'cycle' then nextval('gaia.backlog_position') else group_position end,
@@ -145,39 +153,44 @@ begin
         from named where job.ctid = named.row_id
         returning job.subsystem, job.key, job.finished_at, nullif(wait_end, now()) as delay_end, number
     )
-    -- The times are a microsecond apart, so that the leader stages the jobs in this order. An erasure may just have ended a job again.
+    -- The times are a microsecond apart, so that the leader stages the jobs in the given order.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
     select subsystem, key, coalesce(delay_end, now() - (cardinality(keys) - number) * interval '1 microsecond'),
+        -- If the job is for an erased person, the update above has ended it again. Then only its result is published.
         case when finished_at is null then 'scheduled' else 'answer' end
     from restarted
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
 end $$;
 
--- Cancels a job whose only person was erased. It returns the new row, and gaia.screen_job writes it.
+-- Cancels a job because the only person that it was for is erased. This only returns the changed row: gaia.screen_job writes it.
 create or replace function gaia.cancel_erased(job gaia.job) returns gaia.job
 language plpgsql stable as $$
 begin
-    select 'cancelled', job.token + 1, null, null, coalesce(job.finished_at, now()), jsonb_build_array(
-        gaia.new_error('cancelled', 'erased', 'the person that it was for is erased') || jsonb_build_object('attempt', job.attempt))
-    into job.state, job.token, job.waits_for, job.not_before, job.finished_at, job.errors;
+    job.state := 'cancelled';
+    job.token := job.token + 1;
+    job.waits_for := null;
+    job.not_before := null;
+    job.finished_at := coalesce(job.finished_at, now());
+    job.errors := jsonb_build_array(
+        gaia.new_error('cancelled', 'erased', 'the person that it was for is erased') || jsonb_build_object('attempt', job.attempt));
     return job;
 end $$;
 
--- Discards the jobs whose expiry or deadline has passed, whatever they wait for. It locks them itself, and leaves those that another
--- transaction has locked to the next call. Returns how many jobs it has looked at.
+-- Discards the jobs whose expiry or deadline has passed, whatever they wait for. This function locks the jobs itself. A job that another
+-- transaction has locked is left to the next call. Returns how many jobs it has looked at.
 create or replace function gaia.expire_jobs(jobs_max integer) returns integer
 language plpgsql as $$
 declare
     due constant tid[] := array(
         select ctid from gaia.job where expires_at <= now() order by expires_at limit jobs_max for no key update skip locked);
 begin
-    perform gaia.end_job(
-        subsystem, key, 'discarded', gaia.error_of(subsystem, key, case when claimed_at is null then 'expired' else 'deadline' end, attempt, null))
-    from gaia.job
-    -- A worker ends the job that it runs.
+    perform gaia.end_job(subsystem, key, 'discarded', gaia.error_of(subsystem, key, cause, attempt, null))
+    from gaia.job, lateral (select case when claimed_at is null then 'expired' else 'deadline' end as cause) overdue
+    -- A running job is left out, because its worker enforces the deadline.
     where ctid = any (due) and finished_at is null and (claimed_at is null or deadline_at <= now() and state <> 'running')
     order by subsystem, key;
-    -- The others have started or ended in time, and leave the index. But an attempt that runs past its deadline may just be ending to wait.
+    -- The remaining jobs have started or ended in time, so we need not look at them again. The exception is a job that runs past its
+    -- deadline: its attempt may just be ending in a wait, and then no worker would discard it.
     update gaia.job set expires_at = case when state = 'running' and deadline_at <= now() then now() + interval '10 seconds' end
     where ctid = any (due);
     return cardinality(due);

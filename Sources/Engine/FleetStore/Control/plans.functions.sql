@@ -1,0 +1,103 @@
+-- The plan of a retry: what it would do with each job and step. An operator sees the plan first. These functions change nothing.
+--
+-- For example, this returns a line for the job, one for each of its steps, and one for each job that was cancelled because of it:
+--   select * from gaia.retry_plan('shop', 'order-17', repeat => '{label}');
+
+-- The lines of a plan about the steps of a job that runs again, and about the children that it will call again.
+create or replace function gaia.step_lines(stored gaia.job, repeat text[]) returns setof gaia.retry_line
+language plpgsql stable as $$
+declare
+    step gaia.step;
+    line gaia.retry_line;
+    child gaia.job;
+begin
+    for step in select * from gaia.steps_of(stored.subsystem, stored.key) where stored.steps > 0 order by number loop
+        -- The job was cancelled in this wait, and failed while it undid its steps. It goes on undoing them, so the wait has no line.
+        continue when step.state = 'cancelled' and stored.state <> 'cancelled' and step.name <> all (repeat);
+        select * into child from gaia.job where subsystem = step.child_subsystem and key = step.child_key;
+        line.job := stored.subsystem || '/' || stored.key;
+        line.step := step.name;
+        line.action := case
+            when step.name = any (repeat) then 'repeat'
+            when gaia.is_caught(step, stored.steps) then 'leave'
+            when step.state in ('succeeded', 'erased', 'too-large', 'removed') or child.state = 'succeeded' then 'keep' else 'run' end;
+        line.reason := case line.action when 'repeat' then step.state when 'leave' then 'caught' end;
+        return next line;
+        if line.action in ('run', 'repeat') and child.state in ('discarded', 'cancelled') then
+            return next (child.subsystem || '/' || child.key, null, 'run', null, null)::gaia.retry_line;
+            return query select * from gaia.step_lines(child, '{}');
+        end if;
+    end loop;
+end $$;
+
+-- What gaia.retry would do. The first line is about the job itself.
+create or replace function gaia.retry_plan(the_subsystem text, the_key text, the_payload text default null, repeat text[] default '{}')
+returns setof gaia.retry_line
+language plpgsql stable as $$
+declare
+    stored gaia.job;
+    judged record;
+    line gaia.retry_line;
+begin
+    select * into stored from gaia.job where subsystem = the_subsystem and key = the_key;
+    repeat := coalesce(repeat, '{}');
+    perform gaia.check_retry(stored, the_payload, repeat);
+    for judged in
+        select *, subsystem || '/' || key as job, (subsystem, key) = (the_subsystem, the_key) as is_named
+        from gaia.judge_retry(array[the_subsystem], array[the_key], true, repeat, null) order by is_named desc, subsystem, key
+    loop
+        line := (judged.job, null, case when judged.reason is null then 'run' else 'leave' end, judged.reason, judged.other);
+        if judged.is_named and judged.reason is null then
+            -- Naming a job overrides decisions, and the reason says which one. If the work may then be done twice, the action is
+            -- 'repeat', and the operator must confirm it.
+            line.reason := case
+                when stored.state = 'indeterminate' then stored.state
+                when gaia.may_have_run(stored) then 'may-have-run'
+                when stored.is_child and not gaia.is_wanted(stored, true) then 'caught' end;
+            line.other := case when line.reason = 'caught' then stored.producer end;
+            if line.reason is null then
+                select 'compensated', other into line.reason, line.other from gaia.compensated(array[line.job], '{}') where job = line.job;
+            end if;
+            line.action := case when line.reason is null then 'run' else 'repeat' end;
+            if line.reason is null and gaia.goes_on_undoing(stored) then
+                line.reason := 'undoing';
+            elsif line.reason is null then
+                select * into line.reason, line.other from gaia.retry_objection(stored, false)
+                where reason in ('decided', 'dropped') or reason = 'handled' and other <> all (repeat);
+            end if;
+        end if;
+        return next line;
+        if judged.is_named and judged.reason is null then
+            return query select * from gaia.step_lines(stored, repeat);
+        end if;
+    end loop;
+end $$;
+
+-- What gaia.retry_run would do.
+create or replace function gaia.retry_run_plan(run text, repeat text[] default '{}') returns setof gaia.retry_line
+language plpgsql stable set enable_seqscan = off set jit = off as $$
+#variable_conflict use_column
+declare
+    the_run constant text := retry_run_plan.run;
+begin
+    repeat := coalesce(repeat, '{}');
+    return query
+    with judged as materialized (
+        select stored, job, verdict.reason, verdict.other, job = any (repeat) as is_repeated
+        from gaia.stopped_in_run(the_run, repeat) stopped,
+            gaia.judge_retry(stopped.subsystems, stopped.keys, false, repeat, the_run) verdict,
+            gaia.job_by_key(verdict.subsystem, verdict.key) stored, lateral (select verdict.subsystem || '/' || verdict.key) named (job)
+    )
+    select job, null::text, case when reason is not null then 'leave' when is_repeated then 'repeat' else 'run' end,
+        coalesce(reason, case
+            when not is_repeated then case when gaia.goes_on_undoing(stored) then 'undoing' end
+            when gaia.is_not_needed((stored).state, (stored).errors) then 'not-needed'
+            when (stored).is_cleanup and gaia.has_begun(stored) then 'clean-up' else (stored).state end), other
+    from judged
+    union
+    select line.* from judged, gaia.step_lines(stored, '{}') line
+    where judged.reason is null and not is_repeated and (stored).steps > 0 and line.step is not null and line.action in ('keep', 'leave')
+    union
+    select subsystem || '/' || key, null, 'keep', case when is_cleanup and not is_child then 'clean-up' end, null
+    from gaia.job where run = the_run and state = 'succeeded' and subsystem || '/' || key <> all (repeat);
+end $$;

@@ -1,0 +1,61 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+/// While a snapshot is open, as during `pg_dump`, PostgreSQL keeps all old versions of rows in its indexes.
+@Suite("The backlog beside an old snapshot", .timeLimit(.minutes(30)))
+struct OldSnapshotTests {
+    @Test("Later jobs read no more index entries than the first ones", arguments: [1, 2])
+    func entriesRead(subjects: Int) async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.setMode(.fair, of: "test")
+            let owner = try await ledger.worker()
+            var single = ledger.configuration
+            // Each connection keeps its own statistics until they are flushed.
+            single.poolSize = 1
+            try await withPool(single) { pool in
+                try await ledger.pool.withTransaction(isolation: .repeatableRead) { snapshot in
+                    try await snapshot.script("select from gaia.job")
+                    var totals: [Int64] = []
+                    for round in 1...300 {
+                        try await Self.runJobs(round: round, subjects: subjects, by: owner, on: pool)
+                        if round.isMultiple(of: 100) {
+                            totals.append(try await Self.indexEntriesRead(pool))
+                            try await snapshot.script("select 1")
+                        }
+                    }
+                    // If each round read all old versions, the last hundred would read five times as many as the first.
+                    let (first, last) = (totals[0], totals[2] - totals[1])
+                    #expect(last < first * 3 / 2)
+                }
+            }
+        }
+    }
+
+    /// Admits, picks and settles one job of each subject.
+    private static func runJobs(round: Int, subjects: Int, by owner: WorkerEpoch, on pool: PostgresPool) async throws {
+        let store = FleetStore(pool: pool)
+        for subject in 1...subjects { try await store.seedBacklog("k-\(round)-\(subject)", subject: "s-\(subject)") }
+        let pick = Pick(subsystem: "test", types: nil, owner: owner, id: "\(round)", wanted: subjects)
+        let jobs = try await store.pick(pick).jobs
+        try #require(jobs.count == subjects)
+        for job in jobs {
+            try await pool.script(
+                "update gaia.job set state = 'succeeded', finished_at = now() where subsystem = 'test' and key = '\(job.job.key)'"
+            )
+        }
+        try await store.settle(jobs.map(\.delivery), isPublished: true)
+    }
+
+    private static func indexEntriesRead(_ pool: PostgresPool) async throws -> Int64 {
+        _ = try await pool.execute(PostgresStatement(name: "flush", sql: "select pg_stat_force_next_flush()::text"))
+        let read = PostgresStatement(
+            name: "read",
+            sql:
+                "select sum(idx_tup_read)::int8 from pg_stat_user_indexes where relname in ('lane', 'backlog', 'backlog_clock')"
+        )
+        return try await pool.execute(read).only().get(0, as: Int64.self)
+    }
+}
