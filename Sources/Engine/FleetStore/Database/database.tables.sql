@@ -14,6 +14,6 @@ create table gaia.outbox (
     type text not null check (octet_length(type) <= 250),
     subject text not null,
     data jsonb not null check (jsonb_typeof(data) = 'object' and octet_length(data::text) <= 32768),
-    -- Whether the event waits here until a queue is bound to its topic.
+    -- If true, the event stays in this table until some queue is bound to its topic and can receive it.
     is_mandatory boolean not null default true
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

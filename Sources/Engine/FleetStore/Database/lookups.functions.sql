@@ -1,4 +1,4 @@
--- How statements find rows, whatever the planner believes about the size of a table.
+-- Lookups that always use the right index, even if the planner's statistics about a table are wrong.
 --
 -- A connection plans each statement once, often while the tables are still empty. For an empty table every plan looks cheap, also one that
 -- reads a whole index to find one row. That plan stays in use while the table grows to millions of rows. The settings of
@@ -7,16 +7,16 @@
 -- - `offset 0` makes PostgreSQL run a subquery as it is written: once for each outer row, and only with its own conditions. The functions
 --   below are such subqueries, and PostgreSQL inlines them. For example, this always takes one index lookup for each key:
 --       select job.state from unnest(keys) as given (key), gaia.job_by_key('api', given.key) job;
--- - `ctid` is the place of a row in its table. An update or a delete cannot use a lateral subquery, so it names its rows by their places.
---   The rows must be locked, or a concurrent update would move them. If one statement can name the rows by `key = any (…)`, prefer that.
---   It is safe for a table whose primary key begins with `key`.
--- - `column || ''`, or `column + interval '0'`, has the value of the column, but no index can serve it. It keeps a condition from leading
---   the planner to an index that fits that condition, but has far more rows than the intended one.
+-- - `ctid` is the physical address of a row. An update or a delete cannot join its table laterally, so we look up the addresses first, and
+--   write `where ctid = any (…)`. Lock the rows in that lookup, or a concurrent update could move them. If the table's primary key begins
+--   with `key`, prefer `key = any (…)`, which is just as safe.
+-- - `column || ''` and `column + interval '0'` have the column's value, but cannot use an index. We write a condition in this way when the
+--   planner might otherwise choose that column's index, and read far more rows than through the index that we intend.
 
 create or replace function gaia.job_by_key(the_subsystem text, the_key text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job where subsystem = the_subsystem and key = the_key offset 0 $$;
 
--- The same by SUBSYSTEM/KEY.
+-- Looks up a job by its full name, SUBSYSTEM/KEY.
 create or replace function gaia.job_named(name text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job_by_key(split_part(name, '/', 1), substr(name, strpos(name, '/') + 1)) $$;
 
@@ -42,14 +42,14 @@ language sql stable as $$ select * from gaia.step where subsystem = the_subsyste
 create or replace function gaia.calls_of(the_subsystem text, the_key text) returns setof gaia.step
 language sql stable as $$ select * from gaia.step where child_subsystem = the_subsystem and child_key = the_key offset 0 $$;
 
--- What a job waits for.
+-- Returns a job's dependencies: one row for each upstream job.
 create or replace function gaia.dependencies_of(the_subsystem text, the_key text) returns setof gaia.dependency
 language sql stable as $$ select * from gaia.dependency where subsystem = the_subsystem and key = the_key offset 0 $$;
 
--- The dependencies of a job, as SUBSYSTEM/KEY, that have not succeeded with everything before them.
+-- Returns the dependencies of `job` (SUBSYSTEM/KEY) whose upstream job, or a job further upstream, has not succeeded yet.
 create or replace function gaia.pending_dependencies_of(job text) returns setof gaia.dependency
 language sql stable as $$ select * from gaia.dependency where subsystem || '/' || key = job and progress <> 'done' offset 0 $$;
 
--- The dependencies of other jobs on a job, as SUBSYSTEM/KEY.
+-- Returns the dependencies in which `job` (SUBSYSTEM/KEY) is the upstream job.
 create or replace function gaia.dependencies_on(job text) returns setof gaia.dependency
 language sql stable as $$ select * from gaia.dependency where upstream_subsystem || '/' || upstream_key = job offset 0 $$;

@@ -11,7 +11,7 @@ create table if not exists gaia.migration (
     namespace text not null,
     tables_hash bigint not null,
     functions_hash bigint not null,
-    -- Its functions, views and triggers: {'function gaia.token_floor() returns bigint', 'view gaia.server'}.
+    -- The functions, views and triggers that the schema defines: {'function gaia.token_floor() returns bigint', 'view gaia.server'}.
     signatures text[] not null,
     applied_at timestamptz not null default now()
 );
@@ -20,15 +20,15 @@ create table if not exists gaia.migration (
 select to_regclass('gaia.migration') is not null;
 
 -- name: migrationHistory
--- The schemas that were applied, oldest first. An incompatible build can have other columns in this table. Reading them through JSON
--- then gives nulls instead of an error.
+-- Lists the schemas that were applied, oldest first. An incompatible build may have created this table with other columns. We read the
+-- rows as JSON, so that a missing column gives null instead of an error.
 select name, (fields ->> 'tables_hash')::int8, (fields ->> 'functions_hash')::int8
 from gaia.migration, to_jsonb(migration) fields
 order by fields -> 'id';
 
 -- name: migrationRecord
--- Records a schema. Returns the statements that drop what it no longer defines, or defines with another signature. Everything else
--- is replaced in place, so it keeps its privileges, and calls that are running do not fail.
+-- Records that a schema was applied. Returns `drop` statements for the functions, views and triggers that are gone or have a new
+-- signature. All others are replaced in place, so they keep their privileges, and running calls do not fail.
 -- $1 name, $2 namespace, $3 hash of the tables, $4 hash of the functions, $5 the functions
 with recorded as (
     insert into gaia.migration (name, namespace, tables_hash, functions_hash, signatures)
@@ -49,7 +49,7 @@ where signature <> all (recorded.signatures)
 order by place desc;
 
 -- name: migrationValidations
--- Validates all new constraints of a table in one scan.
+-- Returns one statement for each table that has unvalidated constraints. It validates all of them in one scan.
 select format('alter table %s %s', conrelid::regclass,
     string_agg(format('validate constraint %I', conname), ', ' order by conname))
 from pg_constraint
@@ -57,22 +57,22 @@ where connamespace in (select to_regnamespace(namespace) from gaia.migration) an
 group by conrelid;
 
 -- name: migrationLockTables
--- Locks all views and tables before a migration changes them. The fleet locks them in another order, so a migration that locked them one
--- by one could deadlock with it. All others queue up behind a lock request that waits. So each attempt waits at most 200 ms, and
--- then lets the others continue for a while.
+-- Locks all views and tables before a migration changes them. Locking them one by one as needed could deadlock with the running fleet.
+-- While we wait for a lock, all other statements on that table queue up behind us. So each try waits at most 200 ms for a lock, and
+-- then we pause to let them continue.
 do $$
 declare
     tables constant text := (
         select string_agg(format('%I.%I', schemaname, tablename), ', ' order by schemaname, tablename)
         from pg_tables where schemaname in (select namespace from gaia.migration));
-    -- This changes nothing, but locks the view. `lock table` would also lock the system catalogs that a view reads.
+    -- Setting a view's owner to its current owner locks only the view. `lock table` would also lock the system catalogs that it reads.
     lock_views constant text := (
         select string_agg(format('alter view %I.%I owner to %I', schemaname, viewname, viewowner), '; ')
         from pg_views where schemaname in (select namespace from gaia.migration));
 begin
     begin
-        -- This lock blocks only vacuum and other migrations. PostgreSQL cancels an autovacuum only for a request that waits longer
-        -- than deadlock_timeout, which the short waits below never do.
+        -- First take a weak lock that blocks only vacuum and other migrations, and wait long for it. PostgreSQL cancels an autovacuum only
+        -- for a request that has waited for deadlock_timeout, and the 200 ms waits below are too short for that.
         perform set_config('lock_timeout', '60s', true);
         execute format('lock table %s in share update exclusive mode', tables);
         for round in 1..300 loop

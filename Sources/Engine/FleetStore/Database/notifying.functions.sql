@@ -4,19 +4,19 @@
 -- Therefore, of the transactions that commit at the same time, only two notify a channel:
 --
 --   the first     with an empty payload
---   the second    with 'more': others may follow in silence, so the listener looks again, at growing intervals
---   the others    not at all
+--   the second    with 'more', which tells the listener to look again a few times, because more commits may follow
+--   the others    do not notify
 --
--- The triggers are deferred to the commit, so a transaction that stays open or rolls back silences nobody. Nothing is kept in the
--- session, so it works behind a pooler. If the second one fails in its commit, the listener's poll finds the others.
+-- The triggers run only at the commit, so a transaction that stays open or rolls back does not suppress other notifications. They keep no
+-- session state, so they work behind a pooler. If the second commit fails, the listener's regular poll finds the work of the others.
 
--- The argument is the channel. The bytes of the lock classes spell "GAN1" and "GAN2". Keep it short: PostgreSQL prepares each expression
--- again in each transaction.
+-- Notifies the channel that the trigger's argument names, unless two other commits are doing so. Keep this short: PostgreSQL prepares
+-- each expression again in each transaction. The bytes of the lock classes spell "GAN1" and "GAN2".
 create or replace function gaia.notify_at_commit() returns trigger
 language plpgsql as $$
 declare
-    -- With `set constraints all immediate`, a transaction takes its lock long before it commits, and would silence the others
-    -- meanwhile. So the locks change every second.
+    -- The lock key changes every second. With `set constraints all immediate`, a transaction takes its lock long before it commits, and
+    -- a fixed key would let it suppress the notifications of others for all that time.
     place constant integer := tg_relid::integer # (date_part('second', clock_timestamp())::integer << 24);
 begin
     if pg_try_advisory_xact_lock(1195462193, place) then
@@ -42,7 +42,7 @@ drop trigger if exists notify on gaia.outbox;
 create constraint trigger notify after insert on gaia.outbox initially deferred
 for each row execute function gaia.notify_at_commit('gaia_outbox');
 
--- Workers hear of a cancellation even if the job does not run: one may be claiming it right now, or its message may be in a paused queue.
+-- Notify workers even if the cancelled job is not running: one may be claiming it right now, or its message may be in a paused queue.
 drop trigger if exists notify on gaia.cancellation;
 create constraint trigger notify after insert or update of requested_at on gaia.cancellation initially deferred
 for each row execute function gaia.notify_at_commit('gaia_control');

@@ -10,6 +10,6 @@ order by id
 limit $2;
 
 -- name: outboxDelete
--- Deletes events that the broker has confirmed. No term is checked: the events are published, whoever leads now.
+-- Deletes events that the broker has confirmed. We do not check the leader's term, because these events are published in any case.
 -- $1 ids
 delete from gaia.outbox where id = any ($1::int8[]);

@@ -5,15 +5,15 @@
 select set_config('lock_timeout', '10ms', true);
 
 -- name: patientCommit
--- Undoes `SQL.impatient`. A commit with NOTIFY waits for a lock that other commits hold while they write to the disk.
+-- Raises the lock timeout again before a commit. A commit with NOTIFY must wait for other such commits, which takes longer than 10 ms.
 select set_config('lock_timeout', '1s', true);
 
 -- name: commitLazily
--- This transaction does not wait for the disk. If a crash loses a pick or a settlement, gaia.sweep_backlog repairs that.
+-- Commits without waiting for the disk. We use it for changes to the backlog, which gaia.sweep_backlog repairs if a crash loses them.
 select set_config('synchronous_commit', 'off', true);
 
 -- name: writable
--- Whether new connections can write. A role without the right to write gets true as well: its statements fail with a clearer error.
+-- Whether the database accepts writes. We also return true for a role without write privileges, so that it gets a clearer error later.
 select current_setting('transaction_read_only') = 'off'
     or not coalesce(has_table_privilege(to_regclass('gaia.worker'), 'insert'), false) as writable;
 

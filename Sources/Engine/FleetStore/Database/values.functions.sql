@@ -1,10 +1,10 @@
--- How times, JSON and commands are written.
+-- Conversions and formats for times, JSON and shell commands.
 
--- A time inside a JSON document, in the form of all other times. PostgreSQL would write it in the session's time zone.
+-- Formats a time for a JSON document, always in UTC: 2025-01-31T12:00:00.000000Z. PostgreSQL would use the session's time zone.
 create or replace function gaia.time_text(moment timestamptz) returns text
 language sql stable as $$ select to_char(moment at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"') $$;
 
--- A time in a cursor, and back.
+-- These two convert a time to microseconds since 1970 and back, for pagination cursors.
 create or replace function gaia.microseconds(moment timestamptz) returns bigint
 language sql stable as $$ select (extract(epoch from moment) * 1000000)::bigint $$;
 create or replace function gaia.moment(microseconds bigint) returns timestamptz
@@ -19,11 +19,11 @@ language sql immutable as $$ select (extract(epoch from span) * 1000)::bigint $$
 create or replace function gaia.text_hash(value text) returns bytea
 language sql stable as $$ select sha256(convert_to(value, 'UTF8')) $$;
 
--- The last of a job's errors, as its result shows it.
+-- Returns a job's last error for its published result, without the internal fields 'at' and 'lost'.
 create or replace function gaia.result_error(errors jsonb) returns jsonb
 language sql immutable as $$ select (errors -> -1) - array['at', 'lost'] $$;
 
--- A command that a person can paste into a shell. It puts one quoted word at each %s, as `ShellCommand` does in Swift.
+-- Builds a command that you can paste into a shell: replaces each %s with the next word, quoted if needed. Swift has `ShellCommand`.
 create or replace function gaia.shell_command(template text, variadic words text[]) returns text
 language sql immutable as $$
     select string_agg(case
@@ -34,7 +34,7 @@ language sql immutable as $$
     from unnest(string_to_array(template, '%s'), words) with ordinality as piece (part, word, number)
 $$;
 
--- Null if one of them is.
+-- Whether two texts are the same JSON value. Returns null if either is null.
 create or replace function gaia.is_same_json(one text, other text) returns boolean
 language plpgsql immutable strict as $$
 begin

@@ -1,11 +1,11 @@
--- What a worker does with a delivery if it cannot claim its job, and while that job runs. The claim itself is in States.
+-- Statements for a worker that could not claim a job, and for one that is running a job. The claim itself is in the folder States.
 
 -- name: classify
--- Finds out why jobs were not claimed. A repeat of a job that runs or waits is parked: its reply queue becomes a waiter, and a
--- scheduled row takes the place of its delivery, which can then be acknowledged. The job's row is locked meanwhile, so either the
--- owner's completion sees the waiter, or this statement sees the completion.
--- A 'conflict' is not final. The payload may be the same in another notation, or the stored job's key may be free: see `SQL.compare`.
--- $1 worker, $2 epoch; $3… one array per column; $9 recheck after ms
+-- Finds out why a worker could not claim these jobs. If a job already runs or still waits, we store the delivery's reply queue in
+-- gaia.waiter, and add a scheduled row that can deliver the job again. The worker can then acknowledge the delivery. We lock the job, so
+-- either its completion sees the new waiter, or we see the completion.
+-- The verdict 'conflict' is not final: the payloads may differ only in notation, or the key may be reusable. `SQL.compare` checks both.
+-- $1 worker, $2 epoch; $3… one array per column; $9 ms until the leader checks a running job again
 with arrived as (
     select * from unnest($3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[])
         as given (subsystem, key, type, payload, reply_to, correlation_id)
@@ -36,10 +36,10 @@ with arrived as (
     where verdict in ('running', 'waiting')
     order by subsystem, key
     on conflict (subsystem, key) do update
-    -- The job has a scheduled row already. `SQL.staged` may be about to delete that row, unless its time changes. So it always does:
-    -- - If the job runs, a row for a retry or a delay is obsolete, because the claim has added its waiters. The row becomes the recheck.
-    -- - If the job waits, the leader may have published this very row just before the database's clock went back. The row is then all
-    --   that is left of the message, and it moves by a microsecond.
+    -- The job already has a scheduled row. We always change its time, because `SQL.staged` may be about to delete it otherwise.
+    -- - If the job runs, it no longer needs a row for a retry or a delay. We turn the row into a 'recheck' of the running job.
+    -- - If the job waits, the leader may have published it just before the database's clock went back. Only this row can then deliver the
+    --   job again, so we keep it, and move it by a microsecond.
     set due_at = case excluded.reason when 'recheck' then excluded.due_at else existing.due_at + interval '1 microsecond' end,
         reason = case excluded.reason when 'recheck' then 'recheck' else existing.reason end,
         worker = case excluded.reason when 'recheck' then excluded.worker else existing.worker end,
@@ -76,22 +76,22 @@ from (
 where job.subsystem = report.subsystem and job.key = report.key and job.token = report.token and job.state = 'running';
 
 -- name: runAlone
--- The worker is about to run this job and nothing else. If the worker is lost now, the job is to blame.
+-- Records that the worker will run this job and nothing else. If the worker now crashes, we know that this job caused it.
 -- $1 subsystem, $2 key, $3 token
 update gaia.job set alone = true
 where subsystem = $1 and key = $2 and token = $3 and state = 'running'
 returning key;
 
 -- name: owned
--- The tokens under which an epoch owns these jobs.
+-- Returns those of the given jobs that run in this epoch, with their tokens.
 -- $1 worker, $2 epoch, $3 subsystems, $4 keys
 select job.subsystem, job.key, job.token
 from unnest($3::text[], $4::text[]) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
 where job.state = 'running' and job.worker = $1 and job.epoch = $2;
 
 -- name: disown
--- A worker that was cut off returned these messages and does not know whether it had claimed their jobs. Takes back the claims that
--- it has. If repeats were parked for those jobs, their rechecks are due now.
+-- Takes back the claims of a worker that lost its connection and returned the jobs' messages, not knowing whether its claims had succeeded.
+-- If a job has a 'recheck' row in gaia.scheduled_job, we make that row due, so that the leader publishes the job again.
 -- $1 subsystems, $2 keys, $3 tokens from `SQL.owned`
 with freed as materialized (
     select * from gaia.unclaim_jobs($1, $2, $3) order by subsystem, key

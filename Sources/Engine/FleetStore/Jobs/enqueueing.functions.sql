@@ -23,7 +23,7 @@ declare
         group_failure, debounce, debounce_max, run, expires_at);
     refusal record;
 begin
-    -- Checked last, so that a malformed type gets its own error. This error rolls the insert back.
+    -- We check this last, so that a malformed type gets a more precise error first. Raising the error also rolls back the new job.
     if answer = 'scheduled' and not gaia.takes(type) then
         select * into refusal from gaia.type_refusal(type);
         raise exception '%', refusal.cause using errcode = 'invalid_parameter_value', hint = refusal.hint;
@@ -31,7 +31,7 @@ begin
     return answer;
 end $$;
 
--- Raises an error unless these options are valid. `Job.setOrder` in the program has the same rules.
+-- Raises an error unless the options for priority, group and debounce are valid. `Job.setOrder` in Swift has the same rules.
 create or replace function gaia.check_order(
     priority integer, group_name text, group_failure text, debounce interval, debounce_max interval) returns void
 language plpgsql immutable as $$
@@ -53,8 +53,8 @@ begin
     end if;
 end $$;
 
--- Has the result of a job sent to one more queue, now or when the job ends. It locks no job, because the caller's transaction can be long.
--- The function runs with the owner's rights, because a role that can enqueue need not write gaia.waiter.
+-- Adds a queue that gets the job's result, now or when the job ends. We do not lock the job, because the caller's transaction can be long.
+-- The function runs with the owner's rights, so that a role can enqueue without the right to write gaia.waiter.
 create or replace function gaia.add_waiter(the_subsystem text, the_key text, the_queue text, the_id text) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -140,7 +140,7 @@ begin
         exit when found;
     end loop;
     if made then
-        -- The mode is checked only for a new job, because a repeat is a duplicate in any mode. An unknown type gets its own error.
+        -- Only a new job needs the mode fair: a repeat is a duplicate in any mode. For an unknown type, gaia.enqueue raises the error.
         if (priority <> 0 or group_name is not null) and not gaia.is_fair(the_subsystem) and gaia.takes(type) then
             raise exception 'a job with a % needs the mode fair; to switch: %',
                 case when group_name is null then 'priority' else 'group' end,
@@ -180,23 +180,23 @@ begin
         using errcode = 'unique_violation', hint = 'use another key for this job';
 end $$;
 
--- Whether another job can have this job's key. A job that was discarded before any worker claimed it has done nothing, so it does not
--- use up its key, unless it still has a place in the backlog. An expired job keeps its key, so that a late repeat does not run.
+-- Whether a new job can reuse this job's key. That is allowed if the job was discarded before any claim, so that it has done nothing, and
+-- is no longer in the backlog. An expired job keeps its key, so that a late repeat does not run.
 create or replace function gaia.is_free(job gaia.job) returns boolean
 language sql stable as $$
     select job.state = 'discarded' and job.claimed_at is null and not job.is_called and not gaia.is_in_backlog(job.subsystem, job.key)
         and coalesce(job.errors -> -1 ->> 'code', '') not in ('expired', 'cycle')
 $$;
 
--- Deletes those of these jobs whose keys are free, and returns their number. Their dependencies, waiters, signals and other rows go too,
--- because they are not meant for the next job with the key. Every role that can enqueue needs this, so it has the owner's rights.
+-- Deletes the given jobs if their keys can be reused (gaia.is_free), and returns how many. We also delete their rows in other tables, so
+-- that the next job with the key does not inherit them. This runs with the owner's rights, because every role that enqueues needs it.
 create or replace function gaia.free_keys(subsystems text[], keys text[]) returns integer
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
     the_subsystems text[];
     the_keys text[];
 begin
-    -- All jobs are locked first, as in all statements: see "The order of locks" in docs/architecture.md.
+    -- To avoid deadlocks, we lock the jobs before any other rows: see "The order of locks" in docs/architecture.md.
     select array_agg(subsystem), array_agg(key) into the_subsystems, the_keys
     from (
         select job.subsystem, job.key

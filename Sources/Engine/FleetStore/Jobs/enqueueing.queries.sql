@@ -1,8 +1,8 @@
--- How programs store new jobs, and compare them with those that have the same keys.
+-- How programs store new jobs, and compare them with stored jobs that have the same keys.
 
 -- name: schedule
--- Adds jobs with their scheduled rows. A job is not added if its key is taken, or if its subsystem's mode cannot give what it asks for,
--- or if it would expire during its delay.
+-- Stores new jobs, each with a row in gaia.scheduled_job. Skips a job if its key is taken, if it would expire during its delay, or if it
+-- has a priority or a group but its subsystem is not in the mode 'fair'.
 -- One array per column: $1 subsystem, $2 key, $3 type, $4 payload, $5 reply-to, $6 correlation id, $7 subject,
 -- $8 traceparent, $9 producer, $10 attempts at most (0: the type's own), $11 delay in ms, $12 deadline in ms,
 -- $13 backoff, $14 priority, $15 group, $16 whether the group skips a failure, $17 debounce and $18 its longest delay in ms,
@@ -38,7 +38,7 @@ with wanted as (
         -- A job for an erased person ends as soon as it is stored, and has no not_before. The leader then publishes its result.
         case when not_before is null then 'answer' else 'scheduled' end
     from (
-        -- Finds the number of each added job in the request. A join of the two lists could compare each job with every other.
+        -- Finds each added job's position in the request. We group instead of joining, because a join could take quadratic time.
         select subsystem, key, max(not_before) as not_before, max(number) as number
         from (select *, null::int8 as number from made union all select subsystem, key, null, number from wanted) both_lists
         group by subsystem, key having count(*) = 2
@@ -49,15 +49,15 @@ with wanted as (
 select subsystem, key from made;
 
 -- name: reservePlaces
--- Ends the transaction of `SQL.schedule`. Gives the jobs that it has added their places in their groups.
+-- Puts the jobs that `SQL.schedule` has just added at the end of their groups. Run it last in the same transaction.
 -- $1 subsystems, $2 keys, in the order of their arrival
 select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number))
 from unnest($1::text[], $2::text[]) with ordinality as given (subsystem, key, number)
 where (select xmin = pg_current_xact_id()::xid from gaia.job where subsystem = given.subsystem and key = given.key);
 
 -- name: noteRepeats
--- Adds the reply queues of repeats as waiters, or returns the result if the job has ended. As in `SQL.wait`, the job's row is locked
--- meanwhile. A job that another transaction has locked is not returned.
+-- Handles jobs that were enqueued again. If the stored job has ended, returns its result. Otherwise adds the repeat's reply queue to
+-- gaia.waiter. We lock each job, so that its completion cannot miss the waiter. A job that another transaction has locked is skipped.
 -- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
 with seen as materialized (
     select given.number, given.reply_to as queue, coalesce(given.correlation_id, given.key) as reply_id, locked.*
@@ -80,8 +80,8 @@ select number, type, state, attempt, finished_at, output, gaia.result_error(erro
 select gaia.free_keys($1, $2) as freed;
 
 -- name: compare
--- Compares jobs with the stored jobs that have their keys. If the payload's text differs, the stored payload is returned, since both
--- may still have the same content. If the stored job was discarded before it ran, its key is free for another job.
+-- Compares new jobs with the stored jobs that have the same keys. If two payloads differ as text, we return the stored one, so that the
+-- caller can compare them as JSON. `is_free` means that the stored job was discarded before it ran, so its key can be reused.
 -- $1 subsystems, $2 keys, $3 types, $4 payloads
 select given.position, job.state, job.type = given.type as same_type,
     case when details_removed then case when not gaia.repeats_removed(job.type, erased, payload_hash, given.payload) then '' end

@@ -1,27 +1,27 @@
 -- The rules that all statements about jobs share.
 
--- Adds an error to a job's errors. Some jobs fail without end, such as one that is throttled every minute, and each update copies all
--- their errors. So at most 50 are kept: after that, the second oldest makes room for the new one.
+-- Appends an error to a job's list of errors. A job can fail without end, for example if it is throttled every minute, and each update
+-- copies the whole list. So we keep at most 50 errors: the first one and the latest 49.
 create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb
 language sql immutable as $$
     select case when jsonb_array_length(errors) < 50 then errors || error else (errors - 1) || error end
 $$;
 
--- The reason of the request that cancels a job with its run, or null. The function is strict, so a job without a run costs no call.
+-- Returns why the job's run was cancelled, or null if no cancellation applies to the job. `strict` skips the call for a job without a run.
 create or replace function gaia.run_cancel_reason(the_run text, is_cleanup boolean) returns text
 language plpgsql stable strict as $$
 begin
     return (select reason from gaia.run_cancellation where hash = gaia.text_hash(the_run) and (includes_cleanup or not is_cleanup));
 end $$;
 
--- An error that no attempt has reported. gaia.end_job and gaia.restart_jobs add the attempt.
+-- Builds an error that does not come from a handler. gaia.end_job and gaia.restart_jobs add the attempt's number to it.
 create or replace function gaia.new_error(kind text, code text, message text) returns jsonb
 language sql stable as $$
     select jsonb_build_object('kind', kind, 'code', code, 'message', message, 'worker', '', 'at', gaia.time_text(now()))
 $$;
 
--- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', 'expired', 'step' (a step
--- that must not be repeated has begun), or the job's next state.
+-- Builds the error for a job that ended, or lost its worker, without a report from its handler. `cause` is 'deadline', 'expired', 'step'
+-- (a step that must not be repeated was interrupted), or else the job's next state.
 create or replace function gaia.error_of(
     the_subsystem text, the_key text, cause text, the_attempt integer, lost_worker bigint, the_run text default null) returns jsonb
 language sql stable as $$
@@ -49,7 +49,7 @@ language sql stable as $$
         'at', gaia.time_text(now()))
 $$;
 
--- Whether a job can start: it is queued, it is due, or its worker was lost. A job from SQL also needs its normalised payload.
+-- Whether a job can start: it is queued, it is due, or its worker was lost. A job enqueued from SQL must have been normalised first.
 create or replace function gaia.is_takeable(job gaia.job) returns boolean
 language sql stable as $$
     select job.payload_hash is not null and case job.state
@@ -72,7 +72,7 @@ language sql stable as $$
         where subsystem = the_subsystem and key = the_key and state in ('scheduled', 'queued', 'running', 'retrying'))
 $$;
 
--- Has the leader publish the job now, or its result if it has ended.
+-- Asks the leader to publish the job now. If the job has ended, the leader publishes its result instead.
 create or replace function gaia.publish_now(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 begin

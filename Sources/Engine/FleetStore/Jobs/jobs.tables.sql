@@ -4,16 +4,16 @@
 -- For example, a worker receives the message of api/order-17. Its claim inserts the row as 'running', with the token 1. When the handler
 -- returns, the completion makes it 'succeeded'. A repeat of the message finds that row, and only gets the stored result.
 
--- PostgreSQL parses the check constraints of a table again for every statement, but it caches those of a domain. So gaia.job has only
--- domains. The tests add a constraint for the columns that each state needs: see `LedgerAssertions`.
+-- PostgreSQL parses a table's check constraints again for every statement, but it caches those of a domain. So gaia.job checks its values
+-- only through domains. Only the tests add a table constraint, which checks the columns that each state needs: see `LedgerAssertions`.
 create domain gaia.job_state as text check (
     value in ('scheduled', 'queued', 'running', 'retrying', 'succeeded', 'discarded', 'cancelled', 'indeterminate'));
 create domain gaia.wait_reason as text check (value in ('jobs', 'step'));
 -- A text that fits into a property of an AMQP message.
 create domain gaia.short_string as text check (octet_length(value) <= 255);
 
--- State and claim change with every attempt, so no index contains them. The fill factor leaves free space, so that an update
--- stays on its page. Jobs that must be found by time are in gaia.scheduled_job.
+-- One row for each job. Its state and claim change with every attempt, so we index neither, and leave free space in each page. An update
+-- can then stay on its page. To find the jobs that are due, we use gaia.scheduled_job.
 create table gaia.job (
     subsystem text not null,
     key text not null,
@@ -21,7 +21,7 @@ create table gaia.job (
     state gaia.job_state not null,
 
     attempt integer not null default 0,
-    -- 0 until the first claim if the producer left it to the type.
+    -- The most attempts that the job gets. If the producer has set none, this is 0 until the first claim stores the type's default.
     attempts_max integer not null,
     -- The fencing token. It rises with each claim and is computed from the row, never from what a worker sends. After a
     -- failover or a restore it jumps: see gaia.token_floor.
@@ -30,26 +30,26 @@ create table gaia.job (
     epoch integer,
     -- How many workers died while they ran the job.
     crashes smallint not null default 0,
-    -- Whether the worker runs nothing else during this attempt, because of those crashes.
+    -- True if the worker runs no other job during this attempt. After repeated crashes, that shows whether this job causes them.
     alone boolean not null default false,
     -- False if the job's effect must not be repeated: if its worker dies, the job becomes indeterminate.
     repeatable boolean not null default true,
-    -- These options need the backlog: see backlog.functions.sql.
+    -- A job with a priority, a group or a debounce must wait in the backlog: see backlog.functions.sql.
     priority smallint not null default 0,
     group_name text,
-    -- Whether the group goes on if this job fails for good.
+    -- True if the later jobs of the group still run after this job has failed for good.
     group_skips boolean not null default false,
-    -- Its position in its group when it failed or was cancelled. A retry puts it there again.
+    -- The position that the job had in its group when it failed or was cancelled. A retry puts the job back in that position.
     group_position bigint,
-    -- The quiet time and the longest delay of a debounced job.
+    -- A debounced job starts when no newer job has joined its group for `debounce`, but is delayed by at most `debounce_max`.
     debounce interval,
     debounce_max interval,
-    -- The key of the debounced job that ran in its place.
+    -- If a newer debounced job has replaced this one, the key of that job.
     replaced_by text,
     -- The producer's own backoff, such as 'exponential 1s 10m'.
     backoff text,
 
-    -- In canonical form, except for jobs from SQL: the dispatcher normalises their payload before it publishes them.
+    -- The parameters as canonical JSON. A job enqueued from SQL keeps its original text until the dispatcher normalises it.
     payload text not null,
     -- SHA-256 of the payload, to compare repeats. Null until the payload is normalised; until then nobody can claim the job.
     payload_hash bytea,
@@ -58,37 +58,37 @@ create table gaia.job (
     subject gaia.short_string,
     traceparent gaia.short_string,
     producer gaia.short_string,
-    -- The name of its run. Jobs that it enqueues or calls inherit it.
+    -- The name of the run that the job belongs to. Jobs that this job enqueues or calls join the same run.
     run text,
-    -- A clean-up job waits only for other jobs to end or fail, or was created by a clean-up job. It runs even if its run is cancelled.
+    -- A clean-up job runs even if its run is cancelled. It waits only for other jobs to end or fail, or a clean-up job created it.
     is_cleanup boolean not null default false,
 
     created_at timestamptz not null default now(),
-    -- What a waiting job waits for, unless that is only a time: see states.functions.sql.
+    -- What the job waits for: 'jobs' (its upstream jobs) or 'step' (a sleep, a signal or a child). Null if it waits only for a time.
     waits_for gaia.wait_reason,
-    -- When a waiting job is due. 'infinity' if only `waits_for` can end its wait.
+    -- When a waiting job is due. 'infinity' if its wait has no time limit.
     not_before timestamptz,
     -- When a delayed job was first due.
     due_at timestamptz,
-    -- When the job is discarded unless it runs: its expiry until the first claim, and then its deadline. The leader clears it when that
-    -- time has passed.
+    -- When the leader checks whether to discard the job. Before the first claim this is the job's expiry, and after it the job's deadline.
+    -- The leader clears the column after the check.
     expires_at timestamptz,
-    -- How long the job can take in all, and when that time ends. It starts with the first claim, so a delay, a pause or an upstream
-    -- job does not use it up. To start it again, clear deadline_at.
+    -- The total time that the job can take, and when that time ends. It counts from the first claim, so waiting for that claim does not
+    -- use it up. If you clear deadline_at, the next claim starts the time again.
     deadline interval,
     deadline_at timestamptz,
-    -- When it began to wait for its first attempt, and when that was claimed. A retry starts both again. For a job that came as a
-    -- message, the wait begins at the time in the message, or at '-infinity' if it has none: see gaia.publish_time.
+    -- When the job began to wait for its first attempt, and when that attempt was claimed. A restart resets both. For a job that
+    -- came as a message, queued_at is the message's publish time, or '-infinity' if that is unknown.
     queued_at timestamptz,
     started_at timestamptz,
     claimed_at timestamptz,
-    -- The job's age counts from here: from its first claim, and again from each step that ends. Null until the next claim after a wait.
+    -- The start of the job's age. The first claim sets it, and each finished step resets it. After a wait it is null until the next claim.
     aged_from timestamptz,
     -- When an operator ran the job again.
     retried_at timestamptz,
     finished_at timestamptz,
-    -- When the leader published its message, a worker reported it, or the leader saw that the job needs one again. Null after
-    -- a claim. See gaia.queue.
+    -- When we last knew that the job had a message: the leader published it, or a worker reported holding it. The leader also sets this
+    -- when it starts to check whether the message is lost. A claim clears it. See gaia.queue.
     message_seen_at timestamptz,
 
     output text,
@@ -101,36 +101,36 @@ create table gaia.job (
     steps integer not null default 0,
     steps_started integer not null default 0,
     step_bytes bigint not null default 0,
-    -- The steps to which a retry has given a new idempotency key, such as {"label": 518302941}. The name '' stands for the job itself.
+    -- A random suffix for each step that a retry gave a new idempotency key, such as {"label": 518302941}. The name '' means the job.
     revisions jsonb,
-    -- The token of the last attempt that has ended to wait in a step.
+    -- The token of the last attempt that ended because a step had to wait.
     waited_token bigint,
     -- The job was cancelled while it waited in a step, and runs once more to undo its steps.
     is_undoing boolean not null default false,
-    -- The database may have lost steps of an attempt: see gaia.job_changed.
+    -- True if a failover or a restore may have lost the record of steps that this job has run: see gaia.job_changed.
     steps_doubted boolean not null default false,
-    -- Whether a step of another job has called it, and whether such a call has created it. A child belongs to its callers.
+    -- is_called: a step of another job has called this job. is_child: such a call also created it, so it is stopped with its callers.
     is_called boolean not null default false,
     is_child boolean not null default false,
 
-    -- Hashes of the people that the payload declares: see erasing.functions.sql.
+    -- Hashes of the people that the payload names. An erasure uses them to find a person's jobs: see erasing.functions.sql.
     people bigint[],
-    -- A person was erased from the job. Its payload has changed, so gaia.repeats_erased decides what a repeat is.
+    -- True if a person's data was erased from the payload. Its hash then no longer identifies a repeat, so we use gaia.repeats_erased.
     erased boolean not null default false,
 
-    -- Retention has emptied its payload, and deleted its output, steps and log. payload_hash is then from gaia.content_hash.
+    -- True once retention has emptied the payload and deleted the output, steps and log. gaia.content_hash then gives payload_hash.
     details_removed boolean not null default false,
-    -- How often retention has looked at the job and kept it. If others still needed it, its time counts from `postponed_to`.
+    -- How often retention has looked at the job and kept it. To put off its next look, retention sets `postponed_to`.
     reviews smallint,
     postponed_to timestamptz,
-    -- The job's own retention time is over, but it stays until that is true for all jobs of its run.
+    -- True if the job's retention time is over. We still keep the job until the times of all other jobs in its run are over too.
     outlived boolean not null default false,
-    -- Which retention time of its type applies next: see retention.functions.sql. A job that can run again keeps its details.
+    -- Selects which of the type's retention times applies next. 'details' is the time until the payload and the output are removed.
     kept_as text collate "C" generated always as (case
         when state = 'discarded' then 'discarded'
         when details_removed or state = 'cancelled' and run is not null then 'succeeded'
         else 'details' end) stored,
-    -- The retention time of `kept_as` counts from here. Until retention first looks at the job, a completion does not change this column.
+    -- When that retention time begins. At first we use the creation time, so that a completion need not update the index job_kept.
     kept_from timestamptz generated always as (case
         when reviews is null then least(created_at, finished_at)
         when state in ('succeeded', 'discarded', 'cancelled') then greatest(finished_at, postponed_to) end) stored,
@@ -145,10 +145,10 @@ begin
         alter table gaia.job alter payload set compression lz4, alter output set compression lz4;
     end if;
 end $$;
--- The order of a search: see search.functions.sql. The condition always holds. It keeps other statements from using this index.
+-- Gives searches their order. The condition is always true: it only keeps statements that do not repeat it from using this index.
 create index job_created on gaia.job (created_at, hashtextextended(key, hashtext(subsystem))) where octet_length(key) >= 0;
 create index job_kept on gaia.job (type collate "C", kept_as, kept_from) where kept_from is not null;
--- Only jobs that are for people, or belong to a run, have entries. An attempt changes none of these columns.
+-- The next two indexes cover only jobs with a subject or a run. An attempt changes none of their columns, so it does not update them.
 create index job_subject on gaia.job (subject text_pattern_ops, created_at, hashtextextended(key, hashtext(subsystem)))
     where subject is not null;
 create index job_run on gaia.job (run text_pattern_ops, created_at, subsystem, key) where run is not null;
@@ -163,11 +163,11 @@ create table gaia.scheduled_job (
     key text not null,
     -- 'infinity' if the job waits for something other than a time.
     due_at timestamptz not null,
-    -- 'scheduled': a delayed job, or one from SQL. 'retry': the next attempt. 'recheck': the job runs, and this row stands in for its
-    -- message, which was acknowledged. That happens to a repeat, and to the message of a long job. 'answer': the job has ended, and the
-    -- leader publishes its result.
+    -- Why the row exists. 'scheduled': the job is delayed, or was enqueued from SQL. 'retry': it waits for its next attempt. 'recheck': it
+    -- runs, but its message (or a repeat) is already acknowledged, so this row lets us deliver it again if its worker dies. 'answer': it
+    -- has ended, and the leader must publish its result.
     reason text not null check (reason in ('scheduled', 'retry', 'recheck', 'answer')),
-    -- Only for 'recheck': the epoch that runs the job. When that epoch ends, the row is due at once.
+    -- Set only in a 'recheck' row: the worker and epoch that run the job. When that epoch ends, the row becomes due at once.
     worker bigint,
     epoch integer,
     primary key (key, subsystem),
@@ -178,7 +178,7 @@ create index scheduled_job_due on gaia.scheduled_job (due_at);
 create index scheduled_job_worker on gaia.scheduled_job (worker, epoch, due_at) where worker is not null;
 create index scheduled_job_answer on gaia.scheduled_job (due_at) where reason = 'answer';
 
--- Further queues that get the result of a job: those of repeats that arrived while it ran.
+-- Extra reply queues that get a job's result. For example, a repeat that arrives while the job runs adds its reply queue here.
 create table gaia.waiter (
     subsystem text not null,
     key text not null,

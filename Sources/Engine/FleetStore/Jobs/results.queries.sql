@@ -1,7 +1,7 @@
 -- How the result of a job is published, and who gets it.
 
 -- name: readBack
--- The answer to a commit was lost. Returns the completions that took effect: their jobs still have this claim, but no longer run.
+-- A worker lost the answer to its commit, and asks which completions were stored. Returns the jobs that keep its claim but no longer run.
 -- $1 subsystems, $2 keys, $3 tokens, $4 workers, $5 epochs
 select job.subsystem, job.key, job.state, job.attempt, job.finished_at
 from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[]) as claim (subsystem, key, token, worker, epoch),
@@ -9,22 +9,22 @@ from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[]) as claim
 where (job.token, job.worker, job.epoch) = (claim.token, claim.worker, claim.epoch) and job.state <> 'running';
 
 -- name: waiters
--- The waiters and the rechecks of the jobs with these keys, in any subsystem. This runs in the completion's transaction, but with a new
--- snapshot. So it sees every repeat that was parked before. A recheck is returned without a reply queue. It may stand in for the only
--- delivery that is left, so `SQL.answered` deletes it only after the result was published.
+-- Returns the extra reply queues of the jobs with these keys, in any subsystem. It runs after the completion, in the same transaction, so
+-- it sees every waiter that was added before. A job's 'recheck' row is returned too, without a queue. That row may be the only way left to
+-- deliver the job again, so `SQL.answered` deletes it only after the result is published.
 -- $1 keys
 select subsystem, key, reply_to, correlation_id from gaia.waiter where key = any ($1::text[])
 union all
 select subsystem, key, null, '' from gaia.scheduled_job where key = any ($1::text[]) and reason = 'recheck';
 
 -- name: answered
--- The broker has confirmed the results for these waiters. Deletes the waiters and the rechecks of their jobs. Locked rows are skipped, so
--- no order of locks is needed: a locked waiter is being deleted anyway, and a locked recheck at worst repeats the result.
+-- Deletes these waiters, and their jobs' 'recheck' rows, once the broker has confirmed the results. We skip locked rows to avoid deadlocks.
+-- That is safe: somebody else is deleting a locked waiter, and a leftover 'recheck' row at worst publishes the result twice.
 -- Do not lock the jobs `for key share` here: see "The order of locks" in docs/architecture.md.
 -- $1 subsystems, $2 keys, $3 reply-to, $4 correlation ids
 with answered as materialized (
     select * from unnest($1::text[], $2::text[], $3::text[], $4::text[]) as given (subsystem, key, reply_to, correlation_id)
-    -- If an operator has retried the job meanwhile, its rows are for the new attempt.
+    -- If an operator has retried the job meanwhile, we keep its rows, because the new attempt needs them.
     where not gaia.is_unfinished(subsystem, key)
 ), rechecks as (
     delete from gaia.scheduled_job
@@ -41,8 +41,8 @@ where ctid = any (array(
         for update skip locked) locked));
 
 -- name: wait
--- Adds a waiter for the end of a job. The job's row is locked meanwhile, so either the job's completion sees the waiter, or this
--- statement sees the completion. No row: there is no such job.
+-- Registers a reply queue that gets the job's result when the job ends. We lock the job, so either its completion sees the new waiter, or
+-- we see the completion. Returns the job's state, or no row if there is no such job.
 -- $1 subsystem, $2 key, $3 reply-to, $4 correlation id
 with seen as (
     select state from gaia.job where subsystem = $1 and key = $2 for share
@@ -60,23 +60,23 @@ select state from seen;
 delete from gaia.waiter where subsystem = $1 and key = $2 and reply_to = $3 and correlation_id = $4;
 
 -- name: publishResults
--- A worker that was cut off returned these messages, and its requests may have ended their jobs. The next worker would publish the
--- results, but the broker can lose the messages first. So this has the leader publish the results of the jobs that have ended.
+-- Asks the leader to publish the results of those given jobs that have ended. A worker calls this if it lost its connection and returned
+-- the jobs' messages. The next worker to get a message would publish the result too, but the broker could lose the message first.
 -- $1 subsystems, $2 keys
 select gaia.publish_now(returned.subsystem, returned.key)::text
 from (select * from unnest($1::text[], $2::text[]) as given (subsystem, key) order by subsystem, key) returned, lateral (
     select from gaia.job where subsystem = returned.subsystem and key = returned.key and finished_at is not null for no key update) ended;
 
 -- name: resultsDue
--- Jobs that have ended and whose stored result must be published, oldest first, each with everybody who waits for it. A row that an
--- open transaction holds is skipped, because `SQL.resultsPublished` could not delete it. A row without a job has no type.
+-- Returns the results that the leader must publish, oldest first, each with its reply queues. We skip rows that another transaction has
+-- locked, because `SQL.resultsPublished` could not delete them. If a row's job is missing or has not ended, `type` is null.
 -- $1 term, $2 at most
 with due as materialized (
     select subsystem, key, due_at
     from gaia.scheduled_job scheduled
     where reason = 'answer' and due_at <= now() and exists (select from gaia.leader where term = $1)
-      -- The lock returns the newest version of a row, but its job is read as of the start of this statement. So a row that has changed
-      -- since then is left out: it would get the job's old result.
+      -- Skip a row that has changed since this statement began. The lock would give us its new version, but we would still read the old
+      -- version of its job, and so publish an old result.
       and due_at = (select due_at from gaia.scheduled_job where subsystem = scheduled.subsystem and key = scheduled.key)
     order by due_at
     limit $2
@@ -85,7 +85,7 @@ with due as materialized (
 select due.subsystem, due.key, due.due_at, job.type, job.state, job.attempt, job.finished_at, job.output,
     gaia.result_error(job.errors)::text as error, job.correlation_id, job.subject, job.traceparent,
     gaia.to_ms(now() - job.finished_at) as age_ms,
-    -- A 'taken' row of the backlog counts too: its worker may be settling it right now, without having seen the end of the job.
+    -- This includes a backlog row in the state 'taken': its worker may be handing it back right now, unaware that the job has ended.
     exists (select from gaia.backlog_by_key(due.subsystem, due.key)) as is_in_backlog,
     coalesce(replies.queues, '{}') as reply_queues, coalesce(replies.ids, '{}') as reply_ids
 from due
@@ -101,9 +101,9 @@ cross join lateral (
 order by due.due_at;
 
 -- name: resultsPublished
--- Ends a round of `SQL.resultsDue`. If the broker has confirmed a result, its pause is null. Then its scheduled row and the waiters that
--- got it are deleted. The other results are due again after their pause. A row whose time has changed stays, because its job was retried.
--- Locked rows are skipped, so no order of locks is needed.
+-- Records what became of the results from `SQL.resultsDue`. A null pause means that the broker has confirmed the result, so we delete its
+-- scheduled row and the waiters that got it. Any other result is due again after its pause. If a row's time has changed, its job was
+-- retried, and we leave the row alone. We skip locked rows to avoid deadlocks.
 -- $1 term; $2 subsystems, $3 keys, $4 due times, $5 pauses in ms
 -- One element for each reply: $6 subsystems, $7 keys, $8 reply-to, $9 correlation ids
 with unchanged as materialized (
@@ -114,7 +114,7 @@ with unchanged as materialized (
         for update skip locked) locked
     where exists (select from gaia.leader where term = $1)
 ), kept as (
-    -- If somebody has changed a job by hand, it may not have ended after all. It then has no result, so it is published as a job.
+    -- A job that somebody has edited by hand may be unfinished again. It has no result then, so we schedule the job itself instead.
     update gaia.scheduled_job
     set due_at = now() + gaia.from_ms(coalesce(pause_ms, 0)), reason = case when is_open then 'scheduled' else 'answer' end
     from unchanged

@@ -1,8 +1,8 @@
 -- How the leader publishes the jobs that are due, and discards those that have expired.
 
 -- name: normalise
--- Writes the normalised payloads of jobs from SQL. A job that cannot run as given is discarded and returned without a payload. A
--- job that has ended meanwhile, for example because it was cancelled, keeps its state. Locked jobs are left to the next round.
+-- Stores the canonical payloads of jobs that were enqueued from SQL. A job with an error code is invalid: we discard it, and return it
+-- without a payload. A job that has ended meanwhile keeps its state. We skip locked jobs until the leader's next round.
 -- $1 subsystems, $2 keys, $3 normalised payloads, $4 error codes and $5 messages, or null; $6 term
 with normalised as (
     update gaia.job
@@ -19,15 +19,15 @@ with normalised as (
     returning job.subsystem, job.key, job.payload, state, code, flaw, code is not null and finished_at is null as is_refused
 )
 select subsystem, key, case when state <> 'discarded' and not is_refused then payload end as payload,
-    -- The scheduled row of a refused job stays due. So its message is still published, and the worker that gets it publishes the result.
+    -- A discarded job's scheduled row stays due. So the leader still publishes its message, and the receiving worker publishes the result.
     case when is_refused
         then gaia.end_job(subsystem, key, 'discarded', gaia.new_error('permanent', code, flaw), publishes => false)::text end
 from normalised;
 
 -- name: postpone
--- A queue of this subsystem is full. Makes its due jobs due later, so that they do not hold up the jobs of other subsystems.
--- Locked rows are left to the next round.
--- $1 term; $2 subsystem; $3 the only key, or null; $4 for how many seconds; $5 rows at most
+-- Postpones the due jobs of a subsystem whose queue is full, so that they do not hold up the jobs of other subsystems.
+-- We skip locked rows until the leader's next round.
+-- $1 term; $2 subsystem; $3 the key of one job, or null for all due jobs; $4 for how many seconds; $5 rows at most
 with named as (
     select ctid from gaia.scheduled_job
     where subsystem = $2 and key = $3::text and due_at + interval '0' <= now() and reason <> 'answer'
@@ -44,17 +44,17 @@ set due_at = now() + make_interval(secs => $4)
 where ctid = any (array(select * from named union all select * from due)) and exists (select from gaia.leader where term = $1);
 
 -- name: due
--- The scheduled jobs that are due, oldest first. A scheduled row without a job is returned too, or it would stay due for ever. Jobs that
--- another transaction has locked are left out: an application can keep them locked for long, and they would fill every batch.
--- $1 at most; $2 the payload limit in bytes: of a longer payload from SQL only the beginning is read; $3 whether to leave out the jobs
--- that need the broker
+-- Returns the scheduled jobs that are due, oldest first. That includes rows whose job is missing, or they would stay due for ever. We skip
+-- jobs that another transaction has locked: an application can hold such locks for long, and those jobs would fill every batch.
+-- $1 rows at most; $2 the payload limit in bytes (of a longer payload from SQL we return only the beginning); $3 true to return only the
+-- jobs that go to the backlog, and so need no broker
 with modes as materialized (
     select array(select name from gaia.subsystem where has_own_choice) as choosing,
         array(select name from gaia.subsystem where gaia.uses_backlog(name)) as backlogged
 ), due as materialized (
     select subsystem, key, due_at, reason, is_for_backlog
     from gaia.scheduled_job scheduled, lateral (
-        -- A feature that chooses among its jobs must get each new one as a message. Only later does the job go straight to the backlog.
+        -- If a feature picks this subsystem's jobs itself, it must first see each job as a message. After that, the job skips the broker.
         select case when scheduled.subsystem = any ((select choosing from modes)::text[])
             then exists (select from gaia.backlog_by_key(scheduled.subsystem, scheduled.key) entry where entry.state <> 'new')
             else scheduled.subsystem = any ((select backlogged from modes)::text[])
@@ -65,8 +65,8 @@ with modes as materialized (
     where due_at <= now() and reason <> 'answer' and (is_for_backlog or not $3::bool)
       and (exists (select from gaia.job where subsystem = scheduled.subsystem and key = scheduled.key for no key update skip locked)
         or not exists (select from gaia.job_by_key(scheduled.subsystem, scheduled.key)))
-      -- The lock returns the newest version of a row, but its job is read as of the start of this statement. So a row that has changed
-      -- since then is left to the next round.
+      -- Skip a row that has changed since this statement began. The lock would give us its new version, but we would still read the old
+      -- version of its job. The leader's next round gets the row.
       and due_at = (select due_at from gaia.scheduled_job where subsystem = scheduled.subsystem and key = scheduled.key)
       -- This statement writes nothing but its locks, so its commit need not wait for the disk.
       and (select set_config('synchronous_commit', 'off', true)) is not null
@@ -84,8 +84,8 @@ from due left join gaia.job_by_key(due.subsystem, due.key) job on true
 order by due.due_at;
 
 -- name: nextDue
--- How long until the leader should look for due jobs again; null if no job is scheduled. If the leader has just skipped a due job, that
--- job is locked, and nothing announces the end of a lock. The leader then waits as long as the job has been due, so each pause doubles.
+-- Returns how long the leader can sleep before it looks for due jobs again, or null if none is scheduled. A due job that it just skipped
+-- is locked, and nothing tells us when a lock ends. So the leader sleeps as long as that job has been due, which doubles each pause.
 -- $1 whether the leader has just skipped the jobs that are due
 select gaia.to_ms(least(
     (select min(due_at) - now() from gaia.scheduled_job where reason <> 'answer' and due_at > now() and due_at < 'infinity'),
@@ -94,8 +94,8 @@ select gaia.to_ms(least(
 )) as wait_ms;
 
 -- name: staged
--- The broker has confirmed these messages. Makes their jobs 'queued', and deletes their scheduled rows, except rows that have a new time
--- by now. Locked rows are skipped: such a job keeps its state, and a worker can still claim it. Such a scheduled row is published again.
+-- Makes jobs 'queued' once the broker has confirmed their messages, and deletes their scheduled rows unless the due time has changed.
+-- We skip what is locked. A skipped job keeps its state, but a worker can still claim it. A skipped scheduled row is published again.
 -- $1 term; $2 subsystems, $3 keys, $4 due times
 with published as materialized (
     select * from unnest($2::text[], $3::text[], $4::timestamptz[]) as given (subsystem, key, due_at)
@@ -105,7 +105,7 @@ with published as materialized (
         select from gaia.job
         where subsystem = published.subsystem and key = published.key
           and (gaia.is_takeable(job)
-            -- The job was due when it was published, but the clock has gone back since. A new job with the same key does not match.
+            -- Also accept a job that was due when we published it, if the clock has gone back since.
             or not_before <= published.due_at and finished_at is null and payload_hash is not null)
         for no key update skip locked) locked
 ), queued as materialized (
@@ -122,6 +122,6 @@ with published as materialized (
 select (select count(*) from done) as done from queued;
 
 -- name: expireJobs
--- No row: the term has ended.
+-- Discards the jobs whose expiry or deadline has passed. Returns no row if the leader's term has ended.
 -- $1 term, $2 at most
 select gaia.expire_jobs($2::int4) from gaia.leader where term = $1;

@@ -18,8 +18,8 @@ begin
     return the_name || array(select array_to_string(parts[:kept], '.') || '.*' from generate_series(cardinality(parts) - 1, 1, -1) kept);
 end $$;
 
--- The rule that applies to a name, all null if there is none, and until when the name is closed.
--- A job that starts takes a whole unit, so `burst` is at least 1. `exact_burst` is the value that was set.
+-- Returns the rule that applies to a name (nulls if there is none), and until when the name is closed.
+-- `exact_burst` is the burst as it was set. `burst` is rounded up to at least 1, because starting a job takes a whole unit.
 create or replace function gaia.limit_of(the_name text) returns table (
     name text, rate double precision, burst double precision, exact_burst double precision, concurrency integer, closed_until timestamptz)
 language plpgsql stable rows 1 as $$
@@ -38,11 +38,11 @@ create or replace function gaia.bucket_units(
     ahead double precision, at timestamptz, rate double precision, burst double precision, moment timestamptz) returns double precision
 language sql immutable as $$ select least(burst, (greatest(0, date_part('epoch', moment - at)) - ahead) * rate) $$;
 
--- The value of a bucket's column `recent` at a later moment.
+-- Returns a bucket's recent use as of `moment`. The stored value decays exponentially, to about a third every 10 s.
 create or replace function gaia.bucket_recent(recent double precision, at timestamptz, moment timestamptz) returns double precision
 language sql immutable as $$ select recent * exp(-least(600, greatest(0, date_part('epoch', moment - at))) / 10) $$;
 
--- Puts `returned` units back into a bucket, and then takes `units` out of it, even if it has fewer.
+-- Puts `returned` units back into a bucket, and then takes `units` out. The bucket can go below 0.
 create or replace function gaia.spend_units(
     the_name text, the_rule text, rate double precision, burst double precision, units double precision, returned double precision,
     moment timestamptz) returns void
@@ -79,9 +79,9 @@ begin
     return bucket;
 end $$;
 
--- A worker requests units of many names in one call. For each name, it says how many units its first waiting job needs, how long that job
--- can wait, how many more units are welcome, and how many unused units it returns. The answers:
--- - 'granted': it has `units`. They become available at `rate`, beginning in `ahead_ms`. If that is below 0, they have already begun.
+-- Grants units of many rate limits to a worker. For each name, the worker gives the units that its first waiting job needs, how long that
+-- job can wait, how many extra units it could use, and how many unused units it gives back. The answers:
+-- - 'granted': the worker gets `units`. They become usable at `rate` a second, starting in `ahead_ms` (in the past if that is below 0).
 -- - 'busy': the first job would have to wait for `pause_ms`, which is too long.
 -- - 'closed': the name is closed for `pause_ms`.
 -- - 'unlimited': the name has no rate.
@@ -93,7 +93,7 @@ returns table (name text, answer text, units double precision, ahead_ms double p
 language plpgsql as $$
 #variable_conflict use_column
 declare
-    -- While a job waits, the worker's other jobs can get units up to this many seconds in advance. If the worker dies, these are lost.
+    -- If a job is waiting, we also grant extra units up to this many seconds in advance. They are lost if the worker dies.
     horizon constant double precision := 0.2;
     asked record;
     rule record;
@@ -124,7 +124,7 @@ begin
         update gaia.limit_rule set is_rate_used = true
         where name = (select name from gaia.limit_rule where name = rule.name and not is_rate_used for no key update skip locked);
         bucket := gaia.lock_bucket(asked.name, rule.name, rate, rule.exact_burst);
-        -- We read the clock after the wait for the lock. An earlier time could be before the bucket's own.
+        -- We read the clock only once we have the lock. An earlier reading could be older than the bucket's last update.
         moment := clock_timestamp();
         available := least(rule.exact_burst, gaia.bucket_units(bucket.ahead, bucket.at, rate, rule.exact_burst, moment) + asked.returned);
         if rule.closed_until > moment then
@@ -147,14 +147,14 @@ begin
     end loop;
 end $$;
 
--- One transaction at a time can change the permits of a name. This takes that lock. The bytes of the lock class spell "GAID".
+-- Locks the permits of a name, so that only one transaction at a time changes them. The bytes of the lock class spell "GAID".
 create or replace function gaia.lock_permits(the_name text) returns void
 language plpgsql as $$
 begin
     perform pg_advisory_xact_lock(1195460932, hashtext(the_name));
 end $$;
 
--- A worker reports how many permits of one name it uses, and how many it wants. The answers are those of gaia.limit_share.
+-- Decides how many permits of one name a worker can use, given how many it uses and wants. gaia.limit_share lists the possible answers.
 --
 -- If the workers want more permits than there are, each gets an equal share, and what some do not need goes to the others. If there are
 -- more workers than permits, they take turns.
@@ -196,8 +196,8 @@ begin
     from gaia.limit_permit where name = the_name and worker <> the_worker and gaia.epoch_lives(worker, epoch);
     fair_share := greatest(1, rule.concurrency / greatest(1, others.wanting + case when wants > 0 then 1 else 0 end));
     in_line_since := coalesce(previous.short_since, moment);
-    -- How many permits the other workers lack of their shares: all workers, and those that have waited longer than this one.
-    -- A worker that has not reported for a second probably hangs, so we reserve nothing for it.
+    -- Add up how many permits the other workers need to reach their fair shares: `of_all` for all of them, `of_earlier` for those that
+    -- have waited longer than this one. A worker that has not reported for a second probably hangs, so we reserve nothing for it.
     select coalesce(sum(least(wanted, fair_share) - held), 0) as of_all,
         coalesce(sum(least(wanted, fair_share) - held) filter (where coalesce(short_since, told_at) < in_line_since), 0) as of_earlier
     into lack
@@ -205,7 +205,7 @@ begin
     where name = the_name and worker <> the_worker and held < least(wanted, fair_share) and told_at > moment - interval '1 second'
       and gaia.epoch_lives(worker, epoch);
     answer := 'share';
-    -- For its own share, the worker comes after those that have waited longer. For more than that, it comes after all others.
+    -- Up to its fair share, the worker yields only to those that have waited longer. Beyond that share, it yields to all that are short.
     permits := greatest(
         0, least(wants, fair_share, rule.concurrency - others.held - lack.of_earlier),
         least(wants, rule.concurrency - others.held - lack.of_all));
@@ -226,8 +226,8 @@ begin
     end if;
 end $$;
 
--- A worker reports on the permits of many names in one call. `the_turn` numbers its reports. The answers:
--- - 'share': it can use `permits`. If it uses more now, it returns them as soon as it can.
+-- Decides how many permits of each name a worker can use. `the_turn` is the number of the worker's report. The answers:
+-- - 'share': the worker can use `permits`. If it uses more now, it gives the rest back as soon as it can.
 -- - 'unlimited': the name has no concurrency.
 -- - 'late': a later report of the same worker was handled first.
 -- - 'fenced': the worker's epoch has ended.
@@ -275,7 +275,7 @@ begin
     end if;
 end $$;
 
--- Why a limit can never have an effect, or null.
+-- Returns why a rule can never have an effect, such as a malformed name, or null if it can have one.
 create or replace function gaia.limit_flaw(rule gaia.limit_rule) returns text
 language sql stable as $$
     select case
@@ -291,7 +291,7 @@ language sql stable as $$
     end
 $$;
 
--- Why a limit has no effect so far, or null. That can change: workers add subsystems and types, and handlers can ask for any name.
+-- Returns why a rule has had no effect so far, or null. This is only a warning, since workers can still add the type or ask for the name.
 create or replace function gaia.limit_warning(rule gaia.limit_rule) returns text
 language plpgsql stable as $$
 declare
@@ -312,7 +312,7 @@ begin
                 from gaia.job_type where split_part(name, '.', 1) = part[2])
             then format('no effect so far: there is no type ''%s''; see: gaia types', substr(rule.name, 6)) end;
     end if;
-    -- Handlers will ask for a known name, even if none has done so yet. The rule, the known name or both can be patterns.
+    -- No warning if the rule was used, or if it matches a name that built-in handlers use. Either name can be a pattern.
     if unused = '' or exists (
         select from gaia.known_limit where name = any (gaia.limit_patterns(rule.name)) or rule.name = any (gaia.limit_patterns(name)))
     then
@@ -346,14 +346,14 @@ begin
         raise exception 'rate must be 0.000001 to 10^12 per second, burst above 0, concurrency 1 to 1,000,000; 0 removes it'
             using errcode = 'invalid_parameter_value';
     end if;
-    -- One transaction at a time can set limits, so that their count stays true.
+    -- Only one transaction at a time can set limits. Otherwise two could both pass the check of rules_max.
     perform pg_advisory_xact_lock(1195460932, 0);
     select * into rule from gaia.limit_rule where limit_rule.name = limit_set.name for update;
     if not found and (select count(*) from gaia.limit_rule) >= rules_max then
         raise exception 'there are already % limits, which is the maximum', rules_max
             using errcode = 'program_limit_exceeded', hint = 'use a pattern such as smtp.* for many names';
     end if;
-    -- An operator can set a rate, then a burst, and then the same rate again. That must not reset the burst.
+    -- Only a changed rate resets the burst to its default. Setting the same rate again keeps a burst that an operator has chosen.
     is_new_rate := rate is not null and rate is distinct from rule.rate;
     rule.name := name;
     rule.rate := nullif(coalesce(rate, rule.rate), 0);
@@ -390,7 +390,7 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
     delete from gaia.limit_rule where limit_rule.name = limit_remove.name;
     if not found then return false; end if;
-    -- The caller can keep its transaction open, and gaia.pick must not wait for it. So we leave the buckets of the pick to retention.
+    -- Retention deletes the subsystem, type and subject buckets later. If we did, gaia.pick would have to wait for the caller's commit.
     delete from gaia.limit_bucket bucket where bucket.rule = limit_remove.name and bucket.name !~ '^(subsystem|type|subject)\.';
     perform nextval('gaia.limit_removal');
     perform pg_notify('gaia_limit', '');

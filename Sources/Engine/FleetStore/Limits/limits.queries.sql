@@ -9,14 +9,14 @@ union all
 from gaia.limit_closed where until > clock_timestamp() order by until desc limit $1);
 
 -- name: limitTake
--- Units of rates for the jobs that wait in one worker.
+-- Requests units of rate limits for the jobs that wait in one worker.
 -- $1 worker, $2 epoch; one array per column: $3 name, $4 units that the first waiting job still needs, $5 how long it can wait in ms,
--- $6 further units that are welcome, $7 units returned
+-- $6 extra units that the worker could use, $7 unused units that it gives back
 select name, answer, units, ahead_ms, rate, pause_ms from gaia.limit_take($1, $2, $3, $4, $5, $6, $7);
 
 -- name: limitShare
--- Permits for the jobs that run and wait in one worker.
--- $1 worker, $2 epoch, $3 turn; one array per column: $4 name, $5 used, $6 wanted
+-- Reports how many permits of each concurrency limit a worker uses and wants, and returns how many it can use.
+-- $1 worker, $2 epoch, $3 the number of this report; one array per column: $4 name, $5 used, $6 wanted
 select name, answer, permits from gaia.limit_share($1, $2, $3, $4, $5, $6);
 
 -- name: limitSet
@@ -32,7 +32,7 @@ select gaia.limit_warning(rule) from gaia.limit_rule rule where name = $1;
 select gaia.limit_remove($1) as removed;
 
 -- name: limitClose
--- Closes names for a while. All calls use the same order, so that two of them cannot deadlock.
+-- Blocks the use of these limit names for a while. We sort the names, so that two calls cannot deadlock.
 -- $1 names, $2 for how many ms, $3 why
 select count(gaia.limit_close(name, gaia.from_ms(pause_ms), $3)::text) as closed
 from (select * from unnest($1::text[], $2::int8[]) as given (name, pause_ms) order by name) sorted;
@@ -42,7 +42,7 @@ from (select * from unnest($1::text[], $2::int8[]) as given (name, pause_ms) ord
 select gaia.limit_open($1) as opened;
 
 -- name: limitList
--- For `gaia limit list`: the limits, names that are closed, and names that are in use or that jobs wait for.
+-- Lists, for `gaia limit list`, every name that has a rule, is closed, is in use, or has jobs waiting for it.
 -- $1 the most rows
 with permit as (
     select name, sum(held) filter (where gaia.epoch_lives(worker, epoch)) as held,
@@ -52,7 +52,7 @@ with permit as (
 ), bucket as (
     select name, rule, gaia.bucket_recent(recent, at, now()) / 10 as used from gaia.limit_bucket
 ), running as (
-    -- The jobs that count against the limits of subsystems, types and subjects.
+    -- Counts the running backlog jobs for each subsystem, type and subject limit.
     select applied.name, count(*) as held
     from gaia.backlog entry, gaia.limits_of_job(entry.subsystem, entry.type, entry.subject) applied
     where entry.taken_at is not null

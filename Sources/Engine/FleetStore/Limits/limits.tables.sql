@@ -12,17 +12,17 @@ create table gaia.limit_rule (
     burst double precision,
     -- How many jobs can hold a permit at the same time.
     concurrency integer,
-    -- Whether a handler has ever asked for units of this rule, and for a permit.
+    -- Whether a handler has ever asked for this rule's rate, and for its concurrency. We use this to warn about rules without effect.
     is_rate_used boolean not null default false,
     is_concurrency_used boolean not null default false,
     constraint limit_rule_some check (num_nonnulls(rate, concurrency) > 0 and (rate is null) = (burst is null)),
-    -- A single rule with a rate of 0 would make every request for any limit fail.
+    -- We divide by the rate. So a single rule with a rate of 0 could make a worker's whole request fail, also for its other limits.
     constraint limit_rule_range check (
         coalesce(rate >= 1e-6 and rate <= 1e12 and burst > 0 and burst <= 1e15, true) and coalesce(concurrency > 0, true))
 );
 
--- The names and patterns that the program's own handlers ask for, and whether they ask for units of a rate, for permits, or for both.
--- `gaia migrate` fills this table. gaia.limit_set refuses a part that they never ask for, and gives the advice.
+-- The limit names and patterns that the built-in handlers use, and whether they use a rate, a concurrency or both. `gaia migrate` fills
+-- this table. If you set a rate or a concurrency that the handlers never use, gaia.limit_set refuses it and shows `advice`.
 create table gaia.known_limit (
     name text primary key,
     has_rate boolean not null,
@@ -38,12 +38,12 @@ create table gaia.limit_closed (
     since timestamptz not null default now()
 );
 
--- One row per name whose rate was used recently; a missing row means a full bucket. The table is unlogged: after a crash of the
--- server all buckets are full, which lets through one more burst each, and a request needs no flush of the WAL.
+-- The token bucket of each name whose rate was used recently. A missing row means a full bucket. The table is unlogged, so that requests
+-- need not wait for the disk. After a crash of the server all buckets are full, which only allows one extra burst each.
 create unlogged table gaia.limit_bucket (
     name text primary key,
     rule text not null,
-    -- The units of this many seconds after `at` are already granted. Below 0: at `at`, the bucket had this many seconds' worth of units.
+    -- The bucket's level as of `at`, in seconds of its rate. 2: the next 2 s of units are already granted. -2: 2 s of units are saved.
     ahead double precision not null,
     at timestamptz not null,
     -- The units that were granted, weighted so that older ones count less. A tenth of this is the recent use per second.
@@ -56,13 +56,13 @@ create table gaia.limit_permit (
     name text not null,
     worker bigint not null,
     epoch integer not null,
-    -- The number of the worker's report. A report that arrives late changes nothing.
+    -- The number of the worker's last report. We ignore a report that arrives with a lower or equal number.
     turn bigint not null,
     -- How many permits the worker can use, and how many it wants, as of its last report.
     held integer not null,
     wanted integer not null,
     told_at timestamptz not null,
-    -- Since when the worker has had less than its share.
+    -- Since when the worker has waited for its fair share of the permits. Null if it has that share, or all that it wants.
     short_since timestamptz,
     primary key (name, worker)
 ) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

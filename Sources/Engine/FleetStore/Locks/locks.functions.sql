@@ -10,9 +10,9 @@
 -- How many requests can wait for one name.
 create or replace function gaia.lock_waiters_max() returns integer language sql immutable as 'select 10000';
 
--- Whether the holder of a lock is alive. A worker is alive until the leader or the worker itself ends its epoch. No time decides that,
--- so live workers keep their locks if a clock is set forward. Any other holder has no worker, and is alive until `lease_end`.
--- Every role can call this, because 'gaia lock list' does. It reads gaia.worker with the caller's rights.
+-- Whether a lock's holder is alive. A worker is alive until its epoch is ended, so it keeps its locks even if a clock jumps forward.
+-- Any other holder (`the_worker` is null) is alive until `lease_end`.
+-- Every role can call this, because 'gaia lock list' needs it. It reads gaia.worker with the caller's rights.
 create or replace function gaia.lock_lives(the_worker bigint, the_epoch integer, lease_end timestamptz) returns boolean
 language sql stable as $$
     select case when the_worker is null then lease_end > statement_timestamp() else gaia.epoch_lives(the_worker, the_epoch) end $$;
@@ -35,9 +35,9 @@ exception when lock_not_available then
     return false;
 end $$;
 
--- Grants a name to the first live request that waits, or frees the name if there is none. The caller has called lock_name, and has locked
--- the name's row in gaia.lock if there is one. Dead requests before the granted one are deleted, so that no lower number is granted later.
--- Returns the new token. If the new holder is the calling worker, `heir` is its request. Any other holder gets a notification.
+-- Gives the lock to the first live request in its queue, or frees it if there is none. We delete the dead requests before that one, so that
+-- no lower token is granted later. The caller must have called lock_name, and locked the name's row in gaia.lock if there is one.
+-- Returns the new token. If the calling worker gets the lock, `heir` is its request's number. Any other new holder gets a notification.
 create or replace function gaia.lock_pass(the_name text, after_number bigint, calling_worker bigint, out heir bigint, out token bigint)
 language plpgsql as $$
 declare
@@ -45,8 +45,8 @@ declare
 begin
     select * into head from gaia.lock_waiter
     where name = the_name and number > after_number and gaia.lock_lives(worker, epoch, until) and until > statement_timestamp()
-      -- After a failover, a request can look as if it waits, although it has had the lock in a commit that was lost. A worker knows
-      -- which of its requests still wait. Any other holder must ask again.
+      -- A request from before a failover may already have had the lock, in a commit that was lost. We skip it, so its sender must ask
+      -- again. Workers are exempt, because they know which of their requests still wait.
       and (worker is not null or not gaia.may_have_ended(number))
     order by number
     limit 1;
@@ -71,8 +71,8 @@ begin
     end if;
 end $$;
 
--- Passes a name on if its holder is gone, and returns whether the name is held now. The caller has called lock_name.
--- A write that is guarded by gaia.lock_check locks the name's row until it commits. Until then the name stays held in any case.
+-- If a lock's holder is gone, gives the lock to the next request. Returns whether anybody holds it now. The caller has called lock_name.
+-- While a transaction that has called gaia.lock_check is still open, the lock stays with its old holder.
 create or replace function gaia.lock_advance(the_name text, calling_worker bigint) returns boolean
 language plpgsql as $$
 declare
@@ -125,8 +125,8 @@ begin
     end if;
 end $$;
 
--- For fleet workers: many requests in one call. Answers: those of lock_ask, 'fenced' (the epoch has ended), and 'busy' (another
--- transaction has the name's advisory lock; ask again).
+-- Requests many locks for a worker. Answers for each request: 'held', 'waiting', 'refused' or 'crowded' (see lock_ask), 'fenced' (the
+-- worker's epoch has ended), or 'busy' (another transaction is changing this lock; ask again).
 create or replace function gaia.lock_enter(
     the_worker bigint, the_epoch integer, names text[], requests bigint[], holders text[], waits_ms bigint[])
 returns table (request bigint, answer text, token bigint)
@@ -158,8 +158,8 @@ begin
     end loop;
 end $$;
 
--- For fleet workers: the state of requests that wait. Answers: 'held', 'waiting', 'gone'. If a name's holder is gone, this passes
--- the name on, even if no notification came.
+-- Tells a worker the state of its waiting requests: 'held', 'waiting' or 'gone'. If a lock's holder is gone, we give the lock to the next
+-- request here, so that a lost notification blocks nobody.
 create or replace function gaia.lock_look(the_worker bigint, the_epoch integer, names text[], requests bigint[])
 returns table (request bigint, answer text, token bigint)
 language plpgsql as $$
@@ -167,7 +167,7 @@ declare
     seen record;
 begin
     for seen in
-        -- Both tables are read in one snapshot. With two, a waiter that becomes the holder in between could be in neither.
+        -- Read both tables in one statement. Otherwise we could miss a request that moves from gaia.lock_waiter to gaia.lock in between.
         select given.name, given.request, waiter.number is not null as waits,
             case when lock.worker = the_worker and lock.epoch = the_epoch and lock.request = given.request then lock.token end as token,
             lock.name is not null and gaia.lock_lives(lock.worker, lock.epoch, lock.expires_at) as taken
@@ -188,8 +188,8 @@ begin
     end loop;
 end $$;
 
--- For fleet workers: releases locks and withdraws requests. Answers: 'left', 'busy' (ask again). If the name passed to another
--- request of the same worker, `heir` and `heir_token` are that request and its token.
+-- Releases a worker's locks and withdraws its waiting requests. Answers: 'left' (done) or 'busy' (ask again). If another request of the
+-- same worker gets the lock next, `heir` and `heir_token` are that request and its token.
 create or replace function gaia.lock_leave(the_worker bigint, the_epoch integer, names text[], requests bigint[])
 returns table (request bigint, answer text, heir bigint, heir_token bigint)
 language plpgsql as $$
@@ -213,7 +213,7 @@ begin
             select token into held from gaia.lock
             where name = wanted.name and worker = the_worker and epoch = the_epoch and lock.request = wanted.request;
             if found then
-                -- A guarded write that is still running locks this row.
+                -- An open transaction that has called gaia.lock_check still locks this row. We then answer 'busy' instead of waiting.
                 perform from gaia.lock where name = wanted.name for update skip locked;
                 if found then
                     select * into heir, heir_token from gaia.lock_pass(wanted.name, held, the_worker) passed where passed.heir is not null;
@@ -226,8 +226,8 @@ begin
     end loop;
 end $$;
 
--- An operator takes a lock away from its holder, and the next request gets it. Waits for a guarded write that is running.
--- Returns the lock that was taken and its new holder; no row if nobody held it, or not with this token.
+-- Lets an operator take a lock from its holder and give it to the next request. We wait for open transactions that have called lock_check.
+-- Returns the old and the new holder. Returns no row if the lock is free, or is not held with `the_token` (null matches any token).
 create or replace function gaia.lock_force(the_name text, the_token bigint)
 returns table (token bigint, holder text, worker bigint, acquired_at timestamptz, heir_token bigint, heir_holder text)
 language plpgsql as $$
@@ -242,8 +242,8 @@ begin
     return next;
 end $$;
 
--- The functions for other services begin with this: it checks the name, and takes its advisory lock. They must then see what the previous
--- holder of that advisory lock has committed, which needs the isolation level read committed.
+-- Checks a lock's name, and takes its advisory lock. Each function for other services calls this first. We require the isolation level
+-- read committed, so that those functions see what the previous holder of the advisory lock has committed.
 create or replace function gaia.lock_begin(the_name text) returns void
 language plpgsql as $$
 begin
@@ -282,7 +282,7 @@ begin
     return (gaia.lock_ask(name, left(coalesce(holder, ''), 200), null, null, null, gaia.lock_span('lease', lease), interval '0')).number;
 end $$;
 
--- Joins the queue for a lock. Returns a number, which is the token as soon as lock_poll returns true.
+-- Joins the queue for a lock, and returns the request's number. Once lock_poll returns true for that number, it is your fencing token.
 create or replace function gaia.lock_queue(name text, holder text, lease interval, wait interval) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -338,8 +338,8 @@ begin
     return true;
 end $$;
 
--- Guards a write: call it in the transaction that writes. Nobody else can get the lock until that transaction ends, because the
--- lock's row must be locked "for update" to pass it on. The lease can be renewed meanwhile.
+-- Raises an error unless the lock is held with this token. Call it in the transaction whose writes the lock protects. Nobody else can get
+-- the lock until that transaction ends, because we lock its row. The lease can still be renewed meanwhile.
 create or replace function gaia.lock_check(name text, token bigint) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -352,8 +352,8 @@ begin
     end if;
 end $$;
 
--- When a worker's epoch ends, its locks are free. This deletes dead rows and notifies the first live request for each free name,
--- which then takes the lock itself. Rows that another transaction has locked stay, but still count as dead.
+-- Frees a worker's locks when its epoch ends. We delete dead holders and requests, and notify the first live request for each freed lock,
+-- which then takes the lock itself. We skip rows that another transaction has locked: they still count as dead.
 create or replace function gaia.lock_sweep() returns trigger
 language plpgsql as $$
 begin
@@ -369,8 +369,8 @@ begin
         order by waiter.number
         limit 1) head
     where not gaia.lock_lives(lock.worker, lock.epoch, lock.expires_at);
-    -- A lock may just have passed to a worker that this statement cannot see yet, so that the new holder looks dead. The lock then has a
-    -- new token. So we delete by name and token.
+    -- We delete by token as well as by name. A lock may just have gone to a worker that is too new for this statement to see, and that
+    -- therefore looks dead. Such a lock has a new token, so it stays.
     delete from gaia.lock
     where (name, token) in (select name, token from gaia.lock where not gaia.lock_lives(worker, epoch, expires_at) for update skip locked);
     return null;

@@ -6,7 +6,7 @@
 select request, answer, token from gaia.lock_enter($1, $2, $3, $4, $5, $6);
 
 -- name: lockLook
--- The state of requests that wait. $1 worker, $2 epoch, $3 names, $4 requests
+-- Tells a worker whether each waiting request now holds its lock, still waits, or is gone. $1 worker, $2 epoch, $3 names, $4 requests
 select request, answer, token from gaia.lock_look($1, $2, $3, $4);
 
 -- name: lockLeave
@@ -33,7 +33,7 @@ from gaia.lock_force($1, $2) forced
 left join gaia.worker on worker.id = forced.worker;
 
 -- name: lockList
--- All locks with a row. If the holder is gone, the lock is free, and its row will be taken over or deleted.
+-- Lists the locks. `live` is false if the holder is gone: that lock is free, although its row has not been removed yet.
 -- $1 a name, or null for all; $2 the most rows
 select lock.name, lock.token, lock.holder, worker.name as worker, lock.acquired_at, coalesce(lock.expires_at, worker.lease_until) as until,
     gaia.lock_lives(lock.worker, lock.epoch, lock.expires_at) as live,

@@ -14,7 +14,7 @@ create table gaia.lock (
     holder text not null,
     worker bigint,
     epoch integer,
-    -- The worker's number for this request. It is unique within the epoch, so a call can be repeated.
+    -- The number that the worker gave its request. It is unique within the epoch, so we can recognise a repeated call.
     request bigint,
     expires_at timestamptz,
     acquired_at timestamptz not null default clock_timestamp(),

@@ -4,8 +4,8 @@
 -- whose message is older than the marker, and which no worker has claimed or holds, has lost its message.
 
 -- name: queueOpen
--- Returns the secret and the time for a new marker, and whether one is due. If the clock was set back, the queue's times and markers
--- prove nothing any more. Then its row is deleted, and no row is returned.
+-- Prepares a marker, a test message that the leader sends through a queue to find lost messages. Returns its secret, its time, and whether
+-- to send it now. If the clock was set back, the queue's stored times are useless: we delete its row, and return nothing.
 -- $1 subsystem, $2 how long to wait for the last marker before the next is due, in ms
 with reset as (
     delete from gaia.queue where subsystem = $1 and greatest(marked_at, passed_at) > clock_timestamp()
@@ -22,14 +22,14 @@ returning secret, now(),
 update gaia.queue set marked_at = $2 where subsystem = $1;
 
 -- name: queuePassed
--- All messages that were published before a marker have left the queue.
+-- Records that a marker (the leader's test message) has come out of the queue. So all messages that were published before it have left too.
 -- $1 subsystem, $2 the marker's time, $3 its secret
 update gaia.queue set passed_until = $2, passed_at = now()
 where subsystem = $1 and secret = $3 and $2 <= now() and $2 > coalesce(passed_until, '-infinity');
 
 -- name: queueConfirm
--- A marker counts when each worker of its queue has reported the messages that it holds. If a worker has ended without that, its
--- messages are in the queue again, and the marker proves nothing. Returns how many markers count now.
+-- Accepts a queue's marker (the leader's test message) once all its workers have reported which messages they hold. If a worker ended
+-- before it reported, its messages are back in the queue, so we drop the marker. Returns how many markers were accepted.
 with judged as materialized (
     select queue.subsystem, queue.passed_at, unreported.*
     from gaia.queue, lateral (
@@ -50,13 +50,13 @@ with judged as materialized (
 select count(*) from decided where ended = 0;
 
 -- name: queueCompare
--- Looks for jobs that have lost their message. The state has no index, so each call reads a range of the table's pages. Verdicts:
--- - 'lost': the job has no message. It gets a scheduled row, so that the leader publishes it again.
--- - 'new': the job needs a message again, since its worker returned it or died. The next marker shows whether it has one.
--- - 'unchecked': the job has waited for a while, and no marker has passed its message yet.
--- - 'recheck': the job was claimed before a failover or a restore, so its completion may be lost. Its worker gets a recheck.
--- Locked jobs are left to the next pass. Returns for each queue how many jobs were lost, and how many need a marker.
--- $1 first page, $2 page after the last, $3 how long a job waits before it needs a marker, in ms, $4 recheck after ms
+-- Looks for jobs whose message is lost. The state has no index, so each call scans a range of the table's pages. The verdicts:
+-- - 'lost': a marker (the leader's test message) came through the queue, but the job's older message did not. We publish the job again.
+-- - 'new': we do not know whether the job has a message, since its worker returned it or died. The next marker will show that.
+-- - 'unchecked': the job has waited for a while, and no later marker has come through its queue yet.
+-- - 'recheck': the job was claimed before a failover or a restore, so its completion may be lost. Its worker must confirm that it runs.
+-- We skip locked jobs until the next scan. Returns for each queue how many jobs were lost, and how many need a marker.
+-- $1 first page, $2 page after the last, $3 how long a job waits before it needs a marker, in ms, $4 ms until a 'recheck' row is due
 with judged as materialized (
     select subsystem, key, xmin as version, worker, epoch, case
         when state = 'running' and exists (select from gaia.worker where id = job.worker and epoch = job.epoch and state <> 'gone')
@@ -71,7 +71,7 @@ with judged as materialized (
 ), suspect as materialized (
     select * from judged
     where verdict in ('lost', 'new', 'recheck') and not exists (select from gaia.scheduled_by_key(judged.subsystem, judged.key))
-      -- A remote worker does not look for rechecks, and a job that the backlog delivers needs no message.
+      -- Skip the claims of remote workers, which never confirm them. Also skip jobs that the backlog delivers, which need no message.
       and case when verdict = 'recheck' then not exists (select from gaia.worker where id = judged.worker and mode = 'remote')
         else not gaia.is_delivered_by_backlog(subsystem, key) end
 ), locked as materialized (
@@ -105,15 +105,15 @@ with judged as materialized (
 select subsystem, lost, unchecked from found;
 
 -- name: queueList
--- How far each queue was compared, and how many jobs it has lost lately.
+-- Returns for each queue up to what time it was checked for lost messages, and how many jobs have lost theirs lately.
 select subsystem, checked_until, case when lost_at > now() - interval '1 hour' then lost_jobs else 0 end as lost_jobs
 from gaia.queue
 where subsystem <> 'ordered'
 order by subsystem;
 
 -- name: messagesSeen
--- The messages of these jobs exist, although they are not in their queue: a worker holds them, or has moved them. Most of the jobs are
--- not in the ledger yet. Of the others, only those are written that a marker could count as lost. Locked jobs are skipped.
+-- Records that these jobs still have messages, although not in their queue: a worker holds them or has moved them. So the leader does not
+-- count them as lost. To save writes, we update only the jobs that are at risk of that. We skip locked jobs.
 -- $1 subsystems, $2 keys, $3 for how long the messages stay out of the queue, in ms
 update gaia.job set message_seen_at = now() + gaia.from_ms($3)
 from unnest($1::text[], $2::text[]) as given (subsystem, key), lateral (
@@ -124,8 +124,8 @@ from unnest($1::text[], $2::text[]) as given (subsystem, key), lateral (
 where job.subsystem = given.subsystem and job.key = given.key;
 
 -- name: messagesReported
--- A worker has reported its messages. If it has returned some since a marker passed, they are in the queue again, and the marker
--- proves nothing. The two seconds are for the time from the marker's arrival until that was recorded.
+-- Records that a worker has reported which messages it holds. If it has returned messages to a queue since the leader's marker (a test
+-- message) came through, that marker proves nothing, and we drop it. The 2 s allow for the delay in recording the marker's arrival.
 -- $1 worker, $2 the time from `SQL.server`, $3 ms since it last returned messages, or null
 with voided as (
     update gaia.queue set passed_until = null, marked_at = null
@@ -136,7 +136,7 @@ with voided as (
 update gaia.worker set reported_at = $2 where id = $1;
 
 -- name: doubtWorkers
--- The broker may have lost the messages that workers have received. See gaia.worker.doubted_until.
+-- Flags the workers whose messages the broker may have lost. If such a worker dies within $2, the leader publishes its last results again.
 -- $1 subsystems, or null for all; $2 for how long, in ms
 update gaia.worker set doubted_until = greatest(doubted_until, now() + gaia.from_ms($2))
 where id = any (array(
@@ -147,10 +147,10 @@ where id = any (array(
     for no key update));
 
 -- name: resendResults
--- If a worker dies before it has published a result, the job's unacknowledged message comes back and triggers that. But if the broker has
--- lost the message too, nothing shows which results are missing. So this schedules the last results of each such worker again: as many
--- as it can have had messages. The table of jobs is read only if there is such a worker. If one of the jobs is locked, later passes
--- repeat this, for ten minutes after the worker has ended. Returns one row for each result.
+-- Publishes the last results of a dead worker again, if the broker may have lost its messages. Normally a missing result is repaired when
+-- the job's unacknowledged message comes back. Without that message we cannot tell which results are missing, so we send the latest $2
+-- of each subsystem. We read gaia.job only if there is such a worker. If one of its jobs is locked, later calls try again, until ten
+-- minutes after the worker ended. Returns one row for each result.
 -- $1 term, $2 the most messages that a worker can have from one queue
 with dead as materialized (
     select id, renewed_at, gone_at from gaia.worker
@@ -161,7 +161,7 @@ with dead as materialized (
 ), recent as materialized (
     select worker, subsystem, key, row_number() over (partition by worker, subsystem order by finished_at desc) as position
     from gaia.job
-    -- The condition on the place of a row always holds. It makes PostgreSQL read the table in the order of its pages, not through job_pkey.
+    -- The condition on ctid is always true. It makes PostgreSQL scan the table's pages in order instead of going through job_pkey.
     where exists (select from dead) and ctid >= '(0,0)' and worker = any (array(select id from dead))
       and finished_at > (select renewed_at from dead where id = job.worker) - interval '2 minutes'
 ), tried as materialized (
@@ -179,7 +179,7 @@ with dead as materialized (
 select gaia.publish_now(subsystem, key)::text from tried where not is_skipped;
 
 -- name: republish
--- Has the leader publish one job again, whether or not its message is lost. No row: the job needs no message now.
+-- Asks the leader to publish one job again, whether or not its message is lost. Returns no row if the job needs no message now.
 -- $1 subsystem, $2 key
 select gaia.publish_now(subsystem, key)::text
 from (
@@ -190,11 +190,11 @@ from (
 ) locked;
 
 -- name: server
--- What a worker polls. The three columns are:
+-- Each worker polls this. It returns three columns:
 -- - a text that changes with each failover, restore or restart.
--- - the time for the worker's report of its messages, if a marker waits for one. It lies a moment back, because messages from before
---   the marker can still be on their way.
--- - the subsystems of gaia.unread_queue.
+-- - a time, if the leader waits for this worker to report which messages it holds. The worker sends that time with its report. It is
+--   500 ms in the past, because messages that left the queue just now may not have reached the worker yet.
+-- - the subsystems whose queues must be read into the ledger before a bulk action can count its jobs.
 -- $1 worker
 select server::text, (
     select moment
@@ -210,8 +210,8 @@ from gaia.server;
 select cause, lost_since, noticed_at from gaia.check_timeline();
 
 -- name: rechecked
--- The claims that a worker must compare with the jobs that it really runs. The leader adds a recheck to each claim from before a failover
--- or a restore. A job from the backlog has no message that could come back, so each of those is returned once it has run for 5 s.
+-- Returns the claims for which a worker must check that it really runs the job. They are claims with a 'recheck' row, which the leader adds
+-- after a failover or a restore, and backlog jobs that were taken over 5 s ago, because no message would ever bring those back.
 -- $1 worker, $2 epoch
 select job.subsystem, job.key, job.token
 from gaia.scheduled_job recheck, gaia.job_by_key(recheck.subsystem, recheck.key) job
@@ -223,8 +223,8 @@ where entry.worker = $1 and entry.taken_at not between now() - interval '5 secon
   and job.state = 'running' and job.worker = $1 and job.epoch = $2;
 
 -- name: abandon
--- The worker does not run these jobs: it has completed them, and the database has lost that. Gives them to epoch 0, which never
--- lives. So the rules for a lost worker apply, and no crash is counted. Locked jobs are left to the worker's next check.
+-- Gives up jobs that the worker has completed, if the database has lost those completions. We assign them to epoch 0, which is never alive.
+-- So they are treated like the jobs of a lost worker, but no crash is counted. We skip locked jobs until the worker's next check.
 -- $1 subsystems, $2 keys, $3 tokens
 with locked as materialized (
     select claimed.* from unnest($1::text[], $2::text[], $3::int8[]) as given (subsystem, key, token), lateral (

@@ -1,9 +1,9 @@
 -- Recovery after the broker has lost messages, or the database has gone back in time.
 --
--- For example, somebody purges a queue. The leader sends a marker through it, sees that the queued jobs have not arrived before the marker,
--- and publishes them again.
+-- For example, somebody purges a queue. The leader sends a test message, called a marker, through that queue. The marker arrives, but the
+-- jobs that were queued before it do not. So the leader publishes those jobs again.
 
--- One row for each change of gaia.server that the leader has noticed.
+-- One row for each restart, crash, failover or restore of the database that the leader has noticed.
 create table gaia.timeline (
     id bigint primary key,
     started_at timestamptz not null,
@@ -11,9 +11,9 @@ create table gaia.timeline (
     database_oid oid not null,
     table_oid oid not null,
     system_id bigint not null,
-    -- 'crash': the server crashed, which loses nothing, or it was started from a copy of its files. They look the same.
+    -- 'crash' covers both a real crash, which loses no commits, and a start from a copy of the server's files. We cannot tell them apart.
     cause text not null check (cause in ('first', 'restart', 'crash', 'failover', 'restore')),
-    -- No token below this is issued any more.
+    -- The lowest token that can be issued from now on.
     token_floor bigint not null,
     noticed_at timestamptz not null default now(),
     -- Commits after this time may be lost. Null for 'first' and 'restart'.
@@ -24,31 +24,31 @@ create table gaia.timeline (
 -- row of this table is then missing.
 create unlogged table gaia.intact (only_row boolean primary key default true check (only_row));
 
--- How far each job queue was compared with the ledger. See `QueueComparison`.
+-- Tracks the leader's check for lost messages in each job queue. It sends a test message, a marker, through it: see `QueueComparison`.
 create table gaia.queue (
     subsystem text primary key,
     -- Each marker must contain this secret, so that a producer cannot forge one.
     secret text not null default gen_random_uuid(),
     -- When the last marker was published.
     marked_at timestamptz,
-    -- All messages from before `passed_until` had left the queue at `passed_at`. Workers may still hold some.
+    -- When the last marker that came through was sent, and when it arrived. All older messages have left the queue; workers may hold some.
     passed_until timestamptz,
     passed_at timestamptz,
-    -- Becomes `passed_until` when all workers have reported what they hold. A job whose message was last seen before this has lost it.
+    -- A job whose message was last seen before this time has lost it. Copied from `passed_until` once all workers have reported theirs.
     checked_until timestamptz,
-    -- When such jobs were last found, and how many in a row.
+    -- When we last found jobs that had lost their message, and how many. The count restarts after an hour without such a job.
     lost_at timestamptz,
     lost_jobs bigint not null default 0
 );
 
--- What the leader has last seen in the queue of a subsystem, unless it was empty. See gaia.measure_demand.
+-- The leader's last measurement of each subsystem's queue, for autoscaling. An empty queue has no row. See gaia.measure_demand.
 create table gaia.queue_wait (
     subsystem text primary key,
     -- Since when the oldest message has waited.
     since timestamptz not null,
     messages bigint not null,
-    -- The jobs that the workers had reported then.
+    -- How many jobs the workers were running or holding at that measurement, according to their reports.
     held bigint not null,
-    -- When the leader first saw the sum of `messages` and `held` fall.
+    -- When the leader first saw that messages had left the queue which no worker had reported yet.
     fell_at timestamptz
 );

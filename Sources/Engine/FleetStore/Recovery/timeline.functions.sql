@@ -1,14 +1,14 @@
--- Failovers and restores. A database that goes back in time forgets tokens that are in use outside it. So whenever the ledger finds
--- itself in another server process, tokens continue at the clock's microseconds since 1970. Tokens rise more slowly than that
--- clock, so the new ones are higher than all that were forgotten, also if one backup is restored twice.
+-- Keeps tokens rising across failovers and restores. A database that goes back in time forgets tokens that workers still use. So after
+-- any restart, failover or restore, tokens jump to the current time in microseconds since 1970. We issue less than one token a microsecond,
+-- so the new tokens are higher than all forgotten ones, even if the same backup is restored twice.
 
--- Where the ledger is now. A failover or a recovery changes the timeline. Restoring a dump changes one of the OIDs.
+-- Identifies the current server and database. A failover or a recovery changes the WAL timeline. Restoring a dump changes one of the OIDs.
 create or replace view gaia.server as
 select pg_postmaster_start_time() as started_at, left(pg_walfile_name(pg_current_wal_lsn()), 8) as wal_timeline,
     (select oid from pg_database where datname = current_database()) as database_oid, 'gaia.timeline'::regclass::oid as table_oid;
 
--- The lowest token that can be issued now. It is right from the first statement after a change, before the leader has noticed it.
--- It writes nothing, so it cannot be rolled back, and nobody waits for the caller's transaction.
+-- Returns the lowest token that can be issued now. The value is correct right after a failover or a restore, even before the leader has
+-- noticed it. The function writes nothing, so a rollback cannot undo it, and it blocks nobody.
 create or replace function gaia.token_floor() returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -24,12 +24,12 @@ begin
         return known.token_floor;
     end if;
     clock := extract(epoch from clock_timestamp()) * 1e6;
-    -- If this server's clock is behind, leave room for the tokens that were issued since the last change.
+    -- Use the clock, unless it is behind the last floor. Then jump far enough to pass all tokens that were issued since that floor.
     return case when clock > known.token_floor then clock else known.token_floor + 1e10 end;
 end $$;
 
--- The value of gaia.token_floor(), at a quarter of the cost while the ledger stays where it is. There is no row if the floor is 0.
--- The view checks the OID of the database in the file path of the table, which saves a query of pg_database.
+-- Gives the value of gaia.token_floor() at a quarter of the cost, as long as the server is unchanged. No row means 0.
+-- To save a query of pg_database, we look for the database's OID in the table's file path.
 create or replace view gaia.current_floor as
 select case
     when started_at = pg_postmaster_start_time() and table_oid = tableoid
@@ -62,11 +62,11 @@ begin
     end if;
     return number;
 end $$;
--- A process keeps its id across a restore, so ids must not repeat, like tokens.
+-- A worker keeps its id while the database is restored. So ids jump as tokens do, and no new worker gets an id that is in use.
 alter table gaia.worker alter id set default gaia.next_number('gaia.worker_id');
 
--- Whether a token can be from before a failover or a restore. Then its claim or its lock may have ended in a commit that was lost.
--- Until the leader has noticed the change, that is true of every token.
+-- Whether a token may have been issued before a failover or a restore. If so, its claim or lock may have ended in a commit that was lost.
+-- Between such an event and the moment when the leader notices it, we return true for every token.
 create or replace function gaia.may_have_ended(token bigint) returns boolean
 language sql stable security definer set search_path = pg_catalog, pg_temp as $$
     select exists (select from gaia.timeline where cause in ('failover', 'restore') and token < token_floor)
@@ -75,20 +75,20 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $$
             where (known.wal_timeline, known.database_oid, known.table_oid) <> (server.wal_timeline, server.database_oid, server.table_oid))
 $$;
 
--- Whether commits from this moment can have been lost in a failover or a restore. Until the leader has noticed the change, that is
--- true since its last renewal. The moment can come from the clock of another machine, which may be a second behind.
+-- Whether a failover or a restore may have lost the commits made at `moment`. If the leader has not noticed the event yet, we suspect
+-- everything since its last renewal. We allow a second's margin, because `moment` can come from another machine's clock.
 create or replace function gaia.may_have_lost(moment timestamptz) returns boolean
 language sql stable security definer set search_path = pg_catalog, pg_temp as $$
     select exists (
             select from gaia.timeline
             where cause in ('failover', 'restore') and moment between lost_since - interval '1 second' and noticed_at)
-        -- The highest possible token is in doubt only while the leader has not noticed a change.
+        -- With the largest bigint as the token, this is true only if there was a failover or a restore that the leader has not noticed.
         or gaia.may_have_ended(~(1::bigint << 63))
             and moment >= (select greatest(max(noticed_at), (select renewed_at from gaia.leader)) from gaia.timeline) - interval '1 second'
 $$;
 
--- Records a change of gaia.server, and returns the new row. The leader calls it before each renewal of its term. So the last
--- renewal is the last time at which the ledger was certainly complete.
+-- Records a restart, crash, failover or restore, if there was one, and returns the new row. The leader calls this before it renews its
+-- term. So we know that nothing was lost up to the leader's last renewal.
 create or replace function gaia.check_timeline() returns setof gaia.timeline
 language plpgsql as $$
 declare

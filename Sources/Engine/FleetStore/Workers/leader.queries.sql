@@ -6,8 +6,8 @@
 select case when exists (select from gaia.leader where is_leased) then false else pg_try_advisory_lock($1::int4, 1) end as held;
 
 -- name: beginTerm
--- Begins the term of a new leader. Writes of earlier leaders no longer match any row. No row: another dispatcher was faster.
--- $1 name; $2 null if the dispatcher holds the lock, otherwise the term whose end it has seen
+-- Begins a new leader's term, after which the writes of earlier leaders have no effect. Returns no row if another dispatcher was faster.
+-- $1 name; $2 null if the dispatcher holds the leader's lock. If it leads without the lock: the term that `SQL.endedTerm` returned
 insert into gaia.leader (term, name, is_leased) values (1, $1, $2::int8 is not null)
 on conflict (only_row) do update
 set term = leader.term + 1, name = excluded.name, since = now(), renewed_at = now(), is_leased = excluded.is_leased,
@@ -16,7 +16,7 @@ where $2::int8 is null or leader.term = $2::int8 and not leader.is_leased
 returning term;
 
 -- name: endedTerm
--- The last term, if nobody leads now. No row: a dispatcher leads. $1 lock class
+-- Returns the last term if nobody leads now, and no row if a dispatcher leads. $1 lock class
 select coalesce((select term from gaia.leader), 0) as term
 where not exists (select from gaia.leader where is_leased)
   and not exists (select from gaia.advisory_lock where class = $1::bigint and key = 1);
@@ -27,7 +27,7 @@ where not exists (select from gaia.leader where is_leased)
 update gaia.leader set renewed_at = now(), lacks_broker = $3 where term = $1 and is_leased = $2 returning term;
 
 -- name: watchLeader
--- The session that holds the leader's lock, and the last renewal of the term. No row: nobody leads. $1 lock class
+-- Returns the session that holds the leader's lock, and when the leader last renewed its term. No row if nobody leads. $1 lock class
 select coalesce(pid, 0) as pid, leader.term, leader.renewed_at::text as renewed_at, leader.lacks_broker
 from (select) one
 left join gaia.leader on true
@@ -35,7 +35,7 @@ left join gaia.advisory_lock on class = $1::bigint and key = 1
 where pid is not null or leader.is_leased;
 
 -- name: depose
--- Ends the leader's session or its lease, unless another term has begun. Another dispatcher can then lead.
+-- Removes the leader, so that another dispatcher can lead: ends its database session or its lease. Does nothing if a newer term has begun.
 -- $1 lock class, $2 session, $3 term
 with ended as (
     update gaia.leader set is_leased = false, lacks_broker = false where term = $3 and (is_leased or lacks_broker) returning true

@@ -1,6 +1,6 @@
 -- Whether the epoch of a worker lives, and how it has ended.
 
--- The advisory locks with two numbers that are held in this database, such as those of workers and of the leader.
+-- Lists the advisory locks that are held in this database and have a (class, key) pair, such as those of the workers and the leader.
 create or replace view gaia.advisory_lock as
 select pid, classid::bigint as class, objid::bigint as key
 from pg_locks
@@ -14,20 +14,20 @@ begin
     return exists (select from gaia.worker where id = the_worker and epoch = the_epoch and state <> 'gone');
 end $$;
 
--- Whether a worker has ended this epoch itself, in an orderly stop. `SQL.releaseWorker` then makes lease_until equal to gone_at.
+-- Whether the worker ended this epoch itself, in an orderly stop. We can tell because `SQL.releaseWorker` sets lease_until = gone_at.
 create or replace function gaia.has_left(the_worker bigint, the_epoch integer) returns boolean
 language sql stable as $$
     select exists (select from gaia.worker where id = the_worker and epoch = the_epoch + 1 and lease_until = gone_at)
 $$;
 
--- Whether the end of an epoch was no crash: the worker has stopped in an orderly way, or has begun another epoch.
+-- Whether the worker survived the end of this epoch: it stopped in an orderly way, or it has begun another epoch since.
 create or replace function gaia.has_survived(the_worker bigint, the_epoch integer) returns boolean
 language sql stable as $$
     select gaia.has_left(the_worker, the_epoch) or exists (
         select from gaia.worker where id = the_worker and (state <> 'gone' and epoch > the_epoch or epoch > the_epoch + 1))
 $$;
 
--- The epochs that have rechecks in gaia.scheduled_job. It takes one index lookup for each epoch, however many jobs they run.
+-- Lists the distinct epochs that have 'recheck' rows in gaia.scheduled_job. The recursion needs only one index lookup for each epoch.
 create or replace recursive view gaia.rechecked_epoch (worker, epoch) as
     (select worker, epoch from gaia.scheduled_job where worker is not null order by worker, epoch limit 1)
     union all

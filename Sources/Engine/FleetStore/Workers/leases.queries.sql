@@ -18,8 +18,8 @@ where id = $1 and epoch = $2 and state <> 'gone'
 returning epoch;
 
 -- name: restoreWorker
--- The row of a running worker can be missing: deleted by hand or by retention, or not in a restored backup. This adds it again, with the
--- worker's last epoch. A restored row with an earlier epoch gets that epoch too. So the next epoch is higher than all before it.
+-- Adds a running worker's row again if it was deleted, or is missing from a restored backup. If the row exists with an older epoch, we
+-- update it. Either way the row gets the worker's last epoch, so that its next epoch is higher than all earlier ones.
 -- $1 worker, $2 its last epoch, $3 name, $4 host, $5 process id, $6 version, $7 subsystems, $8 slots, $9 mode, $10 release,
 -- $11 types, $12 unserved
 insert into gaia.worker (
@@ -32,7 +32,7 @@ on conflict (id) do update set epoch = excluded.epoch, state = 'gone' where work
 select epoch from gaia.worker where id = $1;
 
 -- name: beginEpoch
--- Begins a new epoch of a worker whose last one has ended. The row must still have the epoch $2, so a late copy changes nothing.
+-- Begins a worker's next epoch after its last one has ended. We require the old epoch $2, so that a delayed copy of this call does nothing.
 -- $1 worker, $2 epoch, $3 lease in ms
 update gaia.worker
 set epoch = epoch + 1, state = 'live', gone_at = null, lease_until = now() + gaia.from_ms($3),
@@ -48,13 +48,13 @@ set epoch = epoch + 1, state = 'gone', gone_at = now(), lease_until = now(), bus
 where id = $1 and epoch = $2 and state <> 'gone';
 
 -- name: holdLiveness
--- Takes the worker's liveness lock in its own session. The server releases it as soon as the process dies, so a death is noticed
--- before the lease ends.
+-- Takes the advisory lock that shows that the worker is alive (its liveness lock). PostgreSQL releases it as soon as the worker's session
+-- ends, so the leader notices a dead worker before its lease expires.
 -- $1 lock class, $2 the low 32 bits of the worker's id
 select pg_try_advisory_lock($1::int4, $2::int4) as held;
 
 -- name: noteLivenessLock
--- A worker that is alive records whether the leader can see its lock.
+-- Checks whether other sessions can see this worker's liveness lock, and stores the answer. If not, the leader relies on the lease alone.
 -- $1 lock class, $2 worker
 with seen as materialized (
     select exists (select from gaia.advisory_lock where class = $1::bigint and key = $2::bigint % 4294967296) as is_held
@@ -68,14 +68,14 @@ select is_held from seen;
 select pg_advisory_lock($1::int8)::text;
 
 -- name: findSession
--- Whether this connection leads to the same database on the same server as that of `SQL.markSession`. $1 the same number
+-- Whether this connection reaches the same database as the one that ran `SQL.markSession`: if so, its lock is taken. $1 the same number
 select not pg_try_advisory_xact_lock($1::int8) as is_found;
 
 -- name: workerLiveness
--- For each worker: when it last renewed its lease, and whether it holds its liveness lock. A restart of the server or a failover
--- releases all these locks while the workers live on. So a lock counts as held until its worker has renewed the lease with this
--- server. If the server seems to have started in the future, its clock was set back. For a worker without a lock, only its
--- lease counts.
+-- Returns for each worker when it last renewed its lease, and whether it holds its liveness lock. A restart or a failover of PostgreSQL
+-- releases these locks although the workers are alive. So we report a lock as held until its worker has renewed its lease on the new
+-- server. We skip that rule if the server's start time is in the future, because the clock was then set back. A worker that uses no lock
+-- is always reported as holding it, so only its lease counts.
 -- $1 lock class
 select id, epoch, name, renewed_at,
     not has_lock or renewed_at <= server.began and server.began <= now()
@@ -87,7 +87,7 @@ order by id;
 
 -- name: endEpoch
 -- The leader ends the epoch of a worker that is gone, unless the worker has renewed its lease meanwhile.
--- $1 worker, $2 epoch, $3 lock class, $4 term, $5 its last renewal if that is too old; if null, its liveness lock must be free
+-- $1 worker, $2 epoch, $3 lock class, $4 term, $5 the last renewal if the lease has expired, or null to require a free liveness lock
 update gaia.worker
 set epoch = epoch + 1, state = 'gone', gone_at = now(), busy = 0
 where id = $1 and epoch = $2 and state <> 'gone' and exists (select from gaia.leader where term = $4)
@@ -96,8 +96,8 @@ where id = $1 and epoch = $2 and state <> 'gone' and exists (select from gaia.le
 returning id;
 
 -- name: orphaned
--- Makes rechecks due when the epoch that runs their job has ended. This runs in every round, not only when an epoch ends, because a
--- statement that was running at that time may have added another one. Locked rows are left to the next round.
+-- Finds the 'recheck' rows of jobs whose worker's epoch has ended, and makes them due, so that the leader publishes those jobs again. It
+-- runs in every round of the leader, because such a row can be added just after the epoch ends. Locked rows wait for the next round.
 -- $1 term
 update gaia.scheduled_job set due_at = now()
 where ctid = any (array(
@@ -108,7 +108,7 @@ where ctid = any (array(
 returning 1;
 
 -- name: postponeRechecks
--- Postpones the rechecks that are soon due, if their jobs still run in a live epoch. A message for such a job would only be parked again.
+-- Postpones 'recheck' rows that are nearly due, if their jobs still run on a live worker. Publishing such a job again would be useless.
 -- $1 term, $2 the time until the next recheck in ms
 update gaia.scheduled_job set due_at = now() + gaia.from_ms($2::int8)
 where ctid = any (array(

@@ -3,7 +3,7 @@
 -- The subsystems that have queues.
 create or replace view gaia.known_subsystem as select name, mode from gaia.subsystem where since is not null;
 
--- The subsystems of a worker are known as soon as it registers, even if it does not report its types.
+-- Adds a worker's subsystems to the known ones as soon as it registers, even if it does not report its types.
 create or replace function gaia.note_subsystems() returns trigger
 language plpgsql as $$
 begin
@@ -34,13 +34,13 @@ begin
     return exists (select from gaia.subsystem where name = the_subsystem and mode = 'fair');
 end $$;
 
--- Why the fleet does not accept a type, and the known type with the most similar name (Levenshtein distance).
+-- Explains why the fleet does not accept a type. The hint suggests the known type with the most similar name (by Levenshtein distance).
 create or replace function gaia.type_refusal(the_type text, out cause text, out hint text)
 language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
 declare
     the_subsystem constant text := split_part(the_type, '.', 1);
     is_subsystem_known constant boolean := exists (select from gaia.known_subsystem where name = the_subsystem);
-    -- A name that differs in more characters is not a typing error.
+    -- The smallest distance so far. It starts at the distance from which a name is too different to be a typing error.
     fewest integer := least(3, length(the_type) / 4) + 1;
     closest text;
     candidate text;
@@ -60,7 +60,7 @@ begin
                     previous[type_end] + (substr(candidate, candidate_end, 1) <> substr(the_type, type_end, 1))::integer);
             end loop;
             previous := present;
-            -- No later row has a smaller distance than this one. So we stop when the candidate can no longer be the closest.
+            -- The smallest distance in a row never falls in later rows. So we stop once this candidate cannot beat the best one.
             exit when fewest <= all (present);
         end loop;
         if previous[length(the_type) + 1] < fewest then
@@ -78,7 +78,7 @@ begin
             || gaia.shell_command('gaia subsystem add %s --pull', the_subsystem) end;
 end $$;
 
--- Whether a live worker runs jobs of this type. A worker that reports no types of a subsystem that it serves takes all of them.
+-- Whether a live worker runs jobs of this type. If a worker serves a subsystem but reports none of its types, we assume that it runs all.
 create or replace function gaia.is_served(the_type text) returns boolean
 language sql stable as $$
     select exists (

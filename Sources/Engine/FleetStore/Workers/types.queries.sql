@@ -27,8 +27,8 @@ union all
 (select name, true, false from gaia.job_type order by name limit $1);
 
 -- name: jobTypes
--- The known types. The schema is that of the live worker that started last, if there is one: the table may have the schema of a
--- release that is gone.
+-- Lists the known types. We take each schema from the newest live worker that handles the type, if there is one, because gaia.job_type
+-- may still have the schema of a release that no longer runs.
 -- $1 at most
 with live as materialized (
     select distinct on (handler.key) handler.key as name, handler.value as schema
@@ -44,9 +44,9 @@ select name, summary, coalesce((select by_name from schemas) ->> name, schema) a
 from gaia.job_type order by name limit $1;
 
 -- name: otherHandlers
--- The schemas that a type has in other releases than that of the worker that asks. They come from the live workers, and from
--- gaia.job_type, because the worker that started last may just be restarting.
--- $1 type; $2 its schema in the worker that asks, null if that has no handler; $3 the release of that worker, $4 its version
+-- Returns the schemas that other releases have for a type, so that a worker can compare them with its own. We read them from the live
+-- workers, and also from gaia.job_type, because the newest worker may be restarting right now.
+-- $1 type; and of the worker that asks: $2 its schema for the type (null if it has no handler), $3 its release, $4 its version
 with releases as materialized (
     select distinct on (types_hash, release, version) types, release, version
     from gaia.worker
@@ -59,7 +59,7 @@ union all
 select schema, false from gaia.job_type where name = $1::text and schema is distinct from $2::text;
 
 -- name: needsSubsystem
--- What still needs a subsystem: a worker that serves it, a schedule, or a job that waits in the ledger.
+-- Finds what still uses a subsystem. Returns one worker that serves it, one schedule and one waiting job, or null for each.
 -- $1 subsystem
 select
     (select name from gaia.worker where state <> 'gone' and mode <> 'intake' and $1 = any (subsystems) order by id limit 1) as worker,
@@ -70,7 +70,7 @@ select
         (select key from gaia.open_dependency where subsystem = $1 order by key limit 1)) as job;
 
 -- name: forgetTypes
--- Removes a type, or a subsystem with all its types. Its gaia.backlog_clock stays, so that the tokens of its groups never fall.
+-- Removes a type, or a subsystem with all its types. We keep its row in gaia.backlog_clock, so that its groups never reuse a token.
 -- $1 name
 with subsystems as (
     delete from gaia.subsystem where name = $1 returning 1
@@ -82,7 +82,7 @@ with subsystems as (
 select (select count(*) from subsystems) + (select count(*) from types) as forgotten;
 
 -- name: subsystemSetMode
--- Sets the mode of a subsystem. One that remote workers serve must stay 'fair'.
+-- Sets a subsystem's mode. If remote workers serve the subsystem, we refuse any mode but 'fair'.
 -- $1 subsystem, $2 mode
 with changed as (
     insert into gaia.subsystem (name, mode) values ($1, $2)
@@ -96,7 +96,7 @@ select exists (select from changed) as is_set, pg_notify('gaia_control', '')::te
 select name, mode, is_remote, has_own_choice from gaia.subsystem order by name limit $1;
 
 -- name: subsystemServeDirectly
--- Lets Swift workers serve a subsystem. They pick the jobs that wait in its backlog.
+-- Switches a subsystem from remote workers to Swift workers, which then pick the jobs that wait in its backlog.
 -- $1 subsystem
 with changed as (
     update gaia.subsystem set is_remote = false where name = $1 and is_remote
@@ -104,7 +104,7 @@ with changed as (
 select pg_notify('gaia_control', '')::text;
 
 -- name: subsystemFairSchedule
--- A schedule whose jobs need the mode fair.
+-- Returns a schedule of this subsystem whose jobs have a priority or a group, and so need the mode 'fair'.
 -- $1 subsystem
 select name from gaia.cron where split_part(type, '.', 1) = $1 and (priority <> 0 or group_name is not null) order by name limit 1;
 

@@ -8,14 +8,14 @@
 
 create sequence gaia.worker_id;
 create table gaia.worker (
-    -- From gaia.next_number: timeline.functions.sql sets the default.
+    -- The default is gaia.next_number, so that no id is reused after a restore. timeline.functions.sql sets that default.
     id bigint primary key,
     name text not null,
     host text not null,
     process_id integer not null,
     version text not null,
     subsystems text[] not null,
-    -- The other subsystems of its program, each with the reason why it does not serve it: {"file": "file.roots is not set"}.
+    -- The subsystems that the worker's program has but does not serve, each with the reason: {"file": "file.roots is not set"}.
     unserved jsonb not null default '{}',
     slots integer not null,
     busy integer not null default 0,
@@ -30,15 +30,15 @@ create table gaia.worker (
     started_at timestamptz not null default now(),
     renewed_at timestamptz not null default now(),
     gone_at timestamptz,
-    -- The worker's last report of the messages that it holds is from after this time: see gaia.queue.
+    -- When the worker last reported which messages it holds. The leader needs these reports to find lost messages: see gaia.queue.
     reported_at timestamptz,
-    -- The broker may have lost messages that the worker had received. If it dies before this time, its last results are published
-    -- again. '-infinity' when that is done.
+    -- Set when the broker may have lost messages that this worker had received. If the worker dies before this time, the leader publishes
+    -- its last results again, and then sets this to '-infinity'.
     doubted_until timestamptz,
     -- 'push': gets its jobs from the broker. 'remote': has only a lease, and no connection to the broker or the database.
     -- 'intake': moves jobs from the broker to gaia.backlog.
     mode text not null default 'push' check (mode in ('push', 'remote', 'intake')),
-    -- Whether a free liveness lock means that it has died. If not, for example behind a pooler, only its lease counts.
+    -- True if the worker holds an advisory lock that shows that it is alive. If false, as behind a pooler, only its lease shows that.
     has_lock boolean not null default false,
     -- Its database role, for gaia doctor.
     role text not null default session_user,
@@ -47,12 +47,12 @@ create table gaia.worker (
     -- The types that it has handlers for, each with its JSON Schema as a string. During a rolling deploy, workers differ, and
     -- gaia.job_type has only the schema of the one that started last.
     types jsonb not null default '{}',
-    -- Equal for workers with the same types and schemas. Statements read `types`, which is large, from only one of them.
+    -- A hash of `types`. That column is large, so statements read it from only one of the workers that have the same hash.
     types_hash bytea
 );
 create index worker_present on gaia.worker (id) where state <> 'gone';
 
--- One row. The term rises with each new leader, and each write of a leader names its term.
+-- The leading dispatcher, in a single row. The term rises with each new leader. A leader's writes check it, so an old leader's do nothing.
 create table gaia.leader (
     only_row boolean primary key default true check (only_row),
     term bigint not null,
@@ -61,9 +61,9 @@ create table gaia.leader (
     -- The leader's advisory lock is released when its session ends. A leader that hangs or is cut off may keep its session, so it
     -- must also renew its term.
     renewed_at timestamptz not null default now(),
-    -- True if the leader has no session for the lock. It then leads until it resigns or a follower deposes it.
+    -- True if the leader has no session to hold the advisory lock. It then leads until it resigns or another dispatcher removes it.
     is_leased boolean not null default false,
-    -- True if the leader has lost the broker. A follower that is connected to the broker can then depose it.
+    -- True if the leader has lost its connection to the broker. A dispatcher that still has one can then take over.
     lacks_broker boolean not null default false,
     -- Its database role, for gaia doctor.
     role text not null default session_user
@@ -72,13 +72,13 @@ create table gaia.leader (
 -- A subsystem is a family of types with its own queues.
 create table gaia.subsystem (
     name text primary key,
-    -- Null if a feature has only set its mode, and no process has declared its queues yet.
+    -- When its queues were first declared. Null if the row exists only because a feature has set the subsystem's mode.
     since timestamptz default now(),
     -- Where its jobs wait. 'fifo': in the broker. 'fair': in gaia.backlog.
     mode text not null default 'fifo' check (mode in ('fifo', 'fair')),
     -- Whether remote workers serve it.
     is_remote boolean not null default false check (mode = 'fair' or not is_remote),
-    -- Whether a feature chooses among its ready jobs, instead of gaia.pick. That feature's intake must see each new job.
+    -- True if a feature, not gaia.pick, chooses which ready job runs next. That feature must then receive each new job as a message.
     has_own_choice boolean not null default false
 );
 
@@ -95,6 +95,6 @@ create table gaia.job_type (
     timeout_ms bigint not null,
     -- False if its effect must not be repeated.
     repeatable boolean not null,
-    -- When a worker last reported something different from this row.
+    -- When a worker last changed this row, for example by reporting a new schema.
     changed_at timestamptz not null default now()
 );

@@ -3,8 +3,8 @@
 -- A claim belongs to an epoch, which is one life of a worker. If the worker dies, the leader ends that epoch, but its jobs stay 'running'.
 -- The next claim of such a job sees that the epoch has ended, and applies gaia.without_owner before it takes the job.
 
--- How many workers have crashed while they ran this job, including the one that was just lost. A worker that was only cut off comes back
--- with a new epoch. The job is then not to blame, so each earlier loss in its errors is checked again.
+-- Counts the workers that have crashed while they ran this job, including the one that was just lost. A worker that only lost its
+-- connection comes back later with a new epoch, and must not count. So we check each earlier loss in the job's errors again.
 create or replace function gaia.crashes_of(job gaia.job) returns smallint
 language sql stable as $$
     select (
@@ -16,16 +16,16 @@ language sql stable as $$
                 split_part(error ->> 'lost', '/', 1)::bigint, split_part(error ->> 'lost', '/', 2)::integer))) end)::smallint
 $$;
 
--- The rule for lost workers. Takes a running job away from its epoch, and returns the changed row without writing it. Usually the job is
--- 'queued' again, and the attempt does not count. A request to cancel the job does not change the result.
--- - is_own: the epoch is alive and claims the job again, because it never got the answer to its claim. So the job has not run.
+-- Decides what happens to a running job whose worker was lost, and returns the changed row without storing it. Usually the job is 'queued'
+-- again, and the attempt does not count. We ignore requests to cancel the job here.
+-- - is_own: the worker is alive, and claims the job again because the answer to its first claim was lost. So the job has not run.
 create or replace function gaia.without_owner(job gaia.job, is_own boolean) returns gaia.job
 language plpgsql stable as $$
 begin
     job.state := case
         -- A step that must not be repeated has begun, and has no result.
         when job.steps_started > 0 then 'indeterminate'
-        -- After a failover or a restore, even the epoch's own job may have run: the database can have lost its completion.
+        -- A worker that repeats its own claim has not run the job, unless a failover or a restore has lost the job's completion.
         when is_own and (job.repeatable or not gaia.may_have_ended(job.token)) then 'queued'
         when not job.repeatable then 'indeterminate'
         -- The worker died while it ran nothing else, so this job is the cause.
@@ -37,7 +37,7 @@ begin
     if job.state <> 'queued' or not (is_own or gaia.has_left(job.worker, job.epoch)) then
         job.errors := gaia.with_error(job.errors, gaia.error_of(
             job.subsystem, job.key, case when job.steps_started > 0 then 'step' else job.state end, job.attempt, job.worker)
-            -- gaia.crashes_of reads this field.
+            -- Record which worker and epoch were lost, so that gaia.crashes_of can check later whether that was a crash.
             || jsonb_build_object('lost', job.worker || '/' || job.epoch));
     end if;
     if job.state = 'queued' then
@@ -48,9 +48,9 @@ begin
     return job;
 end $$;
 
--- Applies the rule for lost workers now, instead of at the next claim, and then any requests to cancel the jobs. It changes only running
--- jobs whose epoch has ended, and skips those that another transaction has locked. Returns the keys of the changed jobs. The caller must
--- have the queued ones delivered again.
+-- Takes the given jobs away from their lost workers now, without waiting for the next claim: see gaia.without_owner. Then applies any
+-- requests to cancel them. We skip jobs that are locked, or whose worker is alive. Returns the keys of the changed jobs. The caller must
+-- make sure that those which are now 'queued' are delivered again.
 create or replace function gaia.rescue(the_subsystem text, keys text[]) returns text[]
 language plpgsql as $$
 declare
@@ -77,14 +77,14 @@ begin
     return rescued;
 end $$;
 
--- Tokens must rise from one job of a group to the next. So the claim of a job in a group gets a higher token than this one.
+-- Returns the token that the next claim of a grouped job in this subsystem must exceed. So tokens rise from one job of a group to the next.
 create or replace function gaia.group_token(the_subsystem text) returns bigint
 language plpgsql stable as $$
 begin
     return (select token from gaia.backlog_clock where subsystem = the_subsystem);
 end $$;
 
--- When a message was published. `sent` is from the producer's or the broker's clock. If it is missing or implausible: '-infinity'.
+-- Returns when a message was published, or '-infinity' if `sent` is missing or implausible. `sent` is by the producer's or broker's clock.
 create or replace function gaia.publish_time(sent timestamptz) returns timestamptz
 language sql stable as $$
     select case when now() - sent between interval '-1 second' and interval '90 days' then least(sent, now()) else '-infinity' end
@@ -99,8 +99,8 @@ language sql immutable as $$
         (date_part('epoch', started - case when isfinite(queued) then queued else nullif(created, started) end) * 1e6)::bigint end
 $$;
 
--- The values that a claim writes into a stored job that can start. Usually the job becomes 'running'. But if the rule for lost workers
--- ends it, or if there is an obstacle (see below), the job gets a final state instead.
+-- Computes the columns that a claim writes into a stored job. Usually the job becomes 'running'. It gets a final state instead if it is
+-- cancelled, is out of time, or cannot safely run again after its worker was lost.
 -- Keep this function one stable SQL statement, so that PostgreSQL can inline it.
 create or replace function gaia.claim_of(
     job gaia.job, the_worker bigint, the_epoch integer, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
@@ -134,7 +134,7 @@ language sql stable as $$
         coalesce(new_deadline, job.expires_at) as expires_at
     from (
         select
-            -- The job without its previous owner, if it had one.
+            -- If the job is still 'running' under an earlier claim, we take it away from that claim first.
             case when job.state = 'running' then gaia.without_owner(job, job.worker = the_worker and job.epoch = the_epoch)
                 else job end as freed,
             -- Why the job must not run, or null. 'step': an earlier attempt has begun a step that must not be repeated.
@@ -154,10 +154,10 @@ language sql stable as $$
     ) timing
 $$;
 
--- `SQL.claim` for remote workers, which take their jobs from the backlog. Each job with a 'taken' row there is claimed for the epoch that
--- has taken it. Returns the keys of the jobs that now run in those epochs, in the given order. A repeat of the call changes nothing.
--- The caller must settle the backlog rows of the other jobs: they have ended, cannot start, or are locked by another transaction.
--- - attempts_max: for a job that has none, if gaia.job_type does not have its type either.
+-- Claims jobs for remote workers, which take them from the backlog. Each job whose backlog row is 'taken' is claimed for the epoch in that
+-- row. Returns the keys of the jobs that now run in those epochs, in the given order. Repeating the call changes nothing.
+-- The other jobs have ended, cannot start, or are locked. The caller must hand back or remove their backlog rows.
+-- - attempts_max: the default if neither the job nor its row in gaia.job_type has one.
 -- - repeatable: false if no job of the subsystem can be repeated.
 create or replace function gaia.claim_taken(
     the_subsystem text, keys text[], attempts_max integer default 10, repeatable boolean default true) returns text[]

@@ -1,21 +1,21 @@
 -- What else happens when a job is stored, changes its state, or is deleted. These are triggers, so that no statement can forget them.
 -- They run with the owner's rights, because a role that can enqueue or cancel need not write the other tables.
 --
--- None of them runs for a plain job: one that has no run and no caller, and succeeds. But PostgreSQL prepares the condition of each
--- trigger again for every statement. So there is one trigger for each event, and its condition is short.
+-- No trigger runs for the usual job, which has no run and no caller, and succeeds. But PostgreSQL still prepares each trigger's condition
+-- for every statement. So we have only one trigger for each event, and keep its condition short.
 
 create or replace function gaia.job_stored() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 begin
-    -- A signal can arrive before its job. If the job is for an erased person, such a signal can contain that person's data.
+    -- If the job is for an erased person, we erase the signals that arrived before it, because they can contain that person's data.
     if new.erased then
         perform gaia.erase_steps(new);
     end if;
     if new.finished_at is not null and new.state <> 'succeeded' then
         perform gaia.count_outcome(new.type, new.state);
     elsif new.finished_at is null and gaia.run_cancel_reason(new.run, false) is not null then
-        -- The job's run is cancelled. But this transaction may still make it a clean-up job, which runs anyway. So the leader decides
-        -- after the commit.
+        -- The job's run is cancelled. We cannot cancel the job yet, because this transaction may still make it a clean-up job, which
+        -- must run anyway. So we ask the leader to decide after the commit.
         perform gaia.wake_later(new.subsystem, new.key);
     end if;
     return null;
@@ -30,12 +30,12 @@ declare
     -- A worker's completion keeps the token. Every other way to end a running job raises it.
     is_completion constant boolean := old.state = 'running' and new.token = old.token;
 begin
-    -- After an erasure, an attempt or an operator can still store the output of a step. That always updates the job, so we erase it here.
+    -- A step's output can still be stored after the job was erased. Storing it always updates the job's row, so we erase the output here.
     if new.erased then
         perform gaia.erase_steps(new);
     end if;
-    -- An attempt that began before a failover or a restore is ending. It may have run at-most-once steps that the database has forgotten.
-    -- So if the job runs again, it stops at each such step, until an operator says that a step did not run.
+    -- The attempt that is ending began before a failover or a restore, so the database may have forgotten some of its steps. We flag the
+    -- job. If it runs again, it stops before each step that must not be repeated, until an operator confirms that the step did not run.
     if old.state = 'running' and (new.token <> old.token or new.state not in ('running', 'succeeded'))
         and gaia.may_have_ended(old.token)
     then
@@ -54,15 +54,15 @@ begin
     if has_ended and (new.is_called or new.steps > 0 and new.state <> 'succeeded') then
         perform gaia.wake_relatives(new);
     end if;
-    -- The job has ended or was restarted, so the jobs that depend on it must be reviewed. A completion does that itself, which is cheaper.
+    -- The job has ended or was restarted, so the leader must check the jobs that depend on it. A worker's completion asks for that itself.
     if has_ended <> (old.finished_at is not null) and not is_completion then
         perform gaia.wake_workflow(new.subsystem, new.key);
     end if;
     if new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate' then
         perform gaia.note_failure(new, old.state);
     end if;
-    -- Count the outcome for the history, except a successful attempt, which its worker counts. A job that had already ended is counted
-    -- again only if an operator resolves it.
+    -- Count the outcome for the history. We skip successful attempts, because workers count those themselves. A job that had already ended
+    -- is counted again only if it was indeterminate and an operator has decided its outcome.
     if (case old.state
         when 'running' then new.state = 'retrying' or has_ended and new.state <> 'succeeded'
         when 'indeterminate' then has_ended and new.errors -> -1 ->> 'code' is distinct from 'erased'
@@ -72,7 +72,7 @@ begin
     end if;
     return null;
 end $$;
--- An erasure changes the state in another trigger. "after update of state" would miss that, because the statement does not set the column.
+-- We cannot use "after update of state". An erasure changes the state inside another trigger, and that form would not fire for it.
 create or replace trigger job_changed after update on gaia.job
 for each row when (new.erased or case old.state
     when 'running' then new.token <> old.token or new.state <> 'running' and (new.state <> 'succeeded' or new.is_called)

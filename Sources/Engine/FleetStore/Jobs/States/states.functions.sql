@@ -33,11 +33,11 @@
 -- For example, a job with a delay is stored as 'scheduled'. When it is due, the leader publishes it, and it is 'queued'. A worker claims
 -- it, and it is 'running'. If that attempt fails, the job is 'retrying' until it is due again. If the next one succeeds, it is 'succeeded'.
 --
--- The statements of workers are in states.queries.sql, and the rules for claims and lost workers in claims.functions.sql.
--- effects.functions.sql has what else a change of state causes. The other transitions follow here. Their callers must have locked the
--- jobs, unless a comment says otherwise. A "scheduled row" is a row of gaia.scheduled_job: it tells the leader when to publish a job.
+-- This file has the transitions that workers do not make. Their callers must have locked the jobs, unless a comment says otherwise.
+-- The workers' statements are in states.queries.sql, the rules for claims and lost workers in claims.functions.sql, and the triggers in
+-- effects.functions.sql. A "scheduled row" is a row of gaia.scheduled_job: it tells the leader when to publish a job.
 
--- Makes due jobs 'queued'. A job whose worker was lost stays 'running', so that its next claim applies the rule for lost workers.
+-- Makes due jobs 'queued'. A job whose worker was lost stays 'running', so that its next claim notices the loss and handles it.
 -- - has_message: true if the jobs were just published to the broker, false if they were added to the backlog.
 create or replace function gaia.queue_jobs(subsystems text[], keys text[], has_message boolean) returns void
 language plpgsql as $$
@@ -65,8 +65,8 @@ begin
     end if;
 end $$;
 
--- Sets the time at which the leader publishes a waiting job. The job then waits only for that time. The exception is a job that waits in
--- a step: it keeps that reason, because a signal can still wake it earlier.
+-- Sets the time at which the leader publishes a waiting job, and stops the job from waiting for other jobs. A job that waits in a step
+-- keeps waits_for = 'step', because a signal can still wake it earlier.
 create or replace function gaia.make_due(the_subsystem text, the_key text, due timestamptz) returns void
 language plpgsql as $$
 declare
@@ -80,7 +80,7 @@ begin
     returning case when gaia.has_begun(job) then 'retry' else 'scheduled' end into the_reason;
     insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, due, the_reason)
     on conflict (subsystem, key) do update set due_at = due, reason = the_reason, worker = null, epoch = null;
-    -- A trigger notifies the leader of a job that is due now, and the leader's poll finds one that is due much later. This covers the gap.
+    -- Tell the leader about a job that is due soon, since its next poll could be too late. For a job that is due now, a trigger does that.
     if due > now() and due < now() + interval '1 minute' then
         perform pg_notify('gaia_scheduled_job', '');
     end if;
@@ -99,9 +99,9 @@ language sql as $$
     returning job.subsystem, job.key
 $$;
 
--- Ends a job although no worker has reported an outcome. The token rises, so an attempt that still runs can no longer write to the job.
+-- Ends a job without an outcome from a worker, as when it is cancelled. The token rises, so a running attempt can no longer write to it.
 -- - error: from gaia.new_error or gaia.error_of. It can be null for a success.
--- - publishes: if false, the caller must have the result published.
+-- - publishes: whether we ask the leader to publish the result. If false, the caller must arrange that.
 create or replace function gaia.end_job(
     the_subsystem text, the_key text, new_state text, error jsonb, the_output text default null, publishes boolean default true)
 returns void
@@ -147,7 +147,7 @@ begin
             payload_hash = case when payload_hash is not null or new_payload is not null
                 then gaia.text_hash(coalesce(new_payload, payload)) end,
             revisions = case when new_payload is not null or is_repeated then gaia.with_revision(revisions, '{""}') else revisions end,
-            -- A job that was discarded for a cycle goes to the end of its group. In its old place it would close the cycle again.
+            -- If the job was discarded because jobs waited for each other in a cycle, it moves to the end of its group to avoid that cycle.
             group_position = case when errors -> -1 ->> 'code' = 'cycle' then nextval('gaia.backlog_position') else group_position end,
             errors = gaia.with_error(errors, jsonb_build_object('attempt', attempt) || note)
         from named where job.ctid = named.row_id
@@ -156,13 +156,13 @@ begin
     -- The times are a microsecond apart, so that the leader stages the jobs in the given order.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
     select subsystem, key, coalesce(delay_end, now() - (cardinality(keys) - number) * interval '1 microsecond'),
-        -- If the job is for an erased person, the update above has ended it again. Then only its result is published.
+        -- A trigger cancels a restarted job at once if it is for an erased person. We then publish only its result.
         case when finished_at is null then 'scheduled' else 'answer' end
     from restarted
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
 end $$;
 
--- Cancels a job because the only person that it was for is erased. This only returns the changed row: gaia.screen_job writes it.
+-- Returns the job's row as cancelled, for when the only person that the job was for is erased. The caller, gaia.screen_job, stores it.
 create or replace function gaia.cancel_erased(job gaia.job) returns gaia.job
 language plpgsql stable as $$
 begin
@@ -189,8 +189,8 @@ begin
     -- A running job is left out, because its worker enforces the deadline.
     where ctid = any (due) and finished_at is null and (claimed_at is null or deadline_at <= now() and state <> 'running')
     order by subsystem, key;
-    -- The remaining jobs have started or ended in time, so we need not look at them again. The exception is a job that runs past its
-    -- deadline: its attempt may just be ending in a wait, and then no worker would discard it.
+    -- Clear expires_at, so that we do not look at these jobs again. But we check again in 10 s if a job still runs past its deadline: its
+    -- attempt may be about to end in a wait, and then no worker would discard it.
     update gaia.job set expires_at = case when state = 'running' and deadline_at <= now() then now() + interval '10 seconds' end
     where ctid = any (due);
     return cardinality(due);

@@ -1,11 +1,11 @@
 -- The statements with which workers change the state of jobs. states.functions.sql lists all transitions.
 --
 -- Each statement takes a batch of jobs as one array per column. It sorts them by subsystem and key, so that all statements lock jobs in the
--- same order. A plain job needs only `claimNew` and `succeed`. Keep those two small: PostgreSQL sets up each node of a plan for each batch.
+-- same order. Most jobs need only `claimNew` and `succeed`. Keep those two small, because PostgreSQL sets up their plans for each batch.
 
 -- name: claimNew
--- The short way to claim the usual job: one that is new, and has neither a run nor a deadline. A job that is already stored, paused or
--- cancelled is left out, and `SQL.claim` then deals with it. A job for an erased person ends when it is stored, and returns its error.
+-- Stores and claims new jobs that have no run and no deadline. This is the fast path: it skips jobs that are already stored, paused or
+-- cancelled, and leaves them to `SQL.claim`. A job for an erased person is stored as cancelled, and is returned with its error.
 -- $1 worker, $2 epoch; then one array per column, with one element per job
 insert into gaia.job (
     subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
@@ -28,12 +28,12 @@ returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as
     gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us;
 
 -- name: claim
--- Claims each job that is new, or that can start and need not wait in the backlog. A job that must not run ends instead, and is returned
--- with its final state: see gaia.claim_of. A job without a row in the answer was not claimed, and `SQL.classify` finds out why. That
--- takes another statement, because this one sees the table as it was when the statement began.
--- If this epoch already runs a job, it claims the job again only if $18 names its token. Otherwise a late copy of this statement could
--- take the job away from an attempt that has started since.
--- $1 worker, $2 epoch; then one array per column, with one element per job; $18 unanswered claims as TOKEN/SUBSYSTEM/KEY
+-- Claims each job that is new, or that can start and need not wait in the backlog. A job that must not run, such as a cancelled one, is
+-- ended and returned with its final state. A job that we cannot claim is not returned, and the worker asks `SQL.classify` why. That needs
+-- a second statement, because this one cannot see changes that were committed after it began.
+-- If this epoch already runs a job, we claim it again only if $18 names its token. Otherwise a delayed copy of this statement could take
+-- the job away from an attempt that has started since.
+-- $1 worker, $2 epoch; then one array per column, with one element per job; $18 the claims whose answer was lost, as TOKEN/SUBSYSTEM/KEY
 with arrived as (
     select given.*, exists (select from gaia.cancellation where subsystem = given.subsystem and key = given.key)
         or gaia.run_cancel_reason(given.run, false) is not null as is_cancelled
@@ -58,7 +58,7 @@ with arrived as (
         case when is_cancelled then jsonb_build_array(gaia.error_of(subsystem, key, 'cancelled', 0, null, run)) else '[]' end
     from arrived, lateral (select case when not is_cancelled then now() + gaia.from_ms(deadline_ms) end as deadline_at) timing
     where exists (select from gaia.worker where id = $1 and epoch = $2 and state <> 'gone')
-      -- The worker may not have heard of a pause yet, so we check it here. A pause does not stop the repeat of an unanswered claim.
+      -- Skip paused jobs, since the worker may not know of the pause yet. But if it repeats claims whose answer was lost, ignore pauses.
       and (not (select exists (select from gaia.pause)) or $18::text[] <> '{}'
         or not exists (select from gaia.pause where scope in ('*', arrived.subsystem, arrived.type)))
     order by subsystem, key
@@ -71,8 +71,8 @@ with arrived as (
       and (job.state = 'running' and job.worker = $1 and job.epoch = $2
           and job.token || '/' || job.subsystem || '/' || job.key = any ($18::text[])
         or gaia.is_takeable(job)
-          -- `job` is the newest version of the row, but workers and cancellations are read as of the start of this statement. So a job
-          -- that has changed since then is left to the next claim.
+          -- Skip a job that has changed since this statement began. `job` is its newest version, but we would compare it with old
+          -- versions of the workers and cancellations. The next claim gets the job.
           and (job.token, job.created_at) = (
               select token, created_at from gaia.job earlier where earlier.subsystem = job.subsystem and earlier.key = job.key))
       and gaia.backlog_allows(job.subsystem, job.key, job.group_name, $1, $2)
@@ -86,8 +86,8 @@ with arrived as (
 ), stored as materialized (
     select subsystem, key, reply_to, correlation_id from taken where not is_new
 ), noted as (
-    -- A repeat with another reply queue has claimed a stored job. If this attempt fails, the repeat's delivery is acknowledged. And the
-    -- first delivery's scheduled row may be deleted when the attempt ends. So that both still get the result, both become waiters.
+    -- The delivery that claimed a stored job can name a different reply queue than the job does. We store both queues as waiters, so that
+    -- both get the result, whichever delivery or attempt finishes the job.
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
     select subsystem, key, reply.reply_to, coalesce(reply.correlation_id, key)
     from stored join arrived using (subsystem, key), lateral (
@@ -102,7 +102,7 @@ select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms,
 from taken;
 
 -- name: succeed
--- A cheaper `SQL.complete` for a batch that has only successes. A job without a row in the answer no longer belongs to that attempt.
+-- Stores a batch of successes more cheaply than `SQL.complete`. If an attempt no longer owns its job, we neither change nor return it.
 -- One array per column: $1 subsystem, $2 key, $3 token, $4 output, $5 worker, $6 epoch
 update gaia.job
 set state = 'succeeded', output = attempt.output, finished_at = now()
@@ -114,14 +114,14 @@ from (
 where (job.subsystem, job.key, job.token, job.worker, job.epoch, job.state)
     = (attempt.subsystem, attempt.key, attempt.token, attempt.worker, attempt.epoch, 'running')
 returning job.subsystem, job.key, job.attempt, job.finished_at,
-    -- Calling gaia.dependencies_on here would add a node to the plan.
+    -- We spell out gaia.dependencies_on here, because calling it would make the plan larger and slower to set up.
     case when exists (
         select from gaia.dependency where upstream_subsystem || '/' || upstream_key = job.subsystem || '/' || job.key offset 0)
         then gaia.wake_dependents(job.subsystem, job.key) end as has_dependents;
 
 -- name: complete
--- Stores the outcomes of attempts, each only if its worker, epoch and token still own the job. A job without a row in the answer was
--- fenced: its outcome is ignored. The statement also schedules the next attempts, and has the leader review the dependent jobs.
+-- Stores the outcomes of attempts. If an attempt no longer owns its job (by worker, epoch and token), we ignore its outcome and return no
+-- row for it. We also schedule the next attempts, and ask the leader to look at the jobs that depend on these.
 -- One array per column: $1 subsystem, $2 key, $3 token, $4 state, $5 output, $6 error, $7 delay in ms (null for a wait in a step),
 -- $8 whether the attempt counts, $9 worker, $10 epoch, $11 whether the outcome applies only if an at-most-once step is unfinished
 with outcome as (
@@ -137,7 +137,7 @@ with outcome as (
         errors = case when outcome.error is null then job.errors
             else gaia.with_error(job.errors, outcome.error::jsonb || jsonb_build_object('at', gaia.time_text(now()))) end,
         attempt = job.attempt - case when outcome.spends_attempt then 0 else 1 end,
-        -- 'queued': the worker hands the job back, or a limit was used up. If this claim has started the job's age, the next one does.
+        -- 'queued' means that the worker hands the job back. If this claim started the job's age, we reset it for the next claim.
         aged_from = case when outcome.state = 'queued' then nullif(job.aged_from, job.claimed_at) else job.aged_from end,
         waits_for = case when outcome.state = 'scheduled' and outcome.delay_ms is null then 'step' end,
         not_before = case when outcome.state in ('retrying', 'scheduled')
@@ -154,8 +154,8 @@ with outcome as (
     order by subsystem, key
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = 'retry', worker = null, epoch = null
 ), handed_back as (
-    -- The message of a long job was acknowledged, and a recheck stands in for it. So a worker that hands the job back has no message to
-    -- return. We make the recheck due, and the leader publishes a new message.
+    -- A worker acknowledges the message of a long job early, and leaves a 'recheck' row in its place. If it then hands the job back, it has
+    -- no message to return. So we make that row due, and the leader publishes a new message.
     update gaia.scheduled_job set due_at = now()
     where key = any (array(select key from settled where state = 'queued')) and reason = 'recheck'
       and (subsystem, key) in (select subsystem, key from settled where state = 'queued')
