@@ -1,23 +1,23 @@
--- The backlog: how jobs enter and leave it. picking.functions.sql has how they are chosen.
+-- How jobs enter and leave the backlog. See picking.functions.sql for how we choose the next ones.
 --
 --                  ┌─▶ behind ─┐    ┌── away, limited, blocked ◀──┐
 --   gaia.admit ────┴───────────┴─▶ ready ── gaia.pick ─▶ taken ── gaia.settle ─▶ deleted
 --
--- To pick a row is like delivering a message, and to settle it is like acknowledging that. In between, the worker claims and
--- completes the job as always: gaia.job alone decides who owns a job.
+-- Picking a row is like delivering a message, and settling it is like acknowledging the message. In between, the worker claims and
+-- completes the job as usual: only gaia.job decides who owns a job.
 --
--- One transaction at a time changes the backlog of a subsystem, for a whole batch of jobs. So no wake-up is lost, and limits are
--- exact. The holder of that lock never waits for a job's row, and functions that applications call never take it. A statement that
--- calls these functions for several subsystems must do so in the order of their names.
+-- Each subsystem's backlog has one lock, and a transaction takes it for a whole batch of jobs. So no wake-up is lost, and limits are exact.
+-- While we hold that lock, we never wait for a job's row. Functions that applications call never take it. To avoid deadlocks, a statement
+-- that calls the functions below for several subsystems must go through them in name order.
 
--- Each pick writes a new version of this row, and an old snapshot keeps all of them. The newest is usually the last in the index.
--- `between` lets PostgreSQL read the index backwards and stop there. With `=`, it would ignore the order.
+-- Reads a subsystem's row of gaia.backlog_clock. Each pick updates that row, so old versions pile up while an old snapshot is open. The
+-- newest is usually last in the index. With `between` instead of `=`, PostgreSQL reads the index backwards and finds that version first.
 create or replace function gaia.clock_of(the_subsystem text) returns setof gaia.backlog_clock
 language sql stable as $$
     select * from gaia.backlog_clock where subsystem between the_subsystem and the_subsystem order by subsystem desc limit 1
 $$;
 
--- The next ready jobs of a lane.
+-- Returns the next ready jobs of one subject, priority and type (a lane), starting where `turn` reaches `head`.
 create or replace function gaia.lane_jobs(
     the_subsystem text, the_subject text, the_priority smallint, the_type text, head bigint, at_most bigint)
 returns table (key text, turn bigint, since timestamptz, ready_at timestamptz)
@@ -42,8 +42,8 @@ begin
     return clock;
 end $$;
 
--- Whether the backlog lets this epoch claim a job, or any epoch if the worker is null. A job that is in the backlog, or belongs to a
--- group, must be picked first. The function is volatile, so that it sees what has changed while the caller waited for the job's lock.
+-- Whether this worker and epoch may claim a job. A job that is in the backlog or has a group must have been picked by them, or by anyone if
+-- `the_worker` is null. The function is volatile, so that it sees changes that were committed while the caller waited for the job's lock.
 create or replace function gaia.backlog_allows(the_subsystem text, the_key text, the_group text, the_worker bigint, the_epoch integer)
 returns boolean
 language plpgsql as $$
@@ -69,15 +69,15 @@ begin
     return coalesce((select weight from gaia.subject_weight where subject = the_subject and subsystem = the_subsystem), 1);
 end $$;
 
--- Lets gaia.pick find those of these jobs that are ready: creates their lanes, or moves the heads of the lanes back to them. It notifies
--- the workers even if no job is ready, because they must also learn when to wake a job that is 'away'.
+-- Call this when jobs have become ready, so that gaia.pick finds them. It creates their lanes (per-subject queues), or moves each lane's
+-- `head` back to them. It notifies the workers even if no job is ready, because they must also learn when an 'away' job is due.
 create or replace function gaia.open_lanes(clock gaia.backlog_clock, keys text[]) returns void
 language plpgsql as $$
 begin
     if coalesce(keys, '{}') = '{}' then
         return;
     end if;
-    -- At a higher isolation level, `clock` can be outdated, and no pick would find a lane of its generation. This then raises an error.
+    -- Above 'read committed', `clock` can be outdated, and no pick would find the lanes we create. Locking the row then raises an error.
     if current_setting('transaction_isolation') <> 'read committed' then
         perform from gaia.backlog_clock where subsystem = clock.subsystem for share;
     end if;
@@ -99,8 +99,8 @@ begin
     perform pg_notify('gaia_backlog', clock.subsystem);
 end $$;
 
--- Puts stored jobs into the backlog, in this order, if they can start. A job that is there already keeps its place. Returns the keys
--- of the jobs that need no message any more. Jobs that another transaction has locked are left out.
+-- Adds stored jobs that can start to the backlog, in the order of `keys`. A job that is there already keeps its place. We skip jobs that
+-- another transaction has locked. Returns the keys of the jobs that we handled: they no longer need a message in the broker.
 create or replace function gaia.admit(the_subsystem text, keys text[]) returns text[]
 language plpgsql as $$
 declare
@@ -167,11 +167,11 @@ begin
     return admitted;
 end $$;
 
--- Ends deliveries. The state of each job decides what becomes of its row, so a repeat of the call changes nothing.
--- - taken_ats: a row is settled only if it has this `taken_at`. Null names a row that nobody has taken. That is removed if its job has
---   ended.
--- - is_published: if false, the leader publishes the results, and jobs that another transaction has locked are left to the sweep.
--- - pause: for how long nobody takes a job that could start.
+-- Ends deliveries from the backlog. Each row is deleted, put back or kept, depending on its job's state. A repeated call is harmless.
+-- - taken_ats: identifies each delivery; we skip a row whose `taken_at` differs. Pass null for a row that no worker has taken, to remove
+--   it if its job has ended.
+-- - is_published: whether the results are published. If not, the leader publishes them, and we leave locked jobs to gaia.sweep_backlog.
+-- - pause: how long a job that we put back must wait before a worker can take it again.
 create or replace function gaia.settle(
     the_subsystem text, keys text[], taken_ats timestamptz[], is_published boolean, pause interval default null) returns void
 language plpgsql as $$
@@ -183,7 +183,7 @@ begin
     with seen as materialized (
         select entry.*, job.token, job.worker as owner, job.epoch as owner_epoch, job.new_priority, job.finished_at, job.is_due,
             job.state is not distinct from 'succeeded' as has_succeeded,
-            -- The subject is not charged for the time between the pick and the claim.
+            -- The time between the pick and the claim does not count as slot time that the subject has used.
             case when job.claimed_at >= entry.taken_at then job.claimed_at - entry.taken_at else '0' end as idle,
             case when job.state is null or job.finished_at is not null and (entry.state = 'replaced' or not job.blocks) then 'deleted'
                 when job.finished_at is not null then case when entry.state in ('new', 'behind') then 'behind' else 'blocked' end
@@ -206,7 +206,7 @@ begin
             limit 1
         ) job on true
         where case when is_published or job.state is null then true
-            -- A job that was claimed since this statement began has another token, and is left out.
+            -- Lock the job, and skip it if a worker has claimed it since this statement began: its token has then changed.
             else exists (
                 select from gaia.job locked
                 where subsystem = the_subsystem and key = given.key and token = job.token for no key update skip locked) end
@@ -221,7 +221,7 @@ begin
         from seen
         where backlog.ctid = row_id and becomes <> 'deleted'
           and (becomes <> seen.state or becomes = 'taken' and (seen.worker, seen.epoch) <> (owner, owner_epoch)
-            -- A job that has ended before its turn must not be replaced any more, because nothing would then remove its row.
+            -- If a debounced job ended while waiting, clear `is_replaceable`. If it were replaced later, nothing would remove its row.
             or finished_at is not null and is_replaceable)
     )
     select array_agg(key) filter (where becomes = 'ready' and state = 'taken') as ready,
@@ -246,8 +246,8 @@ begin
     if settled.unpublished is not null then
         perform gaia.publish_now(the_subsystem, key) from unnest(settled.unpublished) as key;
     end if;
-    -- A debounced job has the same turn as the jobs that it has replaced, and no other job of any subsystem has that turn. If it has
-    -- succeeded, they end with its result. After any other end they wait again, and the latest replaces the others.
+    -- A debounced job shares its `turn` value with the jobs that it has replaced, and with no other job in any subsystem. If it succeeded,
+    -- the replaced jobs end with its result. Otherwise they wait again, and the latest of them replaces the others.
     if settled.key_by_turn is not null then
         update gaia.backlog set replaced_by = settled.key_by_turn ->> turn::text
         where state = 'replaced' and turn = any (array(select jsonb_object_keys(settled.key_by_turn)::bigint));
@@ -263,7 +263,7 @@ begin
         perform gaia.debounce(the_subsystem, settled.groups, revived), pg_notify('gaia_backlog', the_subsystem);
     end if;
     if settled.limit_names is not null then
-        -- Not by the index limit_wait_due.
+        -- `subsystem || ''` keeps PostgreSQL from using the index limit_wait_due instead of the primary key.
         update gaia.limit_wait set opens_at = paid_until
         where name = any (settled.limit_names) and subsystem || '' = the_subsystem and opens_at > paid_until;
         perform pg_notify('gaia_backlog', the_subsystem);
@@ -277,8 +277,8 @@ begin
     end if;
 end $$;
 
--- Adds the time for which deliveries had a slot to the passes of their subjects, and opens lanes that waited for their end. A subject
--- is at most ten minutes of slot time ahead of the others, so a jump of the clock cannot starve it for long.
+-- Adds the run time of ended deliveries to their subjects' used slot time (`pass`), and reopens lanes that waited for a job to end. We
+-- never put a subject more than ten minutes of slot time ahead of the others, so a jump of the clock cannot starve it for long.
 create or replace function gaia.charge(
     clock gaia.backlog_clock, subjects text[], priorities smallint[], starts timestamptz[], ends timestamptz[]) returns void
 language plpgsql as $$
@@ -298,12 +298,12 @@ begin
             offset 0
         ) lane
         cross join lateral (
-            -- A pick may have charged for a job after it had ended. Then the seconds are negative, which gives that time back.
+            -- A pick may have counted a job as running after it had ended. The seconds are then negative, which refunds that time.
             select coalesce(date_part('epoch', sum(ended - greatest(started, lane.charged_at))), 0) as seconds
             from unnest(used.priorities, used.starts, used.ends) as delivery (priority, started, ended)
             where delivery.priority = lane.priority
         ) uncharged
-        -- With many subjects, most lanes are empty by now. To save writes, an empty lane is not charged for a very short time.
+        -- To save writes, skip a lane that has no ready jobs and has used less than 0.1 s. With many subjects, most lanes are empty by now.
         where head is not null or opens_at = 'infinity' or abs(seconds) >= 0.1 * weight
     )
     update gaia.lane set pass = charged.pass, opens_at = nullif(opens_at, 'infinity') from charged where lane.ctid = row_id;
@@ -317,9 +317,9 @@ end $$;
 create or replace function gaia.sweep_backlog(the_subsystem text) returns integer
 language plpgsql as $$
 declare
-    -- A worker claims a job that it has taken, and settles one that it has completed, within this time.
+    -- We expect a worker to claim a job within this time after taking it, and to settle it within this time after completing it.
     patience constant interval := '10 seconds';
-    -- Changes when any limit does.
+    -- A hash of all limits, so that we notice when any of them changes.
     hash constant text := md5(
         array(select limit_rule::text from gaia.limit_rule order by name)::text
         || array(select name from gaia.limit_closed where until > now() order by name)::text
@@ -336,18 +336,18 @@ begin
         left join gaia.job_by_key(entry.subsystem, entry.key) job on true
         where entry.subsystem = the_subsystem and taken_at is not null
           and case when job.state = 'running' then not gaia.epoch_lives(job.worker, job.epoch)
-                  -- If another worker has taken the lost job since, that worker gets the time to claim it.
+                  -- The job's owner is gone. If another worker has taken the job since, give that worker time to claim it.
                   and ((entry.worker, entry.epoch) = (job.worker, job.epoch) or taken_at not between now() - patience and now() + patience
                       or not gaia.epoch_lives(entry.worker, entry.epoch))
               else not gaia.epoch_lives(entry.worker, entry.epoch)
                   or greatest(taken_at, job.finished_at) not between now() - patience and now() + patience
-                      -- An erasure ends a job while its handler still runs. The next job of its group waits for that handler.
+                      -- Erasing a person can end a job while its handler still runs. Keep the row, so that its group waits for the handler.
                       and not exists (
                         select from gaia.worker where id = entry.worker and entry.subsystem || '/' || entry.key = any (not_stopping))
               end
         limit 1000
     ) abandoned;
-    -- Finds blocked rows whose jobs no longer block their groups. Each round checks the next 1,000.
+    -- Find rows that are still 'blocked' although their jobs no longer block their groups. Each sweep checks the next 1,000 rows.
     select array_agg(key) filter (where is_over) as keys, case when count(*) = 1000 then max(position) else 0 end as position into blocked
     from (
         select key, position, (select gaia.blocks_group(job) from gaia.job_by_key(entry.subsystem, entry.key) job) is not true as is_over
@@ -369,7 +369,7 @@ begin
     end if;
     update gaia.backlog_clock set limits_hash = hash, swept_position = blocked.position
     where subsystem = the_subsystem and (limits_hash, swept_position) is distinct from (hash, blocked.position);
-    -- A subject that has had no jobs for a minute starts again like a new one.
+    -- Delete the lanes of subjects that have had no jobs for a minute. This forgets their used slot time, so they start again as new ones.
     delete from gaia.lane
     where ctid = any (array(
         select ctid from gaia.lane

@@ -1,8 +1,8 @@
 -- What workers do with the backlog: store delivered jobs, pick jobs, and settle them. The rules are in backlog.functions.sql.
 
 -- name: storeJobs
--- Stores delivered jobs, and locks those that the ledger has already. Returns the jobs that are new or can start. A new job is
--- refused if its options need the mode fair, or if it would expire during its delay. `SQL.classify` tells about the others.
+-- Stores delivered jobs, and locks those that are stored already. Returns the jobs that are new or can start, and those that we refuse.
+-- We refuse a new job that would expire during its delay, or that has a priority or group in a subsystem whose mode is not 'fair'.
 -- One array per column, with one element per job: $1 subsystems, $2 keys, $3 types, $4 payloads, $5 reply-tos, $6 correlation ids,
 -- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 repeatable, $12 backoffs, $13 publish times,
 -- $14 deadlines, $15 runs, $16 priorities, $17 groups, $18 whether the group skips, $19 quiet times, $20 longest delays,
@@ -40,8 +40,8 @@ union all
 select subsystem, key, refusal from arrived where refusal is not null;
 
 -- name: admitStored
--- Follows `SQL.storeJobs` in its transaction, and puts its jobs into the backlog in the order of their arrival, or schedules them if
--- they have a delay. The delivery of a repeat is acknowledged, so its reply queue becomes a waiter.
+-- Puts the jobs that `SQL.storeJobs` has just stored in this transaction into the backlog, in order of arrival. Delayed jobs are scheduled
+-- instead. If a message repeats a job with another reply address, we save that address in gaia.waiter, so that it gets the result too.
 -- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
 with stored as materialized (
     select given.*, job.finished_at, job.not_before, (given.reply_to, coalesce(given.correlation_id, given.key))
@@ -66,17 +66,17 @@ with stored as materialized (
     on conflict do nothing
     returning 1
 ), placed as (
-    -- A delayed job has its place in its group at once.
+    -- Reserve a delayed job's place in its group now, so that later jobs cannot overtake it.
     select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number)) from stored
     having bool_or(not_before > now())
 ), erased as (
-    -- The job of an erased person ends when it is stored.
+    -- A job about an erased person ends as soon as it is stored, so we have its result published now.
     select gaia.publish_now(subsystem, key) from stored where finished_at is not null
 )
 select cardinality(gaia.admit(subsystem, keys)) as admitted
 from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) batch
--- These conditions make the parts above run before gaia.admit locks the backlog. They also raise the timeout for that lock, because other
--- workers can hold it for longer than `SQL.impatient` allows.
+-- These conditions are always true. The first makes the CTEs above run before gaia.admit locks the backlog. The second raises the lock
+-- timeout to 1 s, because other workers can hold that lock for longer than the usual timeout (`SQL.impatient`).
 where (select count(*) from noted) + (select count(*) from erased) + (select count(*) from placed) >= 0
   and (select set_config('lock_timeout', '1s', true)) is not null;
 
@@ -86,7 +86,7 @@ select cardinality(keys) as picked, wait_ms
 from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4);
 
 -- name: takenJobs
--- The jobs that a request has picked, in starting order.
+-- Returns the jobs that were picked for one request of a worker, in the order in which they should start.
 -- $1 worker, $2 epoch, $3 request id
 select entry.subsystem, entry.key, taken_at, job.type, payload, reply_to, correlation_id, job.subject, traceparent, producer,
     backoff, job.priority, job.group_name, group_skips, claimed_at is null as is_new,
@@ -98,7 +98,7 @@ order by taken_at, entry.priority desc, turn;
 -- name: settleJobs
 -- $1 subsystem, $2 keys, $3 when they were taken, $4 whether their results are published, $5 pause in ms or null
 select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, gaia.from_ms($5::int8))::text as nothing,
-    -- Idle workers must learn when the pause ends.
+    -- If the jobs are put back with a pause, notify idle workers, so that they look again when it ends.
     (select pg_notify('gaia_backlog', $1)::text where $5::int8 is not null) as notified;
 
 -- name: backlogStates
@@ -106,8 +106,8 @@ select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, gaia.from_ms($5:
 select name, gaia.uses_backlog(name) as is_used, gaia.backlog_wait_ms(name) as wait_ms from unnest($1::text[]) as name;
 
 -- name: awaitLimits
--- Makes jobs wait for limits in the backlog. Only jobs that this transaction has completed count, so a fenced or repeated completion
--- changes nothing. $1 subsystems, $2 keys, $3 names of limits, $4 units, $5 pauses in ms
+-- Puts jobs into the backlog to wait for their limits. It only affects jobs that this transaction has just set back to 'queued', so a
+-- fenced or repeated completion changes nothing. $1 subsystems, $2 keys, $3 names of limits, $4 units, $5 pauses in ms
 select gaia.await_limits(subsystem, keys, names, units, pauses)
 from (
     select subsystem, array_agg(key) as keys, array_agg(name) as names, array_agg(units::float8) as units,
@@ -119,6 +119,6 @@ from (
 ) batch;
 
 -- name: stageInBacklog
--- No row: the term has ended.
--- $1 term, $2 subsystem, $3 keys, $4 due times, $5 recheck after ms
+-- Moves due jobs into the backlog. Returns no row if the leader's term has ended.
+-- $1 term, $2 subsystem, $3 keys, $4 due times, $5 the ms after which to look again at a job that is still running
 select gaia.stage_in_backlog($2, $3, $4, gaia.from_ms($5::int8)) from gaia.leader where term = $1;

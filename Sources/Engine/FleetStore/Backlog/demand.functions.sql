@@ -1,11 +1,11 @@
--- How many jobs more workers could start: what an autoscaler needs. See docs/scaling.md.
+-- Tells an autoscaler how many jobs could start if there were more workers. See docs/scaling.md.
 --
--- Without workers nobody calls gaia.wake_backlog. So these functions also count the jobs that it would make ready. They do not lock
--- the backlog, and each scan is bounded and has the order of its index.
+-- Waiting jobs become 'ready' only when a worker picks, and there may be no worker. So we also count the jobs whose wait is over. These
+-- functions do not lock the backlog. Each of their scans follows an index and has a limit.
 
--- The next four functions are such scans. operating.queries.sql uses them too.
+-- The next four functions each read a limited number of rows in index order. operating.queries.sql uses them too.
 
--- The open lanes of a type that a pick would serve first.
+-- Returns a type's lanes (per-subject queues) that have jobs and are not closed by a limit, in the order in which a pick would serve them.
 create or replace function gaia.best_lanes(the_subsystem text, the_type text, at_most bigint) returns setof gaia.lane
 language sql stable as $$
     select * from gaia.lane where subsystem = the_subsystem and type = the_type and head is not null and opens_at is null
@@ -36,7 +36,7 @@ language sql stable as $$
     where limit_wait.subsystem = the_subsystem limit at_most)
 $$;
 
--- How many more jobs the pauses and limits of a subsystem, or of one of its types or subjects, let start now.
+-- Returns how many more jobs can start now in a subsystem, or in one of its types or subjects, given its pauses and limits.
 create or replace function gaia.start_room(the_subsystem text, the_type text, the_subject text, has_limits boolean) returns integer
 language plpgsql as $$
 begin
@@ -53,12 +53,12 @@ create or replace function gaia.backlog_demand(
     target gaia.subsystem, has_limits boolean, count_max integer, out jobs bigint, out since timestamptz)
 language plpgsql as $$
 declare
-    -- To look up the limit of a subject costs much more than to count a job.
+    -- We read fewer rows if there are limits, because looking up a subject's limit costs much more than counting a job.
     sample_max constant integer := case when has_limits then 2000 else 10000 end;
 begin
     with lanes as materialized (
         select lane from gaia.open_types(target.name) as open (type), gaia.best_lanes(target.name, open.type, sample_max) lane
-        -- If the workers that run lack a type, more of them would lack it too.
+        -- Skip types that the live workers cannot run, since more of the same workers would not help. Without workers, count all types.
         where gaia.is_served(open.type)
            or not exists (select from gaia.worker where state = 'live' and mode = 'push' and target.name = any (subsystems))
         union all
@@ -78,7 +78,7 @@ begin
         ) entry
         limit count_max
     ), releasable as (
-        -- The jobs that gaia.release_limited would make ready.
+        -- Find the jobs that wait for a limit which now has room for them. The next pick would make them ready.
         select type, subject, due.opens_at
         from (select * from gaia.limit_wait where subsystem = target.name and opens_at <= now() order by opens_at limit sample_max) due
         cross join lateral gaia.limit_of(due.name) rule
@@ -103,7 +103,7 @@ begin
             (select type, subject, not_before from gaia.backlog
                 where subsystem = target.name and state = 'away' and not_before <= now() order by not_before limit sample_max)
             union all
-            -- A subsystem that chooses its own jobs has no lanes.
+            -- If a subsystem chooses its jobs without gaia.pick, it has no rows in gaia.lane. So we read its ready jobs directly.
             (select type, subject, ready_at from gaia.backlog
                 where target.has_own_choice and subsystem = target.name and state = 'ready'
                 order by subject, priority, type, turn limit sample_max)
@@ -125,8 +125,8 @@ begin
     into jobs, since;
 end $$;
 
--- Adds up the backlog, the queue, and the messages that wait in workers. `messages` and `consumers` are those of the queue, or null
--- if the broker does not answer.
+-- Counts a subsystem's running jobs, and its jobs that could start, whether they wait in the backlog, in the broker or inside workers.
+-- `messages` and `consumers` are the broker's counts for the subsystem's queue, or null if the broker does not answer.
 create or replace function gaia.measure_demand(
     target gaia.subsystem, messages bigint, consumers bigint, count_max integer,
     out ready bigint, out running bigint, out oldest_seconds double precision)
@@ -144,7 +144,7 @@ declare
     stored_jobs bigint := 0;
     stored_since timestamptz;
 begin
-    -- The busy slots of a subsystem include those that are reserved for a pick.
+    -- A worker's count for one subsystem includes slots that are only reserved for a pick. So we cap it at the worker's own `busy` count.
     select coalesce(sum(least(coalesce((report -> 'busy')::bigint, 0), worker.busy)), 0) as busy,
         coalesce(sum((report -> 'waiting')::bigint), 0) as waiting, now() - gaia.from_ms(max((report -> 'waited_ms')::bigint)) as since,
         min(case when report is null then '-infinity' else renewed_at end) as reported_at
@@ -163,7 +163,7 @@ begin
         messages := messages + unreported;
         update gaia.queue_wait set fell_at = seen.fell_at where subsystem = target.name returning since into queued_since;
     elsif messages > 0 then
-        -- A queue does not tell the age of its messages. While it has consumers, they hold the oldest.
+        -- The broker does not tell us how old messages are. Consumers hold the oldest ones; without consumers, we keep our last estimate.
         queued_since := least(now(), held.since, case consumers when 0 then seen.since end);
         insert into gaia.queue_wait values (target.name, queued_since, messages, held.busy + held.waiting)
         on conflict (subsystem) do update set since = excluded.since, messages = excluded.messages, held = excluded.held, fell_at = null;

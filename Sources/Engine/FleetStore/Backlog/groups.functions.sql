@@ -1,27 +1,27 @@
 -- Groups: jobs that run one at a time, in the order of their arrival. A debounced job replaces the earlier ones of its group.
 
--- Whether a job that has ended holds up its group. A job that has failed does so until an operator has decided about it.
+-- Whether an ended job holds up its group. A failed job does so until an operator deals with it, unless `group_skips` is set.
 create or replace function gaia.blocks_group(job gaia.job) returns boolean
 language sql stable as $$
     select job.group_name is not null and not job.group_skips and (job.state = 'indeterminate'
         or job.state = 'discarded' and exists (select from gaia.discarded_job where subsystem = job.subsystem and key = job.key))
 $$;
 
--- The oldest jobs that wait for their turn in a group.
+-- Returns the jobs that wait in line in a group, the oldest first. The job at the front (gaia.first_in_group) is not included.
 create or replace function gaia.waiting_in_group(the_subsystem text, the_group text, at_most bigint) returns setof gaia.backlog
 language sql stable as $$
     select * from gaia.backlog where subsystem = the_subsystem and group_name = the_group and state in ('new', 'behind')
     order by position limit at_most
 $$;
 
--- The job of a group whose turn has come, if there is one.
+-- Returns the job at the front of a group, if there is one. It is the only job of the group that may run now.
 create or replace function gaia.first_in_group(the_subsystem text, the_group text) returns setof gaia.backlog
 language sql stable as $$
     select * from gaia.backlog
     where group_name = the_group and subsystem = the_subsystem and state not in ('new', 'behind', 'replaced') limit 1
 $$;
 
--- The job that must end before any other of its group can start: the one whose turn has come, or else the oldest.
+-- Returns the key of the job that all others in a group wait for: the job at the front, or else the oldest waiting job.
 create or replace function gaia.group_head(the_subsystem text, the_group text) returns text
 language plpgsql stable as $$
 begin
@@ -30,8 +30,8 @@ begin
         (select key from gaia.waiting_in_group(the_subsystem, the_group, 1)));
 end $$;
 
--- Gives jobs that were just stored their places in their groups, in this order. It takes no lock, so an application can call it in
--- its own transaction. A job holds up the later ones of its group from then on, also during its delay and while it waits for other jobs.
+-- Puts newly stored jobs in line in their groups, in the order of `keys`. From now on each holds up the later jobs of its group, even while
+-- it is delayed or waits for other jobs. We do not lock the backlog, so an application can call this in its own transaction.
 create or replace function gaia.reserve_places(subsystems text[], keys text[]) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -67,10 +67,10 @@ begin
             from unnest(batch.keys) as given (key), gaia.job_by_key(batch.subsystem, given.key) job) placed
         on conflict on constraint backlog_pkey do update
         set state = 'new', position = excluded.position, not_before = null, is_replaceable = false, replaced_by = null,
-            -- A job that has replaced others keeps its turn, because they are found by it.
+            -- A debounced job that has replaced others keeps its `turn`, because we use that value to find the replaced jobs.
             turn = case when backlog.state = 'replaced' or backlog.turn = backlog.position then excluded.position else backlog.turn end
         where backlog.state <> 'taken';
-        -- The first job of each group steps back, unless it has begun.
+        -- Put the job at the front of each group back in line, unless it has begun, so that a retried job can go before it.
         update gaia.backlog set state = 'behind'
         where key = any (array(select gaia.group_head(batch.subsystem, name) from unnest(batch.groups) name))
           and subsystem = batch.subsystem and state in ('ready', 'away', 'blocked')
@@ -79,7 +79,7 @@ begin
     end loop;
 end $$;
 
--- Lets the oldest job of each of these groups start, unless the group has a first job. Returns the keys of the new first jobs.
+-- In each given group that has no job at the front, moves the oldest waiting job there, if it is due. Returns the keys of the moved jobs.
 create or replace function gaia.advance_groups(the_subsystem text, groups text[]) returns text[]
 language plpgsql as $$
 declare
@@ -92,7 +92,7 @@ begin
     set ready_at = now(), (state, is_replaceable) = (
         select case when count(*) > 0 then 'blocked' when backlog.not_before > clock_timestamp() then 'away' else 'ready' end,
             backlog.is_replaceable and count(*) = 0
-        -- A job can be discarded before its turn comes. It then blocks its group from now on.
+        -- A job can be discarded while it still waits in line. When it reaches the front, it blocks its group.
         from gaia.job_by_key(backlog.subsystem, backlog.key) job where job.state = 'discarded' and not job.group_skips)
     where key = any (keys) and subsystem = the_subsystem;
     return keys;
@@ -113,14 +113,14 @@ begin
     return true;
 end $$;
 
--- Of the debounced jobs that wait in one of these groups, with the same type and subject, the latest replaces the others. It waits
--- for its quiet time, but not beyond the longest delay since the first of them arrived.
+-- Among the waiting debounced jobs with the same group, type and subject, keeps the latest and marks the others 'replaced'. The latest
+-- then waits for its `debounce` time, but no longer than `debounce_max` after the first of those jobs arrived.
 create or replace function gaia.debounce(the_subsystem text, groups text[], arrived text[]) returns void
 language plpgsql as $$
 begin
     with waiting as materialized (
         select row_id, position = max(position) over same as is_latest, min(since) over same as since,
-            -- A job that has replaced others keeps its turn, because they are found by it.
+            -- If one of the jobs has already replaced others, keep its `turn`, because we use that value to find the replaced jobs.
             coalesce(min(nullif(turn, position)) over same, min(turn) over same) as turn,
             bool_or(key = any (arrived)) over same as has_changed
         from (select distinct unnest(groups) as name) given
@@ -130,7 +130,7 @@ begin
         window same as (partition by group_name, type, subject)
     )
     update gaia.backlog
-    -- If an earlier job is committed late, the latest can be ready already. It gets a new turn, so it must enter its lane again.
+    -- The latest job can be 'ready' already if an earlier one commits late. Its `turn` changes, so we set it 'away' to queue it again.
     set state = case when not is_latest then 'replaced' when state = 'ready' then 'away' else state end,
         is_replaceable = is_latest, turn = waiting.turn, since = waiting.since,
         not_before = case when is_latest then (
@@ -158,7 +158,7 @@ begin
         where entry.subsystem = the_subsystem and entry.replaced_by is not null
         limit 1000
     ), marked as (
-        -- The job gets a copy of its successor's result. It also gets its people, so that an erasure finds that copy.
+        -- A replaced job gets a copy of its successor's result. Copy `people` too, so that erasing one of those people finds the copy.
         update gaia.job set replaced_by = due.replaced_by, claimed_at = due.claimed_at, people = job.people || due.people
         from due
         where job.ctid = row_id
@@ -172,7 +172,7 @@ begin
     perform gaia.end_job(the_subsystem, key, 'succeeded', null, output) from unnest(keys, outputs) as replaced (key, output);
 end $$;
 
--- The jobs that an unfinished job waits for: upstream jobs, children, and the head of its group.
+-- Returns the jobs that an unfinished job waits for: its dependencies, the children it has called, and the first job of its group.
 create or replace function gaia.awaited_jobs(the_subsystem text, the_key text) returns table (subsystem text, key text)
 language sql stable as $$
     select upstream_subsystem, upstream_key from gaia.open_dependency where subsystem = the_subsystem and key = the_key
@@ -184,9 +184,9 @@ language sql stable as $$
       and gaia.group_head(the_subsystem, group_name) <> the_key
 $$;
 
--- The head of a group can wait, through other jobs, for a job that is behind it. Neither could ever start, and no single enqueue or call
--- can see such a cycle. So the leader checks some groups in each round, in a fiftieth of its time, and discards such a head. That job
--- then blocks its group like any failure, and an alarm reports it.
+-- Breaks deadlocks in groups. The first job of a group can wait, through other jobs, for a later job of that group, so neither can start.
+-- No single enqueue can see such a cycle. So the leader checks a few groups in each round, using at most 2 % of its time, and discards the
+-- first job if it finds a cycle. That job then blocks its group like any failed job, and an alarm reports it.
 create or replace function gaia.break_group_cycles(the_subsystem text) returns void
 language plpgsql as $$
 declare

@@ -1,4 +1,4 @@
--- Jobs that wait for a limit do so in the backlog, where they hold no slot.
+-- A job that has to wait for a rate or concurrency limit waits in the backlog, so that it does not occupy a worker's slot.
 --
 -- gaia.pick applies the limits `subsystem.SUBSYSTEM`, `type.TYPE` and `subject.SUBSYSTEM.SUBJECT` itself. A job needs no permit for them:
 -- its row in the backlog counts against their concurrency while it is 'taken'.
@@ -12,13 +12,13 @@ language plpgsql stable as $$
 declare
     pattern constant text := format('^(subsystem|type|subject)\.(\*$|%s($|\.))', the_subsystem);
 begin
-    -- The range of names is for the index. It contains all names that match the pattern.
+    -- The `between` only lets PostgreSQL use the index: every name that matches the pattern is in that range.
     return exists (select from gaia.limit_rule where name between 'sub' and 'typf' and name ~ pattern)
         or exists (select from gaia.limit_closed where name between 'sub' and 'typf' and name ~ pattern and until > now());
 end $$;
 
--- A bulk action can count its jobs only when they are in the ledger. These are the subsystems whose queues it still waits for: the messages
--- that were sent before `cutoff` must be read first.
+-- Lists the subsystems whose queues a bulk action is waiting for. The action can count only jobs that are in the ledger, so workers must
+-- first store the messages that were sent before `cutoff`.
 create or replace view gaia.unread_queue as
 select unnest(unread) as subsystem, cutoff from gaia.bulk_action where has_rows and state = 'counting';
 
@@ -29,7 +29,7 @@ language sql stable as $$
         or exists (select from gaia.unread_queue where subsystem = the_subsystem)
 $$;
 
--- The name of the limit of a type or of a subject. If both are null, the name of the limit of the subsystem.
+-- Builds a limit's name: `type.TYPE` if a type is given, `subject.SUBSYSTEM.SUBJECT` if a subject is, and otherwise `subsystem.SUBSYSTEM`.
 create or replace function gaia.limit_name(the_subsystem text, the_type text, the_subject text) returns text
 language sql immutable as $$
     select coalesce('type.' || the_type, 'subject.' || the_subsystem || '.' || the_subject, 'subsystem.' || the_subsystem)
@@ -43,8 +43,8 @@ language sql immutable as $$
     where scope.subject is distinct from ''
 $$;
 
--- How many more jobs can start now under one limit, which is named as in gaia.limit_name. If none can, `opens_at` says when the limit has
--- room again. It is 'infinity' if a job must end first.
+-- Returns how many more jobs can start now under the limit of the type, or else of the subject, or, if both are null, of the subsystem.
+-- If none can, `opens_at` says when to try again. It is 'infinity' if a running job must end first.
 create or replace function gaia.limit_room(the_subsystem text, the_type text, the_subject text, out room integer, out opens_at timestamptz)
 language plpgsql as $$
 declare
@@ -86,7 +86,7 @@ begin
     end if;
 end $$;
 
--- Takes a unit for each of these jobs from the rates of their subsystem, type and subject.
+-- Spends one unit for each given job from the rate limits of its subsystem, its type and its subject.
 create or replace function gaia.spend_limits(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
 declare
@@ -104,8 +104,8 @@ begin
     order by spent.name;
 end $$;
 
--- The handlers of these jobs have found limits used up, and the caller has just completed their attempts in this transaction. This makes
--- each job wait in the backlog for its limit. A job that came from the backlog keeps its place.
+-- Makes jobs wait in the backlog because their handlers found a limit used up. The caller must have ended their attempts in this
+-- transaction. A job that came from the backlog keeps its place there.
 create or replace function gaia.await_limits(
     the_subsystem text, keys text[], names text[], amounts double precision[], pauses interval[]) returns void
 language plpgsql as $$
@@ -114,7 +114,7 @@ declare
     soon constant timestamptz := clock_timestamp() + interval '100 milliseconds';
     ready text[];
 begin
-    -- If a job's deadline began with the claim that has just ended, the next claim begins it again.
+    -- If a job's deadline started with the attempt that has just ended, clear it. It starts again with the next claim.
     update gaia.job set deadline_at = null
     where ctid = any (array(
         select (select ctid from gaia.job where subsystem = the_subsystem and key = given.key and deadline_at = claimed_at + deadline)
@@ -129,8 +129,8 @@ begin
     insert into gaia.limit_wait as wait (subsystem, name, opens_at, paid_until)
     select the_subsystem, name, retry_at, retry_at
     from (
-        -- A worker can refuse a job just after an operator has opened or raised its limit. Nothing would end that pause early. So we
-        -- wait at most ten seconds longer than the limit requires now.
+        -- The worker's pause can be outdated, if an operator has just opened or raised the limit. Nothing would end that pause early, so we
+        -- cap it at ten seconds more than the limit requires now.
         select wanted.name, greatest(soon, now() + least(wanted.pause, '1 day', interval '10 seconds' + greatest(
             rule.closed_until - now(),
             least(coalesce((wanted.units + in_advance.units) / rule.rate, 0), 86400) * interval '1 second'))) as retry_at
@@ -142,22 +142,22 @@ begin
             from gaia.limit_bucket where name = wanted.name
         ) in_advance
     ) timed
-    -- Other jobs already wait for this name. If it has a rule, gaia.release_limited finds out when they can go on. If it has none, only
-    -- the pause says when to try again.
+    -- Other jobs already wait for this limit. If it has a row in gaia.limit_rule, check soon: gaia.release_limited computes the real wait.
+    -- Without a rule, we can only rely on the pause that the handler asked for.
     on conflict on constraint limit_wait_pkey do update
     set opens_at = greatest(
         wait.paid_until, case when (select name from gaia.limit_of(wait.name)) is null then excluded.opens_at else soon end);
     perform pg_notify('gaia_backlog', the_subsystem);
 end $$;
 
--- Chooses the next jobs of one priority that wait for a limit. Their subjects take turns. It chooses at most `room` jobs, and stops when
--- their units exceed `credit`. No job counts with more than `units_max`. Without a rate, `credit` and `units_max` are null.
+-- Chooses up to `room` jobs of one priority that wait for a limit, taking one from each subject in rotation. For a rate limit, it stops
+-- once their units exceed `credit`, and counts at most `units_max` for each job. For other limits, both of those parameters are null.
 create or replace function gaia.next_limited(
     wait gaia.limit_wait, the_priority smallint, paused text[], room integer, credit double precision, units_max double precision,
     out keys text[], out total_units double precision, out last_subject text)
 language plpgsql stable as $$
 declare
-    -- One index lookup for each subject: first those after the subject that was served last, and then from the start.
+    -- List the subjects with waiting jobs, one index lookup each. Start after the subject that was served last, and wrap around.
     subjects constant text[] := array(
         with recursive served (subject, number) as (
             select wait.last_subject, 0
@@ -191,8 +191,8 @@ begin
     where place <= room and coalesce(units_before <= credit, true);
 end $$;
 
--- Makes jobs that wait for a limit ready, as many as the limit has room for, and returns their keys. The highest priority comes first.
--- Jobs of paused types are left out, because they would use up the room of the others. The caller has locked the backlog.
+-- Sets as many waiting jobs to 'ready' as their limit allows, the highest priority first, and returns their keys. We skip jobs of paused
+-- types, because they cannot start and would crowd out the others. The caller has locked the backlog.
 create or replace function gaia.release_limited(wait gaia.limit_wait) returns text[]
 language plpgsql as $$
 declare
@@ -210,13 +210,13 @@ begin
     order by priority desc limit 1;
     if not found and not exists (
         select from gaia.backlog where limit_name = wait.name and subsystem = wait.subsystem and state = 'limited') then
-        -- Not through the index limit_wait_due.
+        -- `subsystem || ''` keeps PostgreSQL from using the index limit_wait_due instead of the primary key.
         delete from gaia.limit_wait where name = wait.name and subsystem || '' = wait.subsystem;
         return null;
     end if;
     select * into rule from gaia.limit_of(wait.name);
     if rule.concurrency is not null then
-        -- The jobs that were released earlier will need permits, or have them. With `state in (…)`, this would read all waiting jobs too.
+        -- Subtract the jobs that we made ready earlier. Count each state separately, since `state in (…)` would read all waiting jobs too.
         room := least(room, rule.concurrency - (
             select sum(counted.jobs) from (values ('ready'), ('taken')) as released (state), lateral (
                 select count(*) as jobs from gaia.backlog
@@ -227,12 +227,12 @@ begin
         wait.opens_at := coalesce(rule.closed_until, moment + interval '1 second');
     else
         if rule.rate is not null then
-            -- The handlers spend the units later. Here we only pace the jobs, with a bucket that is empty at `paid_until`. The first job
-            -- needs no credit, so that bucket holds one unit less than the burst.
+            -- Handlers spend the real units later. Here we only pace the jobs, with our own token bucket that is empty at `paid_until`.
+            -- We always release one job without credit, so our bucket holds one unit less than the burst.
             credit := gaia.bucket_units(0, wait.paid_until, rule.rate, rule.burst - 1, moment);
             room := least(room, floor(credit) + 1);
         end if;
-        -- A job may have asked for a huge number of units that it never spends. So it delays the others by at most about a minute.
+        -- A job can ask for a huge number of units and never spend them. We cap them, so that it delays others by about a minute at most.
         select * into keys, total_units, wait.last_subject
         from gaia.next_limited(wait, top_priority, paused, room, credit, rule.burst + 60 * rule.rate);
         update gaia.backlog set state = 'ready', ready_at = now() where key = any (keys) and subsystem = wait.subsystem;

@@ -1,8 +1,8 @@
 -- How operators see and change the backlog of a subsystem.
 
 -- name: weightSet
--- The default weight of 1 is not stored. Returns false if the subsystem has too many weights.
--- $1 subsystem, $2 subject, $3 weight, $4 the most weights of a subsystem
+-- Sets a subject's weight. The default weight of 1 is not stored. Returns false if the subsystem has too many weights.
+-- $1 subsystem, $2 subject, $3 weight, $4 how many weights a subsystem can have
 with removed as (
     delete from gaia.subject_weight where subject = $2 and subsystem = $1 and $3::float8 = 1
 ), stored as (
@@ -15,7 +15,7 @@ with removed as (
 select $3 = 1 or exists (select from stored);
 
 -- name: weightList
--- $1 subsystem, $2 at most
+-- $1 subsystem, $2 maximum number of rows
 select subject, weight from gaia.subject_weight where subsystem = $1 order by subject limit $2;
 
 -- name: skipBlocked
@@ -23,9 +23,9 @@ select subject, weight from gaia.subject_weight where subsystem = $1 order by su
 select gaia.skip_blocked($1, $2);
 
 -- name: backlogOverview
--- One row for each subsystem that is fair, or has used its backlog. No count reads more than $1 rows. Each scan has the order of
--- its index, so that no plan reads the rows of another subsystem.
--- $1 the most to count
+-- Summarizes the backlog of each subsystem that is in the mode 'fair' or has used its backlog. Each subquery sorts like its index, so that
+-- PostgreSQL uses that index and reads no rows of other subsystems.
+-- $1 the number of rows at which each count stops
 select name, mode, is_remote, has_own_choice, ready.startable,
     least($1::int8, ready.jobs + (select count(*) from gaia.unready_jobs(name, $1))) as waiting,
     (select count(*) from gaia.taken_jobs(name, $1)) as running,
@@ -33,7 +33,7 @@ select name, mode, is_remote, has_own_choice, ready.startable,
     (select count(*) from gaia.blocked_jobs(name, $1)) as blocked_groups, (select key from gaia.blocked_jobs(name, 1)) as blocking_key,
     (select count(*) from gaia.worker
         where state <> 'gone' and lease_until > now() and worker.mode <> 'intake' and subsystem.name = any (subsystems)) as workers,
-    -- The workers of a type may still be starting. So it counts as unserved only if one of its jobs has waited for some time.
+    -- List the types that no worker runs. Their workers may still be starting, so we list a type only after a job has waited for 10 s.
     array(
         select type from gaia.open_types(name) as open (type)
         where not exists (select from gaia.pause where scope in ('*', name, type)) and not gaia.is_served(type) and exists (
@@ -50,7 +50,7 @@ cross join lateral (
         from gaia.backlog where subsystem = name and state = 'ready' order by subject, priority, type, turn limit $1
     ) entry
 ) ready
--- If there are more jobs than were counted, the heads of the lanes lead to the oldest.
+-- If the count above stopped at $1, it may have missed the oldest job. So we also look at the first jobs of the lanes (per-subject queues).
 cross join lateral (
     select min(entry.since) as since
     from (
@@ -67,9 +67,9 @@ where mode = 'fair' or exists (select from gaia.backlog_clock where subsystem = 
 order by name;
 
 -- name: backlogSubjects
--- The subjects with the most jobs. To count the jobs of all subjects would read the whole backlog. So the candidates are those that
--- have the oldest lanes, the most running jobs, or the most jobs in a sample.
--- $1 subsystem, $2 only this subject or null, $3 subjects at most, $4 the most to count
+-- Lists the subjects with the most jobs. An exact answer would read the whole backlog. So we count only likely subjects: those with the
+-- oldest ready jobs, and those with the most running or waiting jobs in a sample.
+-- $1 subsystem, $2 one subject or null for all, $3 maximum number of subjects, $4 the number of rows at which each count stops
 with sample as materialized (
     select subject, count(*) filter (where state = 'taken') as running, count(*) filter (where state = 'ready') as ready,
         count(*) filter (where state not in ('taken', 'ready')) as held, min(since) filter (where state <> 'taken') as since
@@ -113,8 +113,8 @@ order by waiting + running desc, subject
 limit $3;
 
 -- name: backlogBlocked
--- The blocked groups, the oldest first.
--- $1 subsystem, $2 at most, $3 the most to count
+-- Lists the groups that a failed job blocks, the oldest first.
+-- $1 subsystem, $2 maximum number of groups, $3 the number at which we stop counting a group's waiting jobs
 select entry.group_name, entry.key, job.state, job.token, job.finished_at,
     (select count(*) from gaia.waiting_in_group($1, entry.group_name, $3)) as waiting
 from gaia.blocked_jobs($1, $2) entry, gaia.job_by_key(entry.subsystem, entry.key) job
@@ -122,8 +122,8 @@ where job.finished_at is not null
 order by entry.position;
 
 -- name: backlogPlace
--- Where a job stands in the backlog.
--- $1 subsystem, $2 key, $3 the most to count
+-- Returns what a job in the backlog waits for, and how many jobs are ahead of it.
+-- $1 subsystem, $2 key, $3 the number of rows at which each count stops
 select entry.state, entry.group_name, entry.subject <> '' as has_subject,
     case when entry.not_before > now() then entry.not_before end as not_before,
     (select debounce is not null and claimed_at is null from gaia.job_by_key($1, $2)) as is_debounced,
@@ -167,8 +167,8 @@ cross join lateral (
 ) lanes;
 
 -- name: measureDemand
--- No row if the subsystem's jobs wait in a broker that does not answer.
--- $1 subsystem, $2 messages and $3 consumers of its queue, or null; $4 the most to count
+-- Counts a subsystem's ready and running jobs for autoscalers. Returns no row if its jobs wait in a broker that does not answer.
+-- $1 subsystem, $2 messages and $3 consumers of its queue (null if unknown), $4 the number at which each count stops
 select demand.*
 from gaia.subsystem, gaia.measure_demand(subsystem, $2::int8, $3::int8, $4::int4) demand
 where name = $1 and ($2 is not null or gaia.uses_backlog(name));

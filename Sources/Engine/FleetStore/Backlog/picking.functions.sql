@@ -1,13 +1,13 @@
 -- Which jobs of the backlog start next.
 --
--- The highest priority comes first. Within a priority, subjects share the slots by stride scheduling (Waldspurger and Weihl, 1995): the
--- next slot goes to the subject with the lowest pass. A pass is the slot time that the subject has really used, divided by its weight,
--- so no run time has to be guessed. Each running job counts for one more second. That spreads the slots at once, before any time
--- has passed.
+-- The highest priority comes first. Within a priority, subjects share the slots by stride scheduling (Waldspurger and Weihl, 1995). Each
+-- subject has a "pass": the slot time that it has used, divided by its weight. The next slot goes to the subject with the lowest pass, so
+-- we never have to guess run times. We add one second for each running job. This spreads the slots among the subjects even before their
+-- jobs have used any time.
 --
--- A pick reads a few more lanes than it wants jobs, from an index. Its cost does not depend on the number of jobs, subjects or groups.
+-- To pick n jobs, we read a little more than n lanes (per-subject queues) from an index. So the cost does not grow with the backlog.
 
--- How long until a pick can find something, in ms. Null if no job is ready, and none becomes ready just because time passes.
+-- Returns the ms until a pick can find a job. Returns null if no job is ready and none waits for a known time.
 create or replace function gaia.backlog_wait_ms(the_subsystem text, counts_ready boolean default true) returns bigint
 language plpgsql stable as $$
 begin
@@ -33,7 +33,7 @@ begin
     return case when moment < 'infinity' then greatest(0, ceil(date_part('epoch', moment - clock_timestamp()) * 1000))::bigint end;
 end $$;
 
--- Locks the backlog of a subsystem, and makes the jobs ready whose time has come.
+-- Locks the backlog of a subsystem, and sets jobs to 'ready' if their wait for a time or a limit is over.
 create or replace function gaia.wake_backlog(the_subsystem text) returns gaia.backlog_clock
 language plpgsql as $$
 declare
@@ -77,7 +77,7 @@ begin
     where backlog.ctid = (select ctid from gaia.backlog where key = given.key and subsystem = the_subsystem);
 end $$;
 
--- The types that have an open lane, with one index lookup for each.
+-- Lists the types that have an open lane: ready jobs of a subject whose limit is not used up. It needs one index lookup for each type.
 create or replace function gaia.open_types(the_subsystem text) returns setof text
 language plpgsql stable rows 5 as $$
 begin
@@ -97,8 +97,8 @@ begin
     select type from known;
 end $$;
 
--- Chooses up to `wanted` jobs in the order of their arrival, whatever their subjects, and moves the heads of their lanes. This is for the
--- mode fifo. The results are those of gaia.choose_jobs.
+-- Chooses up to `wanted` jobs in order of arrival, whatever their subjects, for the mode 'fifo'. It moves each lane's `head` past the
+-- chosen jobs. `lowest_pass` is null if there was no lane to choose from.
 create or replace function gaia.choose_oldest_jobs(
     clock gaia.backlog_clock, types text[], wanted integer, priority_min integer, priority_max integer,
     out keys text[], out lowest_pass double precision)
@@ -113,7 +113,7 @@ declare
         order by (lane).priority desc, (lane).head limit wanted + 1);
 begin
     with ready as materialized (
-        -- Lanes that are not among the best were not read. They can have any turn after the head of the last lane, so we stop there.
+        -- We read only the oldest lanes. Others may have jobs that arrived just after the last lane's first job, so we choose none later.
         select lane.subject, lane.type, key, turn, row_number() over (order by turn) <= wanted
             and (turn <= best[wanted + 1].head or best[wanted + 1].priority is distinct from lane.priority) as is_chosen
         from unnest(best) lane
@@ -131,22 +131,22 @@ begin
     into keys, lowest_pass;
 end $$;
 
--- Chooses up to `wanted` jobs of the highest priority that these types have, and moves the heads of their lanes. Lanes may have fewer
--- jobs than their share, so the caller asks again for the rest.
--- - rooms: the most jobs of each type.
--- - lowest_pass: null if no lane is open.
+-- Chooses up to `wanted` jobs of these types, all of the highest waiting priority, and shares them fairly among subjects. It moves each
+-- lane's `head` past them. It can return too few if a subject has fewer jobs than its share, so the caller asks again for the rest.
+-- - rooms: how many jobs of each type can start.
+-- - lowest_pass: the least slot time that a competing subject has used, divided by its weight. Null if there was no lane to choose from.
 create or replace function gaia.choose_jobs(
     clock gaia.backlog_clock, types text[], rooms integer[], wanted integer, priority_min integer, priority_max integer,
     has_limits boolean, out keys text[], out lowest_pass double precision)
 language plpgsql as $$
 declare
     moment constant timestamptz := clock_timestamp();
-    -- The passes in the index do not count running jobs yet, so the first lanes may not be the best. We read some more.
+    -- The index sorts lanes by used slot time, but that omits the latest time of running jobs. So we read 16 extra lanes to find the best.
     lanes_max constant integer := wanted + 16;
     best gaia.lane[];
     turns bigint[];
 begin
-    -- A lane without competitors wins all slots. This gives the same result as the large statement below, which takes 0.5 ms to start.
+    -- Shortcut: if only one lane competes, it gets all slots. The large statement below gives the same result, but takes 0.5 ms to start.
     if cardinality(types) = 1 and not has_limits then
         best := array(
             select lane from gaia.lane
@@ -165,7 +165,7 @@ begin
     end if;
 
     with candidate as materialized (
-        -- 1. Find the lanes of the highest priority with the lowest passes. A sole lane is measured only once a second.
+        -- 1. Find the top-priority lanes with the least used slot time (`pass`). If there is only one, update its time only once a second.
         select *, count(*) over () > 1 or charged_at not between moment - interval '1 second' and moment as is_measured,
             coalesce((select weight from gaia.subject_weight where subject = lowest.subject and subsystem = clock.subsystem), 1) as weight
         from (
@@ -184,7 +184,7 @@ begin
             order by pass, head limit lanes_max
         ) lowest
     ), measured as materialized (
-        -- 2. Add the time of the running jobs to each pass, and ask how many jobs the subject's limit allows.
+        -- 2. Add the time of each subject's running jobs to its `pass`, and look up how many more jobs its limit allows.
         select subject, priority, type, head, type_room, pass as stored_pass, weight, running, coalesce(room, wanted) as room, opens_at,
             case when is_measured then moment else charged_at end as charged_at,
             greatest(pass + least(seconds, 600) / weight, clock.pass) as pass
@@ -197,7 +197,8 @@ begin
         ) used
         left join lateral (select * from gaia.limit_room(clock.subsystem, null, subject) where has_limits) allowed on true
     ), bid as (
-        -- 3. Each lane bids for slots, for each at a higher price than for the last. The nth best lane cannot win more than an nth of them.
+        -- 3. Let each lane bid for slots. A bid's price is the subject's used slot time, plus a second for each job that it would already
+        -- be running, divided by its weight. The nth best lane cannot win more than 1/n of the slots, so it bids for no more.
         select *, pass + (running + nth - 1) / weight as price
         from (
             select ranked.*, row_number() over (partition by subject order by round, head) as nth
@@ -206,7 +207,7 @@ begin
         ) numbered
         where nth <= room
     ), won as (
-        -- 4. The lowest prices win, as far as their types have room.
+        -- 4. Give the slots to the bids with the lowest prices, but give no type more than its limit allows.
         select subject, type, count(*) as slots, min(price) as price
         from (
             select *
@@ -216,7 +217,7 @@ begin
         ) winner
         group by subject, type
     ), served as materialized (
-        -- 5. Read the jobs of each winner, and one more as its next head.
+        -- 5. Read the jobs of each lane that has won slots. Read one extra job, which becomes the lane's new `head`.
         select lane.*, ready.keys[:slots] as keys, ready.turns[slots + 1] as next_head
         from (
             -- A join of `measured` and `won` would compare each lane with each winner. Grouping them is cheaper.
@@ -234,7 +235,8 @@ begin
             from gaia.lane_jobs(clock.subsystem, subject, priority, type, head, slots + 1) where slots > 0
         ) ready
     ), moved as (
-        -- 6. Write the pass to the subject's lanes of all types. A loser is written only if a limit closes it, or its pass is far behind.
+        -- 6. Save the new `pass` and `head` values. To save writes, skip a subject that got no slot, unless it has hit its limit or its
+        -- `pass` has risen by more than a second.
         update gaia.lane
         set pass = changed.pass, charged_at = changed.charged_at, opens_at = coalesce(changed.opens_at, lane.opens_at),
             head = case when heads ? type then (heads ->> type)::bigint else head end
@@ -258,11 +260,11 @@ begin
     into keys, lowest_pass;
 end $$;
 
--- While an old snapshot is open, such as that of pg_dump, the indexes keep every old version of a lane and of a taken job. Each pick would
--- read all of them again. So statements ask only for lanes of the current generation, and for jobs from `oldest_take` on. This function
--- raises both, and returns the clock for the caller to store.
+-- Keeps picks fast while an old snapshot is open, such as that of pg_dump. The indexes then keep every old version of a lane or taken job.
+-- To skip those versions, our queries ask only for lanes of the current `generation`, and for jobs with `take_number >= oldest_take`.
+-- This function raises both values in `clock`, which the caller must then store.
 --
--- A new generation writes every lane. So it is rarer if there are many lanes, and with too many it would hold the lock for too long.
+-- Raising the generation rewrites every lane under the lock. So we do it less often if there are many lanes, and not at all above 1,000.
 create or replace function gaia.skip_old_versions(clock gaia.backlog_clock) returns gaia.backlog_clock
 language plpgsql as $$
 declare
@@ -289,11 +291,11 @@ begin
     return clock;
 end $$;
 
--- Gives workers the next jobs of a subsystem. The arrays have one element for each request; several workers can share a pick if they run
--- the same types. A request that has got jobs before, or whose epoch has ended, gets none. The workers then read their rows of
+-- Gives workers the next jobs of a subsystem. The arrays have one element for each request, so workers that run the same types can share a
+-- call. A request gets no jobs if it has some already, or if its worker's epoch has ended. Afterwards, each worker reads its jobs from
 -- gaia.backlog by worker and request.
--- - types: null for all.
--- - wait_ms: when a pick can find more without a notification on 'gaia_backlog'. Null for never.
+-- - types: the job types to pick, or null for all.
+-- - wait_ms: how long to wait before the next pick, unless a notification on 'gaia_backlog' comes first. Null: just wait for one.
 create or replace function gaia.pick(
     the_subsystem text, types text[], workers bigint[], epochs integer[], requests text[], wanted integer[],
     priority_min integer default -100, priority_max integer default 2000, out keys text[], out wait_ms bigint)
@@ -317,7 +319,7 @@ begin
     clock := gaia.wake_backlog(the_subsystem);
     has_limits := gaia.has_limits(the_subsystem);
     is_by_arrival := not has_limits and not exists (select from gaia.subsystem where name = the_subsystem and mode = 'fair');
-    -- One element for each free slot.
+    -- Repeat each request once for each job that it wants, so that the arrays have one element for each free slot.
     select array_agg(worker) as workers, array_agg(epoch) as epochs, array_agg(request) as requests, count(*) as count into slots
     from unnest(workers, epochs, requests, wanted) as asking (worker, epoch, request, jobs), generate_series(1, jobs)
     where gaia.epoch_lives(worker, epoch)
@@ -328,7 +330,7 @@ begin
         from gaia.limit_room(the_subsystem, null, null) allowed;
     end if;
 
-    -- A round serves one priority, or finds that lanes are empty or limited. The rounds are bounded, because others wait for the lock.
+    -- Each round picks jobs of one priority, or finds that some lanes are empty or limited. We stop after 50, as others wait for our lock.
     for round in 1..50 loop
         exit when taken = room;
         select array_agg(type) filter (where allowed.room is distinct from 0) as types, min(allowed.opens_at) as opens_at,
@@ -345,8 +347,8 @@ begin
             chosen := gaia.choose_jobs(clock, open.types, open.rooms, room - taken, priority_min, priority_max, has_limits);
         end if;
         exit when chosen.lowest_pass is null;
-        -- The clock stays 0.1 s behind the lowest pass, because gaia.charge can give time back. It also rises a little with each job.
-        -- Otherwise a stream of new subjects, which all start at the clock's pass, could keep the old ones waiting for ever.
+        -- New subjects start with `clock.pass` as their used slot time. Keep it 0.1 s below the lowest subject's, since gaia.charge can
+        -- refund time. Also raise it a little for each job. Otherwise a stream of new subjects could keep the old ones waiting for ever.
         clock.pass := greatest(clock.pass + cardinality(chosen.keys) * 0.0001, chosen.lowest_pass - 0.1);
         perform gaia.take(the_subsystem, chosen.keys, slots.workers[taken + 1:], slots.epochs[taken + 1:], slots.requests[taken + 1:]);
         if has_limits then
@@ -360,7 +362,7 @@ begin
         if clock.picks_left = 0 then
             clock := gaia.skip_old_versions(clock);
         end if;
-        -- The row is found as in gaia.clock_of.
+        -- `between` with a descending order finds the row's newest version without reading all its old versions in the index.
         update gaia.backlog_clock
         set pass = clock.pass, picked_at = clock_timestamp(), generation = clock.generation, oldest_take = clock.oldest_take,
             picks_left = clock.picks_left - 1

@@ -10,23 +10,23 @@ begin
           and (state <> 'away' or not_before is not null));
 end $$;
 
--- Puts jobs that `SQL.due` has found into the backlog, in this order, and returns how many were admitted. If a job cannot start, its
--- scheduled row is changed as a worker would change it on delivery, so that it does not stay due. Rows that are locked or have a new time
--- are left to the next round.
+-- Moves due jobs into the backlog, in the order of `keys`, and returns how many it moved. If a job cannot start, we update or delete its
+-- row in gaia.scheduled_job, so that the row does not stay due. We skip rows that are locked, or whose due time has changed since the
+-- leader read them; its next round finds them.
 create or replace function gaia.stage_in_backlog(the_subsystem text, keys text[], due_ats timestamptz[], recheck_after interval)
 returns integer
 language plpgsql as $$
 declare
     admitted text[];
 begin
-    -- The backlog is locked first, so that no job stays locked while we wait for that.
+    -- Lock the backlog before the jobs, so that we hold no job's lock while we wait for the backlog.
     perform gaia.lock_backlog(the_subsystem);
     keys := array(
         select key
         from unnest(keys, due_ats) with ordinality as given (key, due_at, number)
         where exists (select from gaia.job where subsystem = the_subsystem and key = given.key for no key update skip locked)
           and exists (
-            -- Not by the index scheduled_job_due.
+            -- `+ interval '0'` keeps PostgreSQL from using the index scheduled_job_due instead of the primary key.
             select from gaia.scheduled_job
             where subsystem = the_subsystem and key = given.key and due_at + interval '0' = given.due_at and reason <> 'answer'
             for update skip locked)
@@ -35,14 +35,14 @@ begin
     with judged as materialized (
         select given.key, job.not_before, job.worker, job.epoch, case
             when is_admitted then 'done'
-            -- If a retry has ended already, a worker took it from the backlog before this round. That worker publishes the result.
+            -- If a retried job has ended already, a worker took it from the backlog without us. That worker also publishes the result.
             when job.finished_at is not null then case when reason = 'retry' then 'done' else 'answer' end
             when job.state <> 'running' then case when job.not_before > now() then reason end
             when reason <> 'recheck' and gaia.is_in_backlog(the_subsystem, given.key) then 'done'
             else 'recheck' end as becomes
         from (select key, count(*) > 1 as is_admitted from unnest(keys || admitted) as key group by key) given,
             gaia.scheduled_by_key(the_subsystem, given.key), gaia.job_by_key(the_subsystem, given.key) job
-        -- gaia.admit ends a job that was cancelled before it arrived. Its row must stay, to publish the result.
+        -- gaia.admit may just have ended a cancelled job. Keep that job's 'answer' row, which makes the leader publish the result.
         where reason <> 'answer'
     ), done as (
         delete from gaia.scheduled_job where key = any (array(select key from judged where becomes = 'done')) and subsystem = the_subsystem

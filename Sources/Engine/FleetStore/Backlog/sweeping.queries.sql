@@ -1,18 +1,18 @@
--- How the leader removes from the backlog what no worker will settle.
+-- The leader uses these statements to clean up backlog rows that no worker will settle.
 
 -- name: sweptSubsystems
 -- The subsystems that have used the backlog.
 select subsystem from gaia.backlog_clock order by subsystem;
 
 -- name: sweepBacklog
--- No row: the term has ended.
+-- Takes back the deliveries of workers that are gone. Returns no row if the leader's term has ended.
 -- $1 term, $2 subsystem
 select gaia.sweep_backlog($2) from gaia.leader where term = $1;
 
 -- name: endedInBacklog
--- Jobs that have ended without a worker, for example by a cancellation, and still have a row in the backlog. We find them through the
--- scheduled rows that publish their results.
--- $1 at most
+-- Finds jobs that have ended without a worker, for example by a cancellation, and still have a row in the backlog. Until its result is
+-- published, such a job has an 'answer' row in gaia.scheduled_job, so we start from those rows.
+-- $1 maximum number of jobs
 select answer.subsystem, answer.key
 from gaia.scheduled_job answer, gaia.backlog_by_key(answer.subsystem, answer.key) entry
 where answer.reason = 'answer' and entry.taken_at is null and exists (
@@ -21,6 +21,6 @@ where answer.reason = 'answer' and entry.taken_at is null and exists (
 limit $1;
 
 -- name: settleEnded
--- Removes the rows of ended jobs that no worker has taken. A job that has failed blocks its group instead.
+-- Removes ended jobs that no worker has taken from the backlog. A failed job that must block its group keeps its row.
 -- $1 term, $2 subsystem, $3 keys
 select gaia.settle($2, $3, null, true)::text from gaia.leader where term = $1;

@@ -1,6 +1,6 @@
--- The list of discarded jobs, and their causes. A cause is a type, an error code and a host. Its subgroups have similar messages.
+-- Groups discarded jobs by cause. Jobs with the same type, error code and host share a cause; similar error messages form its subgroups.
 
--- The host that a job has called, with its port: the member `url` or `host` of the payload, or else the first URL in the message.
+-- Returns the host and port that a job has called. We use `url` or `host` in the payload, or else the first URL in the error message.
 create or replace function gaia.failure_host(payload text, message text) returns text
 language plpgsql immutable as $$
 declare
@@ -11,7 +11,7 @@ begin
             select coalesce(parsed ->> 'url', 'any://' || (parsed ->> 'host')) into target
             from cast(replace(payload, '\u0000', '?') as json) parsed;
         exception when data_exception or program_limit_exceeded or statement_too_complex then
-            -- A job can be discarded because its payload is invalid.
+            -- The payload may not be valid JSON: that can be the very reason why the job was discarded.
             target := null;
         end;
     end if;
@@ -25,20 +25,20 @@ begin
         limit 1), '');
 end $$;
 
--- The words of a message that say why a job has failed, without those that differ from job to job. If in doubt, a word stays: two
--- subgroups for one reason do less harm than one for two reasons.
+-- Reduces an error message to the words that say why the job failed, by removing ids, names, numbers and the like. If in doubt, we keep a
+-- word: splitting one reason into two subgroups does less harm than mixing two reasons in one.
 create or replace function gaia.message_pattern(message text) returns text
 language plpgsql immutable as $$
 declare
-    -- Quoted text is usually a value. After one of these labels, such as `error:`, it is a reason.
+    -- Matches labels such as `error:`. We usually remove quoted text as a value, but after such a label it is the reason for the failure.
     label constant text := '(?:[{,(]\s*\w*(?:errors?|err|messages?|msg|reason|details?|title|description|code|type|status|cause)\s*[:=]'
         '|(?:error|exception|failure|\mmessage|\mreason)[:=(]|\mfailed\(|\m(?:said|says|answered|replied|responded with):?|^'
         '|\m[1-5][0-9][0-9]:)\s*\[?\s*$';
     complaint constant text := '(?:invalid|expired|blocked|denied|missing|exceeded|unknown|forbidden|declined|required|insufficient)';
-    -- These words tell a sentence from a value, which rarely contains one.
+    -- Quoted text that contains one of these words is probably a sentence, not a value.
     grammar constant text := '(?:is|are|was|were|has|have|had|does|did|not|no|cannot|can|could|must|too|already|failed)';
     person constant text := '(?:user|username|customer|account|tenant|member|employee|recipient|owner|student|mailbox|named)';
-    -- These words can stand in the place of a name, but are not names.
+    -- Words that we must not mistake for a name, such as "token" in "invalid user token".
     common constant text := '(?:' || grammar || '|access|account|address|agent|api|auth[a-z]*|bad|balance|card|credentials?|credit|data|'
         'e?mail|error|forbidden|gateway|id|input|internal|invalid|key|licen[cs]e|limit|login|name|number|password|payment|permissions?|'
         'plan|profile|quota|rate|record|request|role|server|service|session|status|subscription|the|this|timeout|token|unknown|your|'
@@ -60,7 +60,7 @@ declare
 begin
     rest := regexp_replace(rest, '<(?:style|script)[^<]*|</?[A-Za-z!?][^<>]*>', ' ', 'g');
     if rest ~ '["''`“‘]' then
-        -- In each part, [2] is a quoted text and [1] is the text before it. The last closing quote can be cut off.
+        -- Split the message at quotes: part[2] is a quoted text, and part[1] the text before it. The last closing quote may be missing.
         rest := translate(regexp_replace(rest, '(?<=\w)[''’](?=\w)', '', 'g'), '`“”‘’', '''""''''');
         for part in
             select regexp_matches(rest, '((?:[^"'']|(?<=\w)'')*)("(?:[^"\\]|\\.)*(?:"|\\?$)|(?<!\w)''[^'']*(?:''|$)|$)', 'g')
@@ -68,7 +68,7 @@ begin
             kept := kept || part[1];
             rest := substr(rest, length(part[1] || part[2]) + 1);
             continue when part[2] = '';
-            -- Keep quoted text that is a reason. Also keep a JSON key, because it can be the label of the next quoted text.
+            -- Keep quoted text that explains the failure. Also keep JSON keys, since a key such as "error" tells us to keep the next text.
             if rest ~ '^\s*:' and kept ~ '[{,]\s*$' or rest ~ '^\s*(?:[],;.()}]|$)' and (kept ~* label
                 or kept ~ '[:([,]\s*$' and (part[2] ~* complaint or part[2] ~* ('\m' || grammar || '\M') and part[2] ~ ' '))
             then
@@ -80,7 +80,7 @@ begin
         rest := regexp_replace(kept, '\\[nrt]\M', ' ', 'g');
     end if;
     rest := regexp_replace(rest, '((?:\m|_)(?:id|name|key|user|customer|account|tenant)|\))=(?:[\w.@+-]+|\([^()]*\))', '\1 # ', 'g');
-    -- Chinese and Japanese have no spaces around their values.
+    -- Chinese and Japanese put no spaces around ids and numbers. Add spaces, so that we can remove the values and keep the text.
     rest := regexp_replace(rest, '[\u3000-\u9fff\uff00-\uffef]+', ' \& ', 'g');
     -- Remove addresses and paths, words with digits, names of files and hosts, ids made of letters, and days and months.
     rest := regexp_replace(rest,
@@ -111,16 +111,16 @@ begin
     return codes || ' ' || array_to_string((array_remove(regexp_split_to_array(rest, '[\s!-@[-`{-~…]+'), ''))[:60], ' ');
 end $$;
 
--- The name of a cause.
+-- Names a failure cause with 12 hex digits: a hash of the job type, the error code and the host.
 create or replace function gaia.cause_name(type text, code text, host text) returns text
 language sql immutable as $$ select left(encode(gaia.text_hash(type || chr(10) || code || chr(10) || host), 'hex'), 12) $$;
 
--- What the name of a subgroup adds to that of its cause.
+-- Hashes an error message's pattern into a suffix such as `-1a2b3c4d`. A subgroup's name is the name of its cause plus this suffix.
 create or replace function gaia.subgroup_suffix(message text) returns text
 language sql immutable as $$ select '-' || left(encode(gaia.text_hash(gaia.message_pattern(message)), 'hex'), 8) $$;
 
--- Gives newly discarded jobs their subgroups, for about 100 ms. Returns whether more may be left. The pattern of a message takes
--- milliseconds, so the leader computes it, and not the transaction that discards the job.
+-- Sorts newly discarded jobs into subgroups by error message, for about 100 ms. Returns whether more jobs may be left. Analyzing a message
+-- takes milliseconds, so the leader does it here, instead of the transaction that discards the job.
 create or replace function gaia.assign_subgroups() returns boolean
 language plpgsql as $$
 declare
@@ -130,11 +130,11 @@ declare
     assigned integer := 0;
 begin
     for alike in
-        -- The job has the whole message. In a stack trace, the reason can come after the part that gaia.discarded_job has.
+        -- Prefer the full message in gaia.job. gaia.discarded_job has only its start, and a stack trace can have the reason at the end.
         select coalesce(job.errors -> -1 ->> 'message', unassigned.message) as message, array_agg(unassigned.place) as places
         from (
             select ctid as place, * from gaia.discarded_job failure
-            -- If an erasure has changed the row since this statement began, we would still read the old message of its job.
+            -- Skip rows that changed after this statement began. If a person was just erased, we would still see the job's old message.
             where fingerprint = cause and xmin = (select xmin from gaia.discarded_job where subsystem = failure.subsystem and key = failure.key)
             order by at limit jobs_max for update skip locked
         ) unassigned
@@ -150,7 +150,7 @@ begin
     return assigned = jobs_max;
 end $$;
 
--- The jobs of a cause or a subgroup. The planner inlines it, so `order by at` uses the indexes.
+-- Returns the discarded jobs of a cause or subgroup. PostgreSQL inlines this function, so a caller's `order by at` can use the indexes.
 create or replace function gaia.discarded_with(group_name text) returns setof gaia.discarded_job
 language sql stable as $$
     select subsystem, key, type, fingerprint, cause, kind, code, host, message, attempt, worker, at, created_at
@@ -169,7 +169,7 @@ declare
     error constant jsonb := job.errors -> -1;
     the_code constant text := coalesce(error ->> 'code', '');
     the_message constant text := left(coalesce(error ->> 'message', ''), 1000);
-    -- A row that was written by hand can have a type that fits into no index.
+    -- Shorten the type, because a job that was inserted by hand can have one that is too long for an index.
     the_type constant text := left(job.type, 120);
     the_host text;
 begin
@@ -205,7 +205,7 @@ end $$;
 create or replace trigger cause_changed after insert or update or delete on gaia.discarded_job
 for each row execute function gaia.note_cause_change();
 
--- The rows of gaia.cause_count that a job counts in.
+-- Returns the keys of the gaia.cause_count rows that count one discarded job: totals and per-minute rows, for its cause and its subgroup.
 create or replace function gaia.cause_rows(type text, fingerprint text, at timestamptz)
 returns table (parent text, name text, minute timestamptz)
 language sql immutable as $$
@@ -214,13 +214,13 @@ language sql immutable as $$
     select left(fingerprint, 12), fingerprint, unnest(array['infinity', at]) where length(fingerprint) > 12
 $$;
 
--- What is still to be added to gaia.cause_count. Readers add it themselves, so counts are exact also without a leader.
+-- The changes that the leader has not added to gaia.cause_count yet. Queries add them to the stored counts, so results are always exact.
 create or replace view gaia.cause_pending as
 select target.parent, target.name, target.minute, change.jobs
 from (select type, fingerprint, minute, sum(jobs)::int8 as jobs from gaia.cause_change group by 1, 2, 3) change,
     gaia.cause_rows(change.type, change.fingerprint, change.minute) target;
 
--- Moves changes to gaia.cause_count, and returns how many.
+-- Adds rows of gaia.cause_change to the counts in gaia.cause_count, and deletes them. Returns how many rows it has processed.
 create or replace function gaia.fold_causes(changes_max integer) returns integer
 language plpgsql as $$
 declare

@@ -1,17 +1,17 @@
 -- Jobs that were discarded, and messages that were rejected.
 
 -- name: lockJob
--- Comes before `SQL.refuse` in its transaction. If that statement waited for the lock itself, it would miss the worker or the row of
--- the backlog that was added meanwhile.
+-- Locks a job before `SQL.refuse` runs in the same transaction. If that statement had to wait for the lock, its snapshot would miss a
+-- worker or a backlog row that was added during the wait.
 -- $1 subsystem, $2 key
 select from gaia.job where subsystem = $1 and key = $2 for no key update;
 
 -- name: refuse
--- No worker can run a message: its payload is invalid, or no worker has a handler for its type. If the message belongs to a
--- stored job that the dispatcher published, this discards the job; otherwise it would stay queued forever. Jobs that another
--- claim owns or that are not due are not changed, and neither is a different job with the same key.
--- $1 subsystem, $2 key, $3 type, $4 the payload as received and as it would be stored (null if it was too large to be read),
--- $5 its bytes, $6 reply-to, $7 correlation id, $8 the error as JSON
+-- Handles a message that no worker can run, because its payload is invalid or its type has no handler. If the message belongs to a stored
+-- job, we discard that job; otherwise it would stay queued forever. We leave the job as it is if another claim owns it, if it is not due,
+-- or if it is a different job with the same key.
+-- $1 subsystem, $2 key, $3 type, $4 the payload in two forms: as received and as it would be stored (null if it was too large to read),
+-- $5 the payload's size in bytes, $6 reply-to, $7 correlation id, $8 the error as JSON
 with seen as materialized (
     select job.*, case
             when job.state in ('scheduled', 'retrying') and job.not_before > now() then 'waiting'
@@ -26,8 +26,8 @@ with seen as materialized (
         or case when job.erased and job.state in ('succeeded', 'cancelled') then gaia.repeats_erased(job.type, job.payload, $4[1]) end end
     for no key update
 ), scheduled as (
-    -- A message can come before its job is due, if the database's clock went back after the leader published it. The leader does not
-    -- delete a row whose time has changed, so the job is published again.
+    -- A message can arrive before its job is due, if the database's clock was set back. We shift the job's due time slightly. The leader
+    -- then keeps the scheduled row instead of deleting it, and publishes the job again.
     update gaia.scheduled_job set due_at = scheduled_job.due_at + interval '1 microsecond'
     from seen
     where seen.verdict = 'waiting' and scheduled_job.subsystem = seen.subsystem and scheduled_job.key = seen.key
@@ -41,13 +41,13 @@ with seen as materialized (
         gaia.end_job($1, $2, 'discarded', error, publishes => false)::text
     from sealed, lateral (select $8::jsonb || jsonb_build_object('attempt', attempt, 'at', gaia.time_text(now()))) refusal (error)
 ), settled as (
-    -- If the job has a row in the backlog that no worker has taken, no worker will settle it. So the leader must.
+    -- If the job has a backlog row that no worker has taken, no worker will remove that row. An 'answer' row makes the leader do it.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
     select $1, $2, now(), 'answer' from ended
     where exists (select from gaia.backlog where key = $2 and subsystem = $1 and taken_at is null)
     on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null
 ), noted as (
-    -- The message may be a repeat with another reply queue. The job's own reply queue then becomes a waiter, and gets the result too.
+    -- The message may repeat the job with a different reply address. Save the job's own address in gaia.waiter, so it gets the result too.
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
     select $1, $2, reply_to, coalesce(correlation_id, key)
     from seen
@@ -61,7 +61,7 @@ from seen left join ended on true
 where seen.verdict = 'ours';
 
 -- name: deadLetterNote
--- Notes that the messages of these jobs are dead-lettered, unless the ledger has the jobs.
+-- Records that the messages of these jobs were dead-lettered. We skip jobs that are stored in gaia.job.
 -- $1 subsystems, $2 keys
 insert into gaia.dead_letter (subsystem, key)
 select distinct subsystem, key from unnest($1::text[], $2::text[]) as given (subsystem, key)
@@ -70,7 +70,7 @@ order by subsystem, key
 on conflict (subsystem, key) do update set at = now(), dropped_at = null;
 
 -- name: deadLetterDrop
--- An operator deletes the dead-lettered messages of these jobs. Those that the broker has dead-lettered have no row yet.
+-- Records that an operator has deleted these jobs' dead letters. A message that the broker itself dead-lettered has no row here yet.
 -- $1 subsystems, $2 keys
 insert into gaia.dead_letter (subsystem, key, dropped_at)
 select distinct subsystem, key, now() from unnest($1::text[], $2::text[]) as given (subsystem, key)
@@ -79,13 +79,13 @@ order by subsystem, key
 on conflict (subsystem, key) do update set dropped_at = now();
 
 -- name: deadLetterForget
--- An operator has published the dead-lettered messages of these jobs again. A newer row stays: the copy was dead-lettered too.
+-- Forgets dead letters that an operator has published again. We keep rows newer than $3: they mean that the new message was rejected too.
 -- $1 subsystems, $2 keys, $3 a time before the messages were published
 delete from gaia.dead_letter where (subsystem, key) in (select * from unnest($1::text[], $2::text[])) and at < $3;
 
 -- name: largestCauses
--- The names of the causes or subgroups with the most jobs, under each parent; see gaia.cause_count.
--- $1 parents, $2 how many to skip, $3 at most
+-- Lists the failure causes with the most jobs for each given type ('' for all types), or the largest subgroups of each given cause.
+-- $1 the types or causes, $2 how many names to skip, $3 maximum number of names for each
 with pending as materialized (
     select parent, name, sum(jobs) as jobs from gaia.cause_pending where minute = 'infinity' and parent = any ($1::text[]) group by 1, 2
 )
@@ -106,9 +106,9 @@ from unnest($1::text[]) given (parent), lateral (
 ) largest;
 
 -- name: recentCauses
--- The largest cause of each type in the last hour, then the largest others, each with the jobs of its type in that hour. It reads the
--- latest $2 counts and as many changes; `is_all` says whether that was enough.
--- $1 at most, $2 the most rows
+-- Lists the failure causes of the last hour: first the largest cause of each type, then the others by size. `type_jobs` counts all failures
+-- of the cause's type in that hour. `is_all` is false if we reached the limit $2, so that the counts may be incomplete.
+-- $1 maximum number of causes, $2 maximum number of rows to read from each of the two tables
 with counted as materialized (
     select parent, name, jobs from gaia.cause_count
     where length(name) = 12 and minute < 'infinity' and minute > now() - interval '1 hour' order by minute desc limit $2
@@ -121,12 +121,12 @@ order by row_number() over (partition by parent order by sum(jobs) desc, name) >
 limit $1;
 
 -- name: indeterminateJobs
--- $1 at most
+-- $1 maximum number of jobs
 select subsystem, key from gaia.indeterminate_job order by 1, 2 limit $1;
 
 -- name: discardedGroups
--- Causes or subgroups that have jobs, the largest first. `ages` are hours before now, and `counts` the jobs of each.
--- $1 names
+-- Describes failure causes or their subgroups, the largest first. `counts[i]` jobs were discarded `ages[i]` hours ago, within the last day.
+-- $1 names of causes or subgroups
 with pending as materialized (select * from gaia.cause_pending where name = any ($1::text[]))
 select given.name, latest.type, latest.kind, latest.code, latest.host, latest.message, latest.at as last_at, totals.*,
     (select at from gaia.discarded_with(given.name) order by at limit 1) as first_at
@@ -157,12 +157,12 @@ order by totals.jobs desc, given.name;
 select gaia.assign_subgroups();
 
 -- name: foldCauses
--- $1 the most changes
+-- $1 maximum number of changes to add to the counts
 select gaia.fold_causes($1);
 
 -- name: discardedJobs
--- Discarded jobs with the same cause, or one discarded job. Oldest first.
--- $1 group or null, $2 subsystem or null, $3 key or null, $4 at most, $5 with payloads
+-- Returns the discarded jobs of one cause or subgroup, or the discarded job with a given key. The oldest come first.
+-- $1 cause or subgroup or null, $2 subsystem or null, $3 key or null, $4 maximum number of jobs, $5 whether to return payloads
 select subsystem, key, type, fingerprint, kind, code, message, attempt, worker, at,
     case when $5 then (select payload from gaia.job where subsystem = discarded.subsystem and key = discarded.key) else '' end as payload
 from (
@@ -183,7 +183,7 @@ with named as materialized (
     select from named join gaia.job using (subsystem, key) order by named.subsystem, named.key for no key update of job
 )
 delete from gaia.discarded_job using named
--- The count always passes. It makes PostgreSQL lock the jobs before it deletes a row.
+-- The condition on the count is always true. It makes PostgreSQL lock the jobs before it deletes a row.
 where discarded_job.subsystem = named.subsystem and discarded_job.key = named.key and (select count(*) from locked) >= 0
 returning 1;
 

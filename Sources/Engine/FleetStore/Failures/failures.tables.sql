@@ -8,7 +8,7 @@ create table gaia.discarded_job (
     subsystem text not null,
     key text not null,
     type text not null,
-    -- The names of its subgroup and its cause. Until the leader has run gaia.assign_subgroups, both are the name of the cause.
+    -- `cause` names the job's type, error code and host. `fingerprint` is the same, until the leader adds a suffix for the error message.
     fingerprint text not null,
     cause text not null generated always as (left(fingerprint, 12)) stored,
     kind text not null,
@@ -28,12 +28,12 @@ create index discarded_job_cause on gaia.discarded_job (cause, at);
 create index discarded_job_subgroup on gaia.discarded_job (fingerprint, at);
 create index discarded_job_unassigned on gaia.discarded_job (at) where fingerprint = cause;
 
--- How many rows of gaia.discarded_job each cause and each subgroup has, in all and by minute. Only the leader writes it.
+-- Counts the discarded jobs of each cause and each subgroup, in total and by minute. Only the leader writes this table.
 create table gaia.cause_count (
-    -- For a subgroup, its cause. For a cause, its type; its total is also listed under ''.
+    -- For a subgroup, the name of its cause. For a cause, the job type. Each cause's total has a second row with '', to rank all causes.
     parent text not null,
     name text not null,
-    -- 'infinity' for the total.
+    -- The minute in which the jobs were discarded, or 'infinity' in the row that has the total.
     minute timestamptz not null,
     jobs bigint not null,
     primary key (parent, name, minute)
@@ -53,13 +53,13 @@ create table gaia.cause_change (
 -- The indeterminate jobs, so that alarms find them without a scan of all jobs.
 create table gaia.indeterminate_job (subsystem text not null, key text not null, primary key (subsystem, key));
 
--- Jobs whose message a worker or a dispatcher has moved to gaia.dead. They are not in gaia.job, so without this note the jobs that wait
--- for them could not tell them from jobs that are still in a queue. A row in gaia.job with the same key counts instead of the note.
+-- Records jobs whose messages were moved to the dead letter queue gaia.dead. They are not in gaia.job, so jobs that depend on them would
+-- otherwise assume that they are still queued. If gaia.job does have a job with the key, we ignore the row here.
 create table gaia.dead_letter (
     subsystem text not null,
     key text not null,
     at timestamptz not null default now(),
-    -- When an operator deleted the message. That ends the dependencies that exist then. Later ones wait for a new job with the key.
+    -- When an operator deleted the message. Jobs that depend on it at that time stop waiting. Later ones wait for a new job with this key.
     dropped_at timestamptz,
     primary key (subsystem, key)
 );

@@ -5,7 +5,7 @@
 --
 -- So a job that succeeds writes nothing for its history, and a process that is killed loses no failure.
 
--- Adds two histograms. Each element is count * 256 + bucket.
+-- Adds two histograms. Each array element packs a bucket's number and its count as count * 256 + bucket.
 create or replace function gaia.add_buckets(these bigint[], those bigint[]) returns bigint[]
 language plpgsql immutable strict as $$
 begin
@@ -13,11 +13,11 @@ begin
 end $$;
 create or replace aggregate gaia.sum_buckets(bigint[]) (sfunc = gaia.add_buckets, stype = bigint[]);
 
--- The latest entries that the leader has not added to gaia.history yet. Readers add them, so that charts are up to date.
--- `SQL.historyClock` has the same limit.
+-- The latest 10,000 entries that the leader has not added to gaia.history yet. Queries for charts include them to be up to date.
+-- If you change the limit, change it in `SQL.historyClock` too.
 create or replace view gaia.history_pending as select * from gaia.history_entry order by id desc limit 10000;
 
--- Counts a job that has reached this state.
+-- Adds one to the history's count of jobs with this type and outcome.
 create or replace function gaia.count_outcome(the_type text, state text) returns void
 language plpgsql as $$
 begin

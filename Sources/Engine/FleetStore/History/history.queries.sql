@@ -1,8 +1,8 @@
 -- Writes and reads the history: see history.functions.sql. Times are seconds since 1970.
 
 -- name: addHistory
--- Adds a process's counts, unless this report of it was added before.
--- $1 sender, $2 report; then one array per column
+-- Stores the counts that a process reports. We ignore a report whose number is not above the process's last one, so none counts twice.
+-- $1 id of the process, $2 number of the report; then one array per column
 with sender as (
     insert into gaia.history_sender (id, report) values ($1, $2)
     on conflict (id) do update set report = excluded.report, at = now() where history_sender.report < excluded.report
@@ -19,8 +19,8 @@ from unnest(
 where exists (select from sender);
 
 -- name: foldHistory
--- Deletes entries and adds them to the history in one transaction, so each is added once.
--- $1 term, $2 at most
+-- Moves entries from gaia.history_entry into the sums by minute, hour and day. One statement deletes and adds them, so each counts once.
+-- $1 term, $2 maximum number of entries
 with taken as (
     delete from gaia.history_entry
     where id = any (array(
@@ -55,8 +55,8 @@ with taken as (
 select count(*) from taken;
 
 -- name: retainHistory
--- Deletes old rows of minutes, hours and days. Each kind stays twice as long as the longest chart that shows it.
--- $1 term, $2 rows of each kind at most
+-- Deletes old history. We keep the rows for minutes, hours and days about twice as long as the longest chart that uses them.
+-- $1 term, $2 maximum number of rows to delete for each of the three
 with now_leading as (
     select from gaia.leader where term = $1
 ), gone as (
@@ -75,12 +75,12 @@ with now_leading as (
 select count(*) from gone;
 
 -- name: historyClock
--- The time, and whether gaia.history_pending has all entries.
+-- Returns the database's time, and whether the view gaia.history_pending, which stops at 10,000 rows, shows all pending entries.
 select now(), not exists (select from gaia.history_entry order by id desc offset 10000);
 
 -- name: historySeries
--- Each row is found by its key, so the number of types does not matter.
--- $1 scope, $2 length of the rows, $3 from, $4 until
+-- Returns the counts of one scope over time, for a chart. We look up each stored row by its key, so other types do not slow this down.
+-- $1 scope (a type, a subsystem or '*'), $2 seconds per row, $3 from, $4 until
 select at, succeeded, retried, discarded, cancelled, indeterminate, wait_buckets, wait_s, run_buckets, run_s
 from generate_series($3::int8, $4::int8 - 1, $2::int4) start
 cross join lateral (select * from gaia.history where step_s = $2 and at = to_timestamp(start) and scope = $1::text limit 1) stored
@@ -96,8 +96,8 @@ from gaia.history_pending
 where $1 in ('*', type, split_part(type, '.', 1)) and at >= to_timestamp($3) and at < to_timestamp($4) and waits + runs > 0;
 
 -- name: historyTotals
--- The sums of each type over a period. The period consists of consecutive ranges, and each is read from rows of one length.
--- One element for each range: $1 the length of its rows, $2 from, $3 until
+-- Sums each type's counts over a period. The caller splits the period into consecutive ranges, such as some minutes and then whole hours.
+-- The arrays have one element for each range: $1 seconds per row (60, 3600 or 86400), $2 from, $3 until
 select scope, sum(succeeded)::int8, sum(retried)::int8, sum(discarded)::int8, sum(cancelled)::int8, sum(indeterminate)::int8,
     sum(wait_s) / nullif(sum(waits), 0)::float8, sum(run_s) / nullif(sum(runs), 0)::float8
 from (
@@ -117,8 +117,8 @@ group by scope
 order by scope collate "C";
 
 -- name: releases
--- The releases that have appeared in a scope since a time. For the whole fleet, a release appears with its first subsystem.
--- $1 scope, $2 from
+-- Lists the releases whose first worker has registered since a given time. For the scope '*', we use the earliest time in any subsystem.
+-- $1 scope (a type, a subsystem or '*'), $2 from
 select name, min(at)
 from gaia.release
 where $1::text in ('*', subsystem) or subsystem = split_part($1, '.', 1)

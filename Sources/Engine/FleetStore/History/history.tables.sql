@@ -2,7 +2,7 @@
 --
 -- For example, a chart of the last hour reads 60 rows of gaia.history, one for each minute.
 
--- What has happened to the jobs of a type, a subsystem, or '*' for the whole fleet, in one minute, hour or day (UTC).
+-- Counts the outcomes of jobs in one minute, hour or day (UTC). `scope` is a type, a subsystem, or '*' for the whole fleet.
 create table gaia.history (
     step_s integer not null,
     at timestamptz not null,
@@ -13,18 +13,18 @@ create table gaia.history (
     discarded bigint not null default 0,
     cancelled bigint not null default 0,
     indeterminate bigint not null default 0,
-    -- How many waits and attempts were timed, and their sums.
+    -- How many waiting times and run times were measured, and the sum of each in seconds.
     waits bigint not null default 0,
     wait_s double precision not null default 0,
     runs bigint not null default 0,
     run_s double precision not null default 0,
-    -- The buckets of `LatencyCounts` that are not empty, each as count * 256 + bucket.
+    -- Histograms of the waiting and run times (see `LatencyCounts`). Each non-empty bucket is stored as count * 256 + bucket.
     wait_buckets bigint[],
     run_buckets bigint[],
     primary key (step_s, at, scope)
 ) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02);
 
--- What the leader has not added to gaia.history yet. Others only append, so nobody waits for a shared row.
+-- Counts that the leader has not added to gaia.history yet. Processes only append rows here, so they never wait for each other.
 create table gaia.history_entry (
     id bigint generated always as identity primary key,
     at timestamptz not null default clock_timestamp(),

@@ -1,6 +1,6 @@
 -- What a job waits for, as people see it, and how many jobs wait.
 
--- 'waiting' or 'blocked' for a job that waits for other jobs, gaia.step_wait_of for one that waits in a step, and null for any other.
+-- Says what a job waits for: 'waiting' or 'blocked' for other jobs; 'sleeping', 'awaiting-signal' or 'awaiting-call' for a step; else null.
 create or replace function gaia.wait_of(the_subsystem text, the_key text, waits_for text) returns text
 language sql stable as $$
     select case waits_for
@@ -8,8 +8,8 @@ language sql stable as $$
         when 'step' then gaia.step_wait_of(the_subsystem, the_key) end
 $$;
 
--- How many jobs are scheduled. A job with a recheck is not: it runs.
--- Above 10,000 it is PostgreSQL's estimate, because millions of jobs can sleep.
+-- Counts the scheduled jobs. We leave out 'recheck' rows, because they belong to jobs that are running.
+-- Millions of jobs can be scheduled, so above 10,000 we return PostgreSQL's estimate.
 create or replace function gaia.scheduled_count() returns bigint
 language sql stable as $$
     select case when count(*) < 10000 then count(*)

@@ -17,8 +17,8 @@ order by subsystem
 limit 20;
 
 -- name: stepSummary
--- The steps of a job that need an operator or that it waits for, and the latest others. It reads only the start of a long result.
--- $1 subsystem, $2 key, $3 steps at most, $4 the bytes of a whole result at most
+-- Lists a job's steps: those that need an operator or that the job waits for, and then the latest others, as far as $3 allows.
+-- $1 subsystem, $2 key, $3 maximum number of steps, $4 the size in bytes above which a result is cut to 200 characters
 select number, name, kind, state, is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until, finished_at,
     case when octet_length(output) <= $4::int8 then output else left(output, 200) end as value, octet_length(output) as bytes, total,
     source.type as child_type, source.subject as child_subject
@@ -34,8 +34,8 @@ from (
 order by number;
 
 -- name: stepPage
--- Steps of a job with their whole results. `total` counts those of later pages too.
--- $1 subsystem, $2 key, $3 the only name or null, $4 the number before the first, $5 steps at most, $6 the bytes after which it ends
+-- Returns one page of a job's steps, with their whole results. `total` counts the steps of this page and all later pages.
+-- $1 subsystem, $2 key, $3 step name or null for all, $4 start after this step number, $5 and $6 the page's limits in steps and in bytes
 select number, name, kind, state, false as is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until,
     finished_at, output as value, octet_length(output) as bytes, total, source.type as child_type, source.subject as child_subject
 from (
@@ -48,7 +48,7 @@ order by number
 limit $5::int8;
 
 -- name: calledJobs
--- The children of a job's latest calls, in their order. $1 subsystem, $2 key, $3 at most
+-- Lists the child jobs that a job has called most recently, in call order. $1 subsystem, $2 key, $3 maximum number of children
 select child_subsystem || '/' || child_key as child, type,
     coalesce(gaia.wait_of(subsystem, key, waits_for), state, 'absent') as state, total
 from (
@@ -61,7 +61,7 @@ left join gaia.job_by_key(child_subsystem, child_key) on true
 order by number;
 
 -- name: unreadSignals
--- $1 subsystem, $2 key, $3 signals at most, $4 the bytes of a whole payload at most
+-- $1 subsystem, $2 key, $3 maximum number of signals, $4 the size in bytes above which a payload is cut to 200 characters
 select name, signal_key, sent_at, case when octet_length(payload) <= $4::int8 then payload else left(payload, 200) end as value,
     octet_length(payload) as bytes, count(*) over () as total
 from gaia.signal where key = $2 and subsystem = $1 and read_by is null
@@ -69,8 +69,8 @@ order by number
 limit $3::int8;
 
 -- name: explain
--- What can explain the state of a job: its worker, schedule, locks, pauses and requests to cancel it.
--- $1 subsystem, $2 key, $3 class of liveness locks
+-- Collects the facts that explain a job's state: its worker, schedule, locks, pauses and requests to cancel it.
+-- $1 subsystem, $2 key, $3 the class of the advisory locks that workers hold while they are connected
 select job.state, attempt, attempts_max, nullif(not_before, 'infinity') as not_before,
     gaia.to_ms(nullif(not_before, 'infinity') - now()) as wait_ms, gaia.step_wait_of($1, $2) as step_wait,
     waits_for = 'jobs' as waits_for_jobs, claimed_at, finished_at, created_at, retried_at,
@@ -106,7 +106,7 @@ left join gaia.lock on lock.name = awaited.name;
 select pg_relation_size('gaia.job') / current_setting('block_size')::int8;
 
 -- name: searchJobs
--- $1 filter, $2 whether the oldest come first, $3 microseconds and $4 hash of the cursor, $5 jobs at most, $6 how many to count, $7 seconds
+-- $1 filter, $2 oldest first, $3 and $4 the cursor's microseconds and hash, $5 page size, $6 stop counting here, $7 time limit in seconds
 select * from gaia.search_jobs($1::text::jsonb, $2, $3, $4, $5::int8::int4, $6, $7::float8 * interval '1 second');
 
 -- name: counts
@@ -119,16 +119,16 @@ from gaia.job where subsystem = $1 group by state;
 select subsystem, state, count(*) as jobs from gaia.job group by subsystem, state order by subsystem, state;
 
 -- name: statusWorkers
--- The workers that hold a lease, then those whose lease ended in the last hour: $1 at most. Remote workers come last in both parts.
+-- Lists up to $1 workers: first those that hold a lease, then those that left in the last hour. In each part, remote workers come last.
 select id, name, host, process_id, version, state, subsystems, unserved::text as unserved, epoch, mode,
-    -- An intake runs no jobs, and a remote worker does not report how many it runs.
+    -- An 'intake' worker only moves jobs into the backlog, so it has no slots. A remote worker reports no count, so we count its jobs.
     case mode when 'intake' then 0 else slots end as slots,
     case mode when 'intake' then 0 when 'push' then busy
         else (select count(*)::int4 from gaia.backlog where backlog.worker = worker.id and backlog.epoch = worker.epoch) end as busy,
     gaia.to_ms(lease_until - now()) as lease_ms, gaia.to_ms(lease_until - renewed_at) as lease_whole_ms,
     extract(epoch from started_at)::float8 as started, extract(epoch from renewed_at)::float8 as reported,
     extract(epoch from now())::float8 as now, load::text as load, not_stopping,
-    -- A worker that has drained was not lost. It ended its own lease, so its two times are equal.
+    -- Only for workers that were lost. A worker that has drained ends its own lease, so its `lease_until` equals its `gone_at`.
     case when state = 'gone' and lease_until <> gone_at then extract(epoch from now() - gone_at)::float8 end as lost_seconds
 from gaia.worker
 where state <> 'gone' or gone_at > now() - interval '1 hour'
@@ -136,15 +136,15 @@ order by state = 'gone', mode = 'remote', id
 limit $1;
 
 -- name: statusLeader
--- The leader, and whether it leads now. $1 lock class
+-- Returns the latest leader, and whether it still leads. $1 the class of the leader's advisory lock
 select term, name, since, extract(epoch from now() - since)::float8 as since_seconds,
     (is_leased and renewed_at > now() - interval '4 seconds') is true
         or exists (select from gaia.advisory_lock where class = $1::bigint and key = 1) as leads
 from gaia.leader;
 
 -- name: statusReleases
--- The workers that hold a lease, grouped by what they run. The group with the oldest worker comes first.
--- $1 at most
+-- Groups the workers that hold a lease by release, version and job types. The group with the oldest worker comes first.
+-- $1 maximum number of groups
 select release, version, workers,
     array(select type from gaia.worker, jsonb_object_keys(types) type where id = alike.first order by type collate "C") as types
 from (
@@ -173,7 +173,7 @@ select gaia.scheduled_count() as scheduled_jobs,
     (select count(*) from gaia.cron_status where is_skipping or is_behind or fault is not null) as schedules_skipping,
     (select count(*) from pg_stat_activity where datname = current_database()) as sessions,
     current_setting('max_connections')::int8 as sessions_max,
-    -- Only the sessions that this role can see.
+    -- The age of the oldest open transaction, among the sessions that our role can see.
     coalesce((select extract(epoch from now() - min(xact_start)) from pg_stat_activity
         where datname = current_database() and pid <> pg_backend_pid()), 0)::float8 as transaction_seconds,
     age((select datfrozenxid from pg_database where datname = current_database()))::int8 as transaction_ids,
@@ -182,8 +182,8 @@ select gaia.scheduled_count() as scheduled_jobs,
     pg_total_relation_size('gaia.job')::int8 as ledger_bytes;
 
 -- name: overview
--- The state of the fleet for `gaia top`, which reads it every second. So no count goes beyond $1 rows.
--- $1 the most to count
+-- Summarizes the fleet for `gaia top`. That command runs this every second, so we limit how many jobs we count.
+-- $1 the number at which each count of jobs stops
 select (select count(*) from (select from gaia.scheduled_job where reason <> 'recheck' limit $1) sample) as scheduled_jobs,
     (select count(*) from (select from gaia.scheduled_job where due_at <= now() limit $1) sample) as overdue,
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
@@ -197,13 +197,13 @@ select (select count(*) from (select from gaia.scheduled_job where reason <> 're
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake') as workers,
     (select count(*) from pg_stat_activity where datname = current_database()) as sessions,
     current_setting('max_connections')::int8 as sessions_max, pg_is_in_recovery() as is_standby,
-    -- Our own role may be read-only, as the monitor's is. That says nothing about the fleet's sessions, so a role's setting does not count.
+    -- Whether the whole database is set to read-only. We ignore a setting of our own role, since a monitoring role is often read-only.
     (select setting = 'on' and source in ('database', 'configuration file', 'command line')
         from pg_settings where name = 'default_transaction_read_only') as is_read_only,
     cause, lost_since, noticed_at
 from (select) one
 left join (
-    -- A later crash must not hide a failover or a restore.
+    -- Report one recent event that may have lost data. We prefer a failover or a restore, so that a crash cannot hide it.
     select * from gaia.timeline where lost_since is not null and noticed_at > now() - interval '1 day'
     order by cause = 'crash', lost_since
     limit 1

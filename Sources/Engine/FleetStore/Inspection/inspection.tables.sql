@@ -6,9 +6,9 @@
 create table gaia.job_log (
     subsystem text not null,
     key text not null,
-    -- Counts the lines of all attempts, also those that were left out.
+    -- The line's number across all attempts of the job. Lines that were dropped from a long log leave gaps.
     number bigint not null,
-    -- The claim that wrote it, and its number among the lines of that claim.
+    -- The fencing token of the claim that wrote the line, and the line's number within that claim.
     token bigint not null,
     line bigint not null,
     at timestamptz not null,

@@ -1,8 +1,8 @@
--- The logs of jobs. `AttemptLog` has the bounds. A log is deleted with its job, and when a person is erased from the job.
+-- Writes and reads the logs of jobs; `AttemptLog` sets their size limits. We delete a log with its job, or when we erase a person from it.
 
 -- name: logLimits
--- Begins a transaction that writes logs. The outcomes of jobs wait for that transaction, so it has short timeouts. It does not wait for
--- the disk: the commit of the next outcome makes it durable.
+-- Run this first in a transaction that writes logs. Jobs wait for that transaction before they store their outcomes, so we set short
+-- timeouts. We also commit without waiting for the disk: the next outcome's commit makes the logs durable too.
 select set_config('lock_timeout', '1s', true), set_config('statement_timeout', '3s', true), set_config('synchronous_commit', 'off', true);
 
 -- name: logLock
@@ -12,10 +12,10 @@ select set_config('lock_timeout', '1s', true), set_config('statement_timeout', '
 select pg_advisory_xact_lock(1195460943, ($1::int8 % 2147483647)::int4)::text;
 
 -- name: logWrite
--- Stores the lines of the claims that an epoch still owns, except those that are stored already. A long log keeps only its first and last
--- lines, so this also deletes the middle of each attempt. When an attempt begins to log, it deletes the middle of all earlier attempts.
--- $1 worker, $2 epoch, $3 subsystems, $4 keys, $5 tokens, $6 lines as JSON, $7 the highest number of each, $8 whether the numbers
--- count from the last stored line, $9 and $10 the first and last lines of an attempt, $11 and $12 those of all earlier attempts
+-- Stores new log lines of the jobs that this worker and epoch still own. A long log keeps only its first and last lines, so we delete the
+-- middle of each attempt. When a new attempt begins to log, we treat all earlier attempts as one log and delete its middle too.
+-- $1 worker, $2 epoch; for each job: $3 subsystem, $4 key, $5 token, $6 lines as JSON, $7 highest line number, $8 whether the numbers count
+-- from the last stored line; how many first and last lines to keep: $9 and $10 of this attempt, $11 and $12 of all earlier attempts
 with claims as materialized (
     -- `stored` is the last line that this claim has stored, and `earlier` the number of lines of all earlier claims.
     select given.subsystem, given.key, given.token, given.lines, job.attempt, own.stored, own.shift,
@@ -59,8 +59,8 @@ where shift + line.n > stored and (shift + line.n <= $9 or shift + line.n > high
 on conflict do nothing;
 
 -- name: logRead
--- The first and the last lines after a number.
--- $1 subsystem, $2 key, $3 after, $4 how many first lines, $5 how many last lines
+-- Returns the first and the last lines of a job's log, after a given line number.
+-- $1 subsystem, $2 key, $3 start after this line number, $4 how many first lines, $5 how many last lines
 select distinct on (number) number, token, attempt, at, level, text
 from (
     (select * from gaia.job_log where key = $2 and subsystem = $1 and number > $3::int8 order by number limit $4::int4)

@@ -1,13 +1,13 @@
 -- Finds the jobs that match a `JobFilter`, in the order of their creation.
 --
--- A job's place in that order is its created_at, and then a hash of its name, because the jobs of one transaction have the same
--- time. So a cursor names no job, and stays valid whichever index the next call reads.
+-- We sort by `created_at`, and then by a hash of subsystem and key, because the jobs of one transaction have the same time. A cursor holds
+-- just these two values. So it reveals no job's key, and stays valid whichever index the next call reads.
 --
--- No index has the type or the state, because an attempt could then not update its row in place. A search reads the first of these
--- sources that fits:
--- 1. all jobs of its run, key, cause, state or subject, if they are few;
--- 2. the jobs of each of its subjects, if the subjects are few; else the discarded jobs, if it wants those; else all jobs.
---    It reads them in order and in steps, until its time is over.
+-- We do not index a job's type or state, because each attempt would then have to update the indexes. Instead, a search reads the first of
+-- these sources that applies:
+-- 1. If few jobs have the wanted run, key, cause, state or subject, we read all of those at once.
+-- 2. Otherwise we read jobs in order and in batches, until the time limit. We read only the jobs of the wanted subjects if there are few
+--    such subjects, or else only discarded jobs if the filter asks for them, or else all jobs.
 
 -- The subsystems that have jobs, with one index lookup for each. With it, a search by key alone can use the primary key.
 create or replace recursive view gaia.job_subsystem (name) as
@@ -16,12 +16,12 @@ create or replace recursive view gaia.job_subsystem (name) as
     select next.subsystem
     from job_subsystem previous, lateral (select subsystem from gaia.job where subsystem > previous.name order by subsystem limit 1) next;
 
--- Whether one of these types and subsystems, or '*', covers a job.
+-- Whether the list `names` contains a job's type, its subsystem, or '*'.
 create or replace function gaia.names_job(names text[], type text, subsystem text) returns boolean
 language sql immutable as $$ select '*' = any (names) or type = any (names) or subsystem = any (names) $$;
 
--- A step can have a copy of another job's result. The type and the subject of that source job decide who can read the copy. If retention
--- has deleted the job, or a later job has its key, the type is just the name of its subsystem.
+-- Returns the type and subject of the job whose result a step has copied; they decide who can read the copy. If that job was deleted, or a
+-- newer job has its key, we return the name of the subsystem as the type.
 create or replace function gaia.source_of(the_subsystem text, the_key text, copied_at timestamptz, out type text, out subject text)
 language plpgsql stable as $$
 begin
@@ -30,14 +30,14 @@ begin
     type := coalesce(type, the_subsystem);
 end $$;
 
--- The type of the job from which a result was copied, or null if that type is among the readable ones.
+-- Checks access to a result that was copied from another job. Returns null if `readable` covers that job's type, and otherwise the type.
 create or replace function gaia.unreadable_type(readable text[], the_subsystem text, the_key text, copied_at timestamptz) returns text
 language sql stable as $$
     select type from gaia.source_of(the_subsystem, the_key, copied_at) where not gaia.names_job(readable, type, the_subsystem)
 $$;
 
--- A text that sorts after all keys with this start. Null if the database's collation does not keep them together: in Czech, "ch"
--- comes after "d". The candidates are the last characters in byte order, in ICU and in glibc.
+-- Returns an upper bound for a range scan over all keys with the prefix `start`. We try the characters that sort last in byte order, in ICU
+-- and in glibc. Returns null if the collation does not keep such keys together: in Czech, for example, "ch" sorts after "d".
 create or replace function gaia.end_of_keys(start text) returns text
 language sql stable as $$
     select start || last from unnest(array[repeat(chr(1114111), 64), chr(65535), repeat(chr(40869), 67)]) last
@@ -49,11 +49,11 @@ language sql stable as $$
     limit 1
 $$;
 
--- Queries that can narrow a search. Each returns the subsystems and keys of all jobs that match the filter, and maybe of others.
+-- Returns SQL queries that can narrow a search. Each query finds the subsystem and key of every matching job, and possibly of other jobs.
 create or replace function gaia.job_lookups(filter jsonb, subject_test text) returns setof text
 language sql stable as $$
     select query from (values
-        -- If the planner knew the name, it could choose the index job_run_recent.
+        -- The subselect hides the run's name from the planner, which could otherwise choose the index job_run_recent.
         (filter ->> 'run' <> '', format('select subsystem, key from gaia.job where run = (select %L::text)', filter ->> 'run')),
         (filter ->> 'cause' <> '', format('select subsystem, key from gaia.discarded_with(%L)', filter ->> 'cause')),
         (subject_test is not null, 'select subsystem, key from gaia.job where ' || subject_test),
@@ -75,8 +75,8 @@ language sql stable as $$
     having bool_and(last is not null)
 $$;
 
--- Returns the first matches after the place (after_time, after_hash), or one row without a job. The search stops when it has counted
--- `enough` matches. Each row also has that count, and the place up to which the search has read: null if nothing is left.
+-- Returns the first matching jobs after the cursor (after_time, after_hash), or one row without a job if none match. We stop at `enough`
+-- matches or at `time_limit`. Each row also has the match count, and a cursor for how far we read (`read_time` is null at the end).
 create or replace function gaia.search_jobs(
     filter jsonb, is_ascending boolean, after_time bigint, after_hash bigint, at_most integer, enough bigint, time_limit interval
 ) returns table (
@@ -88,7 +88,7 @@ language plpgsql stable set enable_seqscan = off set enable_bitmapscan = off set
 declare
     few_jobs constant integer := 5000;
     few_subjects constant integer := 64;
-    -- The time is checked between steps. Each job can need a read from the disk, so steps begin small, and grow while they are fast.
+    -- We read jobs in batches of `step`, and check the time in between. Disk reads can be slow, so batches start small and grow while fast.
     step_min constant integer := least(500, greatest(64, at_most + 1));
     step integer := step_min;
     step_began timestamptz;
@@ -97,17 +97,17 @@ declare
     access constant jsonb := filter -> 'access';
     from_time constant timestamptz := gaia.moment(coalesce((filter ->> 'from')::bigint, 0));
     last_time constant timestamptz := gaia.moment(coalesce((filter ->> 'until')::bigint, 1::bigint << 53) - 1);
-    -- A user who sees only their own jobs has one subject.
+    -- If the user can see only their own jobs, we search only the subject that is their user name.
     only_subject constant text := case when not (access -> 'seesAll')::boolean then access ->> 'user' end;
     start constant text := coalesce(only_subject, nullif(filter ->> 'subject', ''));
-    -- A subject has at most 255 bytes.
+    -- The upper bound for a search by subject prefix. 64 copies of the highest character are enough, since a subject has at most 255 bytes.
     last_subject constant text := start
         || case when only_subject is null and not (filter -> 'isExact')::boolean then repeat(chr(1114111), 64) else '' end;
 
     hash constant text := 'hashtextextended(key, hashtext(subsystem))';
     direction constant text := case when is_ascending then 'asc' else 'desc' end;
     ordering constant text := format('order by created_at %1$s, hash %1$s', direction);
-    -- In all statements here, ($1, $2) is the place before the first job, $3 the other end of the time range, and $4 the step.
+    -- In the queries that we build, ($1, $2) is the cursor to start after, $3 the far end of the time range, and $4 the batch size.
     ahead constant text := format(
         case when is_ascending then '(created_at, %s) > ($1, $2) and created_at between $1 and $3'
         else '(created_at, %s) < ($1, $2) and created_at between $3 and $1' end, hash);
@@ -150,7 +150,7 @@ begin
         ('subject', case when (filter -> 'isExact')::boolean then 'subject = %L' else 'starts_with(subject, %L)' end),
         ('state', case when filter ->> 'state' in ('waiting', 'blocked', 'sleeping', 'awaiting-signal', 'awaiting-call')
             then 'waits_for is not null and gaia.wait_of(subsystem, key, waits_for) = %L'
-            -- Only for a bulk cancel.
+            -- 'open' is not a real state. Only a bulk cancel uses it, to find the jobs that it can still cancel.
             when filter ->> 'state' = 'open' then 'state not in (''succeeded'', ''discarded'', ''cancelled'')'
             else 'state = %L' end)
     ) criterion (name, condition)
@@ -162,7 +162,7 @@ begin
             'state = ''discarded'' and (select %L in ('''', cause, fingerprint) from gaia.discarded_by_key(job.subsystem, job.key))',
             filter ->> 'cause') end);
 
-    -- Choose the source: a query for the next step of jobs.
+    -- Choose `source`, the query that returns the next batch of jobs to test.
     for lookup in
         select gaia.job_lookups(
             filter, case when start is not null then format('subject ~>=~ %L and subject ~<=~ %L', start, last_subject) end)
@@ -201,12 +201,12 @@ begin
     end if;
     source := coalesce(source, format(in_order, 'octet_length(key) >= 0'));
 
-    -- Read the source in steps.
+    -- Read batches of jobs until we have enough matches, no jobs are left, or the time is up.
     counted := 0;
     loop
         step_began := clock_timestamp();
         if filter ->> 'run' <> '' then
-            -- Skips periods without jobs of the run.
+            -- Move the cursor straight to the run's next job, to skip periods in which the run has none.
             execute format(
                 'select created_at from gaia.job where run = (select $1) and created_at %s $2 order by created_at %s limit 1',
                 case when is_ascending then '>=' else '<=' end, direction)

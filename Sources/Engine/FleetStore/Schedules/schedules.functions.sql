@@ -4,10 +4,10 @@
 create or replace view gaia.cron_status as
 select cron.*,
     case when paused then 0 else greatest(0, extract(epoch from now() - greatest(next_at, checked_at))) end::float8 as late_seconds,
-    -- With catch_up 'all', ticks wait behind a job that never ends, and none is skipped for a long time. So a long wait is an alarm too.
+    -- True if a tick has waited an hour for an earlier job. With catch_up 'all', such ticks pile up and raise no alarm for skipping.
     waits_for is not null and next_at < now() - interval '1 hour' as is_behind,
-    -- Whether somebody should look at its latest skipped tick: the schedule has created no job since, or the tick was lost
-    -- by accident less than an hour ago.
+    -- Whether the latest skipped tick should raise an alarm. It does if the schedule has created no job since (unless a pause caused the
+    -- skip), or if the tick was missed or found its key taken within the last hour.
     not paused and skipped > 0 and coalesce((
         select reason <> 'paused' and tick > coalesce(cron.last_at, '-infinity')
             or reason in ('missed', 'key-taken') and at > now() - interval '1 hour'
@@ -21,7 +21,7 @@ select cron.*,
     gaia.to_ms(expires_in) as expires_in_ms
 from gaia.cron;
 
--- The local time of a zone, or null if there is no such zone. An error would stop all other schedules too.
+-- Converts a moment to a zone's local time. An unknown zone gives null, because an error would stop all other schedules too.
 create or replace function gaia.zone_time(moment timestamptz, zone text) returns timestamp
 language plpgsql stable as $$
 begin
@@ -30,8 +30,8 @@ exception when invalid_parameter_value then
     return null;
 end $$;
 
--- The moment of the tick after `previous`, from its local time. When the clocks go back, an hour occurs twice: the first occurrence
--- counts. An hourly schedule follows the time that really passes.
+-- Converts the local time of the tick after `previous` to a timestamptz. When the clocks go back and a local time occurs twice, we use the
+-- first occurrence. An hourly schedule ignores clock changes, and follows the time that has really passed.
 create or replace function gaia.cron_moment(previous timestamptz, zone text, local_time timestamp, is_hourly boolean) returns timestamptz
 language sql stable as $$
     select case
@@ -40,8 +40,8 @@ language sql stable as $$
     from (select (previous at time zone 'UTC' + (local_time - previous at time zone zone)) at time zone 'UTC' as moment) with_same_offset
 $$;
 
--- The next tick of a schedule and those after it, up to the first that is not due. `following` has their local times. The list ends
--- early at a change of the clocks, because the caller computed the later times from a local time that did not occur.
+-- Returns a schedule's ticks, from `next_at` up to the first that is not due yet. `following` has the local times of the ticks after
+-- `next_at`. We stop early if a clock change moves a tick, because the caller computed the later times without knowing of that change.
 create or replace function gaia.cron_ticks(schedule gaia.cron, following timestamp[], is_hourly boolean) returns timestamptz[]
 language plpgsql stable as $$
 declare
@@ -64,7 +64,7 @@ language sql as $$
     update gaia.cron set next_at = ticks[how_many + 1], skipped = skipped + how_many, checked_at = now(), retry_at = null,
         waits_for = case when ticks[how_many + 1] <= now() then waits_for end
     where name = schedule.name;
-    -- Each schedule keeps 1,000 rows.
+    -- Delete the oldest skipped ticks, so that the schedule has at most 1,000 after we add the new ones.
     delete from gaia.cron_skip
     where name = schedule.name and tick <= (
         select tick from gaia.cron_skip where name = schedule.name order by tick desc offset greatest(0, 1000 - how_many) limit 1);
@@ -79,8 +79,8 @@ language sql as $$
     select reason, count(*), min(tick), max(tick), the_job from skip group by reason order by min(tick)
 $$;
 
--- An unfinished job from an earlier run of the schedule, as SUBSYSTEM/KEY, or null. A job that needs an operator does not count, because
--- its run has failed and must not hold up later ticks. But the job that a tick has created counts until it has ended.
+-- Returns an unfinished job from an earlier run of the schedule, as SUBSYSTEM/KEY, or null. A run's first job counts until it has ended.
+-- We ignore its other jobs if they need an operator, because the run has then failed and must not hold up later ticks.
 create or replace function gaia.cron_predecessor(the_name text) returns text
 language plpgsql stable as $$
 begin
@@ -95,7 +95,7 @@ begin
         where cron_job.name = the_name);
 end $$;
 
--- Creates a job of a schedule, which starts a run that is named like its key. Returns false if another producer's job has the key.
+-- Creates a job for a schedule. The job starts a run, whose name is the job's key. Returns false if another producer's job has that key.
 create or replace function gaia.cron_enqueue(schedule gaia.cron, the_key text, the_tick timestamptz) returns boolean
 language plpgsql as $$
 declare
@@ -103,7 +103,7 @@ declare
     the_producer constant text := 'cron ' || schedule.name;
 begin
     perform gaia.free_keys(array[the_subsystem], array[the_key]);
-    -- The schedule may have been written by hand. So the job gets no payload hash, and the dispatcher checks it like a job from SQL.
+    -- The schedule may have been inserted by hand. So we leave `payload_hash` null, which makes the dispatcher validate the job.
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, reply_to, correlation_id, subject, producer, not_before, deadline,
         backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
@@ -118,26 +118,26 @@ begin
         if schedule.group_name is not null then
             perform gaia.reserve_places(array[the_subsystem], array[the_key]);
         end if;
-    -- After a restore of the database, a message that survived in the broker can have created the schedule's own job.
+    -- The key exists. That is fine if the job is this schedule's own: after a database restore, its old message can have stored it again.
     elsif not exists (select from gaia.job where subsystem = the_subsystem and key = the_key and producer = the_producer) then
         return false;
     end if;
     insert into gaia.cron_job values (schedule.name, the_subsystem, the_key) on conflict do nothing;
-    -- A schedule keeps rows for 50 unfinished runs. If more pile up, the oldest keep their rows, because they end first.
+    -- Track at most 50 unfinished runs for each schedule. We keep the oldest 49 and the new one, since the oldest will end first.
     delete from gaia.cron_result where run = any (the_key || array(
         select run from gaia.cron_result where name = schedule.name and state = 'running' order by at offset 49));
     insert into gaia.cron_result (run, name) values (the_key, schedule.name);
     return true;
 end $$;
 
--- Returns a row of gaia.cron_result, brought up to date from the jobs of its run. The job with the worst state decides. A run has failed
--- as soon as one of its jobs needs an operator. `check_at` becomes null if no job is left.
+-- Works out the state of a schedule's run from its jobs, and returns `result` updated. The job with the worst state decides: the run has
+-- failed as soon as one job needs an operator. If all its jobs are deleted, `check_at` becomes null.
 create or replace function gaia.judge_cron_run(result gaia.cron_result) returns gaia.cron_result
 language plpgsql stable as $$
 declare
     jobs_max constant integer := 100000;
     failed constant text[] := '{discarded, indeterminate, blocked}';
-    -- The present state of the job that decided last time.
+    -- The current state of the job that made the run count as failed or cancelled at the last check.
     cause constant text := (select gaia.state_in_run(job) from gaia.job_by_key(result.subsystem, result.key) job where run = result.run);
     worst record;
 begin
@@ -156,7 +156,7 @@ begin
     if not found then
         result.check_at := null;
         result.state := case result.state when 'running' then 'unknown' else result.state end;
-    -- Retention may have deleted the job that decided, and left others. The run must not look better for that.
+    -- Retention may have deleted the failed or cancelled job, and left others. Then we keep the run's state, unless another job has failed.
     elsif result.key is null or cause is not null or worst.rank = 1 then
         result.state := case worst.rank when 1 then 'failed' when 2 then 'running' when 3 then 'cancelled'
             else case when worst.jobs < jobs_max then 'succeeded' else 'unknown' end end;
@@ -167,8 +167,8 @@ begin
     return result;
 end $$;
 
--- Updates the rows of gaia.cron_result that are due, for about 100 ms, so that no tick is late. A run has no moment at which it ends:
--- a job can still be in the broker, or be retried. So the leader looks again, with growing pauses, as long as the run has jobs.
+-- Updates the states of the runs in gaia.cron_result that are due for a check. We stop after about 100 ms, so that no tick is late. A run
+-- can always change, since a job can still be in the broker or be retried. So we check it at growing intervals until its jobs are deleted.
 create or replace function gaia.judge_cron_runs(the_term bigint) returns integer
 language plpgsql set enable_seqscan = off set jit = off as $$
 declare
@@ -201,11 +201,11 @@ begin
     return judged;
 end $$;
 
--- Takes one step for a schedule that is due: skips the ticks that are outdated, or else decides about the oldest tick. The call
--- names the term and the tick, so it takes effect only once. It returns no row if there is nothing new to report.
+-- Handles a due schedule: skips its outdated ticks if it has any. Otherwise the oldest tick creates its job, waits or is skipped. The term
+-- and the tick must still be current, so a repeated call is harmless. Returns no row if there is nothing new to report.
 --
--- The open transaction of an application can hold the key of a tick. PostgreSQL has no `skip locked` for an insert, so the function
--- has the shortest lock timeout, and tries again after a second.
+-- An application's open transaction may have inserted a job with the tick's key, and our insert would wait for it. PostgreSQL has no
+-- `skip locked` for inserts, so we set a lock timeout of 1 ms, and the leader tries again after a second.
 create or replace function gaia.cron_tick(
     the_term bigint, the_name text, the_tick timestamptz, the_expression text, the_zone text, following timestamp[],
     is_hourly boolean, waiting_max integer
@@ -232,7 +232,7 @@ begin
     due := (select count(*) from unnest(ticks) tick where tick <= now());
     outdated := least(cardinality(ticks) - 1, case
         when schedule.catch_up = 'all' then case when schedule.waits_for is null then 0 else due - waiting_max end
-        -- A tick that waits was seen in time, so it is not missed.
+        -- A tick that waits for an earlier job was not missed. So we keep the latest due tick, even with catch_up 'skip'.
         when schedule.catch_up = 'last' or schedule.waits_for is not null then due - 1
         else (select count(*) from unnest(ticks) tick where tick < now() - interval '1 minute') end);
     if outdated > 0 then
@@ -262,7 +262,7 @@ begin
         return;
     end;
     if not is_created then
-        -- Only a producer that uses AMQP or SQL can have taken the key. The work is not done, so the schedule is failing.
+        -- Another producer has used the tick's key, through AMQP or SQL. The tick's work is not done, so we record a failed run.
         insert into gaia.cron_result (run, name, state, subsystem, key, code, check_at)
         values (the_key, schedule.name, 'failed', split_part(schedule.type, '.', 1), the_key, 'key-taken', null)
         on conflict do nothing;
@@ -275,9 +275,9 @@ begin
     return query select 'created', 1::bigint, the_tick, the_tick, the_job;
 end $$;
 
--- Creates a job of a schedule now, also if it is paused. The next tick stays. The outcome is 'scheduled', 'duplicate' (this id was
--- used before), 'conflict' (another producer's job has the key), or 'overlap' with the job that has not ended. No row: there is no
--- such schedule.
+-- Creates a schedule's job now, even if the schedule is paused, without changing its next tick. The outcome is 'scheduled', 'duplicate'
+-- (this id was used before), 'conflict' (another producer's job has the key), or 'overlap' (`job` is an earlier job that has not ended).
+-- Returns no row if there is no such schedule.
 create or replace function gaia.cron_run(the_name text, id text, ignores_overlap boolean) returns table (outcome text, job text)
 language plpgsql as $$
 declare
@@ -286,7 +286,7 @@ declare
     producer_of_key text;
     predecessor text;
 begin
-    -- The leader takes the same lock, so a tick and a run see each other's job.
+    -- The leader locks this row for each tick too. So a tick and a manual run cannot overlook each other's job.
     select * into schedule from gaia.cron where name = the_name for no key update;
     if not found then
         return;

@@ -1,9 +1,9 @@
 -- Schedules: the leader's ticks, and what operators do with schedules.
 
 -- name: cronDue
--- Schedules that are due, with the local time of their zone. Those that the leader has not looked at for the longest time come first,
--- so schedules that wait or catch up cannot starve others.
--- $1 at most
+-- Locks and returns the due schedules, with their zones' local times. The schedule that has waited longest for the leader comes first, so
+-- that one with many due ticks cannot starve the others.
+-- $1 maximum number of schedules
 select name, expression, zone, type, catch_up, next_at, waits_for,
     to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI') as local_tick,
     to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI') as local_now
@@ -17,11 +17,11 @@ for no key update skip locked;
 
 -- name: cronTick
 -- $1 term, $2 name, $3 tick, $4 expression, $5 zone, $6 the following ticks in local time, $7 whether the schedule is hourly,
--- $8 the most ticks that wait
+-- $8 how many ticks can wait for an earlier job before the oldest are skipped
 select * from gaia.cron_tick($1, $2, $3, $4, $5, $6::text[]::timestamp[], $7, $8);
 
 -- name: cronPut
--- Adds or changes a schedule. Its due ticks stay unless its times change. A pause stays unless the leader made it because of a fault.
+-- Adds or changes a schedule. New times reset its next tick. A change resumes it if the leader paused it for a fault, but not otherwise.
 -- $1 name, $2 expression, $3 zone, $4 type, $5 payload, $6 catch up, $7 overlap, $8 first tick in local time, $9 whether the schedule
 -- is hourly, $10 whether its times change, $11 reply-to, $12 correlation id, $13 subject, $14 attempts at most, $15 deadline in ms,
 -- $16 backoff, $17 priority, $18 group, $19 whether the group skips a failure, $20 debounce and $21 its longest delay in ms,
@@ -48,7 +48,7 @@ set expression = excluded.expression, zone = excluded.zone, type = excluded.type
 returning next_at, paused;
 
 -- name: cronLock
--- Locks a schedule, and returns it like `SQL.cronDue`.
+-- Locks a schedule, and returns its settings with the next tick and the current time in its zone.
 -- $1 name
 select name, expression, zone, type, catch_up, next_at, waits_for, next_at <= now() as is_due,
     to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI') as local_tick,
@@ -66,7 +66,7 @@ from gaia.cron, gaia.cron_ticks(cron, $2::text[]::timestamp[], $3) due (ticks),
 where cron.name = $1;
 
 -- name: cronRun
--- $1 name, $2 id of the run, $3 whether to ignore the schedule's overlap
+-- $1 name, $2 id of the run, $3 whether to start even if an earlier job of the schedule has not ended
 select * from gaia.cron_run($1, $2, $3);
 
 -- name: cronShow
@@ -91,7 +91,7 @@ order by at desc;
 
 -- name: cronProblems
 -- Schedules that raise an alarm, the most overdue first.
--- $1 the seconds after which a schedule is overdue, $2 at most
+-- $1 the seconds after which a schedule is overdue, $2 maximum number of schedules
 select name, case when late_seconds >= $1 then late_seconds end as overdue_seconds, is_skipping, fault is not null as is_invalid,
     is_behind, case when paused then 0 else failures end as failures
 from gaia.cron_status
@@ -100,7 +100,7 @@ order by late_seconds desc, failures desc, name
 limit $2;
 
 -- name: cronPage
--- $1 the name before the first, $2 how many
+-- $1 start after this name, $2 page size
 select * from gaia.cron_status where name > $1 order by name limit $2;
 
 -- name: cronRemove

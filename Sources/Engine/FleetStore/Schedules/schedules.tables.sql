@@ -7,7 +7,7 @@
 create table gaia.cron (
     name text primary key,
     expression text not null,
-    -- As in pg_timezone_names.
+    -- The name of a time zone, as listed in pg_timezone_names.
     zone text not null,
     type text not null,
     payload text not null,
@@ -24,13 +24,13 @@ create table gaia.cron (
     group_skips boolean not null default false,
     debounce interval,
     debounce_max interval,
-    -- Which ticks to make up for if no dispatcher ran: none of them, the last one, or all.
+    -- Which missed ticks still create a job after a time without a dispatcher: none ('skip'), the last one, or all.
     catch_up text not null default 'last' check (catch_up in ('skip', 'last', 'all')),
     -- What a tick does while an earlier job of the schedule has not ended.
     overlap text not null default 'allow' check (overlap in ('allow', 'skip', 'wait')),
 
     paused boolean not null default false,
-    -- The latest pause. Ticks that fall into it raise no alarm when they are skipped.
+    -- The period of the latest pause. Skipping a tick from this period raises no alarm.
     last_pause tstzrange,
     -- Why the leader has paused the schedule. Null if an operator did.
     fault text,
@@ -38,13 +38,13 @@ create table gaia.cron (
     next_at timestamptz not null,
     -- The tick of the latest job, or the time at which an operator created it.
     last_at timestamptz,
-    -- The job that the due tick waits for, as SUBSYSTEM/KEY.
+    -- The unfinished earlier job that holds up the next tick, as SUBSYSTEM/KEY.
     waits_for text,
-    -- When the leader last decided about a tick, or the schedule was resumed. A due tick counts as late only from this time on.
+    -- When the leader last handled a tick, or the schedule was resumed. We measure a due tick's delay from this time at the earliest.
     checked_at timestamptz,
-    -- The leader leaves the schedule alone until then, unless the job in waits_for ends.
+    -- The leader does not look at the schedule again before this time, unless the job in `waits_for` ends.
     retry_at timestamptz,
-    -- All skipped ticks, also those that gaia.cron_skip no longer has.
+    -- Counts all ticks that were ever skipped. gaia.cron_skip keeps only the latest ones.
     skipped bigint not null default 0,
     created_at timestamptz not null default now(),
     -- An infinite time in one schedule would make the query for due schedules fail.
@@ -52,8 +52,8 @@ create table gaia.cron (
 );
 create index cron_due on gaia.cron (next_at) where not paused;
 
--- The jobs of a schedule whose runs may not have ended. Failed runs stay here, because an operator can retry them; retention removes
--- the others. There is no foreign key: a schedule that is removed and added again must still see its running job.
+-- The jobs that a schedule has created, so that a tick can check for unfinished runs. We keep the rows of failed runs, since an operator
+-- can retry them. There is no foreign key: a schedule that is removed and added again must still see its running job.
 create table gaia.cron_job (
     name text not null,
     subsystem text not null,
@@ -61,7 +61,7 @@ create table gaia.cron_job (
     primary key (name, subsystem, key)
 );
 
--- How the latest runs of each schedule went. The rows outlive the jobs. See gaia.judge_cron_runs.
+-- The outcomes of each schedule's latest runs. gaia.judge_cron_runs updates the rows, and they stay after the jobs are deleted.
 create table gaia.cron_result (
     run text primary key,
     name text not null references gaia.cron on delete cascade,
@@ -71,7 +71,7 @@ create table gaia.cron_result (
     subsystem text,
     key text,
     code text,
-    -- When the leader last looked at the jobs, and when it looks again. Null if the jobs are gone.
+    -- When the leader last checked the run's jobs, and when it checks them next. `check_at` is null once the jobs are deleted.
     checked_at timestamptz not null default '-infinity',
     check_at timestamptz default now()
 );
@@ -83,12 +83,12 @@ create table gaia.cron_skip (
     name text not null references gaia.cron on delete cascade,
     tick timestamptz not null,
     reason text not null check (reason in ('missed', 'overlap', 'key-taken', 'paused', 'changed')),
-    -- The job that was in the way, as SUBSYSTEM/KEY.
+    -- The job that caused the skip, as SUBSYSTEM/KEY: an unfinished earlier job, or one that already had the tick's key.
     job text,
     at timestamptz not null default now(),
     primary key (name, tick)
 );
 create index cron_skip_age on gaia.cron_skip (at);
 
--- What the leader did with some ticks: 'created', 'waiting', 'locked', or the reason for which it skipped them.
+-- Reports what the leader did with one or more ticks. `outcome` is 'created', 'waiting', 'locked', or the reason why it skipped them.
 create type gaia.cron_outcome as (outcome text, ticks bigint, first_tick timestamptz, last_tick timestamptz, job text);
