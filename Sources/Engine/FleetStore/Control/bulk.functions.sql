@@ -8,8 +8,8 @@
 -- Counting stores the matches in gaia.bulk_job. The leader deletes each row in the transaction that acts on its job. So an action
 -- reaches only the jobs that it has counted, and each at most once.
 
--- Puts the members of a patch into a payload, and writes the result as `RawJSON` does. Returns null if there is no patch, or if
--- PostgreSQL cannot read the payload or the patch.
+-- Merges a patch into a payload: {"a":1,"b":2} with the patch {"b":3} gives {"a":1,"b":3}. We format the result as `RawJSON` does.
+-- Returns null if there is no patch, or if PostgreSQL cannot read the payload or the patch.
 create or replace function gaia.patched(payload text, patch text) returns text
 language plpgsql immutable strict as $$
 begin
@@ -23,14 +23,14 @@ exception when data_exception or program_limit_exceeded then
     return null;
 end $$;
 
--- Whether a patch has a string that is this person's id.
+-- Whether a JSON patch contains this person's id as a string, either "ID" or "user:ID".
 create or replace function gaia.patch_names(patch text, person text) returns boolean
 language sql stable as $$
     select strpos(patch, to_json(person)::text) > 0 or strpos(patch, to_json('user:' || person)::text) > 0
 $$;
 
--- Why an action leaves a job alone, or null: 'clean-up', 'dropped', 'unpatchable', the job's state, or a reason of gaia.retry_objection.
--- `compensated` comes from gaia.compensated, which reads a workflow once for a whole batch.
+-- Returns why a bulk action must skip a job, or null: 'clean-up', 'dropped', 'unpatchable', the job's state, or why a retry is refused.
+-- `compensated` lists the failed jobs whose on_failure job has begun. The caller gets it from gaia.compensated, once for a whole batch.
 create or replace function gaia.bulk_objection(bulk gaia.bulk_action, job gaia.job, compensated text[]) returns text
 language sql stable as $$
     select case
@@ -43,9 +43,9 @@ language sql stable as $$
     end
 $$;
 
--- The sort key of a job within an action.
--- - Cancel: the end of one job can let another start. So jobs that wait for others come first, and a group is cancelled from its end.
--- - Retry and drop: jobs come in the order in which they ended, or were sent if they have a group. Clean-up jobs come last.
+-- Returns the sort key that decides in which order a bulk action takes its jobs.
+-- - Cancel: cancelling one job can let another start. So we take the waiting jobs first, and cancel a group from its last job backwards.
+-- - Retry and drop: we sort by the time that a job ended, or by its creation if it has a group. Clean-up jobs come last.
 create or replace function gaia.bulk_place(verb text, job gaia.job) returns bigint[]
 language sql stable as $$
     select case
@@ -65,7 +65,7 @@ language sql immutable as $$
     select counts || coalesce(jsonb_object_agg(key, value::bigint + coalesce((counts ->> key)::bigint, 0)), '{}') from jsonb_each_text(more)
 $$;
 
--- The number of other jobs that cannot run unless these jobs succeed, directly or through others. Jobs are written as SUBSYSTEM/KEY.
+-- Counts the other jobs that need these jobs to succeed, directly or through a chain of dependencies. `jobs` has SUBSYSTEM/KEY names.
 create or replace function gaia.count_downstream(jobs text[], at_most integer) returns bigint
 language sql stable as $$
     with recursive reached (job) as (
@@ -134,17 +134,17 @@ begin
     where id = bulk.id;
 end $$;
 
--- A bulk retry runs its jobs in growing waves, to see whether the cause of their failure is fixed. This says what one job of a wave
--- shows: 'passed', 'failed', 'busy' (too early to tell), or 'unknown' (it shows nothing about the cause).
+-- A bulk retry runs its jobs in growing batches (waves), to test whether the cause of their failure is fixed. This rates one retried job:
+-- 'passed', 'failed', 'busy' (too early to tell), or 'unknown' (the job tells us nothing about the cause).
 create or replace function gaia.wave_verdict(bulk gaia.bulk_action, job gaia.job) returns text
 language sql stable as $$
     select case
         when job.state = 'succeeded' then 'passed'
         when job.state = 'cancelled' then 'unknown'
         when job.finished_at is not null then 'failed'
-        -- Until a job has passed, one failed attempt shows that the cause is not fixed. Later, some of many attempts fail by chance.
+        -- If no retried job has passed yet, one failed attempt shows that the cause is not fixed. Later it can be just bad luck.
         when job.state = 'retrying' and (bulk.passed = 0 or bulk.continues) then 'failed'
-        -- The job's group is stopped, perhaps by a job that only a later wave retries. So this wave must not wait for it.
+        -- The job's group is blocked, perhaps by a failed job that we retry only in a later batch. So this batch must not wait for it.
         when job.state = 'queued' and job.group_name is not null and gaia.progress_of(job.subsystem, job.key) = 'stopped' then 'unknown'
         -- A job that waits in a step or for other jobs can do so for days. If the wait is longer than a minute, it counts as passed.
         when job.state = 'scheduled' and (
@@ -154,9 +154,9 @@ language sql stable as $$
         else 'busy' end
 $$;
 
--- Acts on the next jobs of a running action, and returns whether it has dealt with any. A cancel or a drop takes one batch. A retry
--- starts its next wave when the last one has ended. Locked jobs are left to a later call. A retry must also lock the dependents that were
--- cancelled because of its jobs. If one of those stays locked, the whole wave is left to a later call.
+-- Works on the next batch of a running bulk action, and returns whether it handled any job. A retry starts a batch only when the previous
+-- one has ended. We leave locked jobs to a later call. A retry must also lock the dependents that were cancelled because of its jobs.
+-- If it cannot get one of those locks in time, we leave the whole batch to a later call.
 create or replace function gaia.bulk_advance(the_id text, the_term bigint) returns boolean
 language plpgsql set lock_timeout = '200ms' as $$
 declare
@@ -172,7 +172,7 @@ declare
     subsystems text[] := '{}';
     keys text[] := '{}';
     payloads text[] := '{}';
-    -- Groups with a locked job, as SUBSYSTEM/GROUP. Their other jobs must wait for it, to keep the order.
+    -- The groups in which we met a locked job, as SUBSYSTEM/GROUP. We postpone their other jobs too, to keep each group in order.
     held text[] := '{}';
 begin
     select * into bulk from gaia.bulk_action
@@ -182,8 +182,8 @@ begin
         return false;
     end if;
     previous := bulk;
-    -- After a failover or a restore, a job that looks discarded may already have run again. So a retry from before that must stop.
-    -- With the largest token, gaia.may_have_ended finds such a change even if the leader has not noticed it yet.
+    -- After a failover or a restore, a job that looks discarded may already have run again. So we stop a retry that was created earlier.
+    -- We pass the largest possible token to ask whether there was a failover or a restore that the leader has not noticed yet.
     if bulk.verb = 'retry' and (gaia.may_have_ended(~(1::bigint << 63))
         or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > bulk.created_at)) then
         update gaia.bulk_action set state = 'stopped', changed_at = now() where id = bulk.id;
@@ -207,7 +207,7 @@ begin
     end if;
 
     if bulk.state = 'running' and bulk.wave = '{}' then
-        -- Waves of 1, 5, 25 … jobs.
+        -- Choose the size of the next batch. The batches of a retry grow as its jobs pass: 1, 5, 25 and so on.
         room := least(batch_max, bulk.jobs - bulk.changed - bulk.skipped,
             case when bulk.verb = 'retry' then 1 + 4 * case when bulk.continues then bulk.changed else bulk.passed end end);
         compensated := array(select job from gaia.compensated(array(
@@ -267,7 +267,7 @@ exception when lock_not_available then
     return false;
 end $$;
 
--- Ends actions that nobody has started or continued, and deletes a batch of the rows of an ended action. Returns whether more may be left.
+-- Ends actions that have waited too long for an operator, and deletes some gaia.bulk_job rows of an ended action. True: call again.
 create or replace function gaia.bulk_tidy(the_term bigint) returns boolean
 language plpgsql as $$
 declare
@@ -281,7 +281,7 @@ begin
     update gaia.bulk_action set state = case state when 'failed' then 'stopped' else 'abandoned' end
     where has_rows and (state in ('counting', 'ready') and changed_at < now() - interval '1 hour'
         or state = 'failed' and changed_at < now() - interval '7 days');
-    -- A retry from before a failover or a restore must not be offered for continuing. gaia.bulk_advance stops it, and says why.
+    -- An operator must not continue a failed retry from before a failover or a restore. gaia.bulk_advance stops it, and logs why.
     perform gaia.bulk_advance(id, the_term) from gaia.bulk_action
     where has_rows and state = 'failed'
       and created_at < (select max(noticed_at) from gaia.timeline where cause in ('failover', 'restore'));
@@ -293,7 +293,7 @@ begin
     get diagnostics deleted = row_count;
     if deleted < rows_max then
         delete from gaia.bulk_action where id = ended and state = 'abandoned';
-        -- The reason and the patch can name a person, and no erasure would find them here.
+        -- Clear the reason and the patch. They can name a person, and an erasure might not find them here.
         update gaia.bulk_action set has_rows = false, reason = default, patch = null where id = ended;
     end if;
     return true;

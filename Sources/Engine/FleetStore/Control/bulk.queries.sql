@@ -1,8 +1,8 @@
 -- Bulk actions. The rules are in bulk.functions.sql.
 
 -- name: bulkAdd
--- Adds an action. If the actor has too many actions that have not started, the oldest of them is abandoned.
--- $1 verb, $2 filter, $3 actor, $4 with clean-up jobs, $5 the limit of such actions, $6 patch or null
+-- Adds a bulk action. If the actor has too many actions that have not started, we abandon the oldest.
+-- $1 verb, $2 filter, $3 actor, $4 whether to include clean-up jobs, $5 the most unstarted actions per actor, $6 patch or null
 with replaced as (
     update gaia.bulk_action set state = 'abandoned'
     where state in ('counting', 'ready') and id in (
@@ -25,11 +25,11 @@ from (select subsystem, max(cutoff) as cutoff from gaia.unread_queue group by su
 order by subsystem;
 
 -- name: bulkRead
--- Removes the queues that have been read from each action's `unread`, and tells the workers. If queues are left, `reading` says what the
--- first of them waits for.
--- $1 subsystems, $2 what each waits for
+-- Removes from each action's `unread` the queues whose messages are now in the ledger, and notifies the workers. If queues are left, we
+-- store in `reading` why the first one is not done yet.
+-- $1 subsystems, $2 for each, a text that says why its queue is not done
 with judged as (
-    -- If the clock was set back, the reading starts again.
+    -- A cutoff in the future means that the clock was set back. Then we start reading the queues again, with a new cutoff.
     select id, unread as before, cutoff > now() as restarts, array(
         select name from unnest(unread) name
         where not exists (select from gaia.queue where subsystem = name and checked_until between bulk_action.cutoff and now())
@@ -47,7 +47,7 @@ where bulk_action.id = noted.id and unread <> '{}' and (restarts or (unread, rea
 returning case when rest <> before then pg_notify('gaia_control', '')::text end as notified;
 
 -- name: bulkCount
--- $1 id, $2 the cursor from which the search went on, $3 its next cursor or null, $4 subsystems, $5 keys
+-- $1 id, $2 the search cursor at the start of this page, $3 the cursor of the next page or null, $4 subsystems, $5 keys
 select gaia.bulk_count($1, $2, $3, $4, $5)::text;
 
 -- name: bulkShow
@@ -55,24 +55,24 @@ select gaia.bulk_count($1, $2, $3, $4, $5)::text;
 select * from gaia.bulk_action where id = $1 and state <> 'abandoned';
 
 -- name: bulkList
--- The actions that run or have failed, then the latest that have ended.
+-- Lists the bulk actions that are running or have failed, and then the most recent ones that have ended.
 -- $1 at most this many that run or have failed, $2 at most this many that have ended
 (select * from gaia.bulk_action where has_rows and state in ('running', 'failed') order by state desc, created_at desc limit $1)
 union all
 (select * from gaia.bulk_action where state in ('done', 'stopped') order by created_at desc limit $2);
 
 -- name: bulkDue
--- The actions that the leader must work on. The order is random, so that each gets its turn.
+-- Lists the bulk actions that the leader must work on. The order is random, so that the limit does not always leave out the same ones.
 -- $1 at most
 select * from gaia.bulk_action where has_rows and state in ('counting', 'running') order by random() limit $1;
 
 -- name: bulkLock
--- Runs before `SQL.bulkStart` in the same transaction, so that two starts cannot exceed the limit of running actions together.
--- The bytes of the lock class spell "GAIK".
+-- Takes a lock before `SQL.bulkStart`, in the same transaction, so that two concurrent starts cannot exceed the limit of running actions.
+-- The lock's number is "GAIK" in ASCII.
 select pg_advisory_xact_lock(1195460939, 0)::text;
 
 -- name: bulkStart
--- $1 id, $2 the state that it must have, $3 actor, $4 the most jobs or null, $5 whether it goes on past failures, $6 reason or null,
+-- $1 id, $2 the expected state, $3 actor, $4 a limit on its jobs or null, $5 whether to continue after failures, $6 reason or null,
 -- $7 the limit of running actions
 update gaia.bulk_action
 set state = 'running', actor = $3, jobs = least(jobs, $4::int8), continues = $5, reason = coalesce($6::text, reason), changed_at = now()
@@ -80,7 +80,7 @@ where id = $1 and state = $2 and (state = 'failed' or changed_at > now() - inter
   and (select count(*) from gaia.bulk_action where has_rows and state = 'running') < $7::int8;
 
 -- name: bulkStop
--- If a batch is under way, this update waits for it. So the action changes no job after it has stopped.
+-- Stops a bulk action. The update waits for any batch in progress, so no job changes after it returns.
 -- $1 id
 update gaia.bulk_action set state = 'stopped', changed_at = now() where id = $1 and state in ('running', 'failed');
 

@@ -9,10 +9,10 @@ create table gaia.cancellation (
     key text not null,
     requested_at timestamptz not null default now(),
     reason text not null,
-    -- True if a person or a service has asked to cancel this job. Only a retry that names the job overrides that. False if the request
-    -- comes from the job's run or its caller.
+    -- True if a person or a service asked to cancel this very job. Then only a retry of this specific job runs it again. False if the
+    -- job is cancelled only because its run or its caller was.
     is_decision boolean not null default true,
-    -- True if the request took effect at once. False if the job was running or absent: the leader then checks what becomes of it.
+    -- True if the request took effect at once. False if the job was running or not stored yet: the leader then checks on it later.
     ended_job boolean not null default false,
     primary key (subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
@@ -27,22 +27,22 @@ create table gaia.pause (
     since timestamptz not null default now()
 );
 
--- What operators did. The row is written before the action, so no action can happen without one.
+-- The audit log of operators' actions. We write the row before we act, so no action goes unrecorded.
 create table gaia.operator_action (
     id bigint generated always as identity primary key,
     at timestamptz not null default now(),
-    -- The name of the token.
+    -- The name of the access token that the operator used.
     actor text not null,
     verb text not null,
     target text not null,
-    -- Null if the process or its connection failed in between. The action may have happened or not.
+    -- Null if the process or its connection failed before it stored the outcome. Then we cannot tell whether the action happened.
     outcome text
 );
 
 create index operator_action_target on gaia.operator_action (target, id);
 create index operator_action_age on gaia.operator_action (at);
 
--- The requests of the last day that have changed something, with their answers: see requests.functions.sql.
+-- Remembers for a day each request that changed something, so that a repeat gets the same answer. See requests.functions.sql.
 create table gaia.request (
     sender text not null,
     id text not null,
@@ -52,13 +52,13 @@ create table gaia.request (
     scope bytea,
     parent bytea,
     effect bytea not null,
-    -- When its first copy was sent, by the sender's clock. `sent_at` is that time, or the time of arrival if that is earlier.
+    -- `claimed_at`: when the sender says that it first sent the request. `sent_at`: the same time, but never later than the arrival.
     claimed_at timestamptz not null,
     sent_at timestamptz not null,
     begun_at timestamptz not null default now(),
-    -- Whether an older request of another sender is refused as late, if it arrives after this one.
+    -- If true, this request also overrules other senders: we refuse their older, conflicting requests that arrive after it.
     binds_others boolean not null default true,
-    -- JSON. Null while a change that is not atomic is in progress, or if it was interrupted.
+    -- The answer as JSON. Null while a change that takes several transactions is in progress, or if it was interrupted.
     answer text,
     primary key (sender, id)
 );
@@ -67,54 +67,54 @@ create index request_scope on gaia.request (scope, claimed_at) where scope is no
 create index request_parent on gaia.request (parent, claimed_at) where parent is not null;
 create index request_age on gaia.request (sender, sent_at);
 
--- Retries, cancels or drops the jobs that match a filter: see bulk.functions.sql.
+-- Each row is one action that retries, cancels or drops all jobs that match a filter: see bulk.functions.sql.
 create table gaia.bulk_action (
-    -- Random. After a restore, a sequence would repeat its ids, and a form that is still open could start the wrong action.
+    -- The id is random. After a restore, a sequence would repeat ids, and a web form that is still open could start the wrong action.
     id text primary key default left(md5(gen_random_uuid()::text), 12),
     verb text not null check (verb in ('retry', 'cancel', 'drop')),
-    -- A `JobFilter`. Null if it named a person who is erased.
+    -- Selects the jobs: a `JobFilter` as JSON. We set it to null when it names an erased person.
     filter jsonb,
     includes_cleanup boolean not null default false,
     -- For a retry: a JSON object whose members replace those of each payload.
     patch text,
     actor text not null,
-    -- 'ready': it is counted, and waits to be started. 'failed': a retried job has failed again.
+    -- 'ready': the jobs are counted, and an operator can start the action. 'failed': a retried job has failed again.
     state text not null default 'counting' check (state in ('counting', 'ready', 'abandoned', 'running', 'failed', 'done', 'stopped')),
-    -- Before a cancel counts, the messages of these subsystems that were sent before `cutoff` are moved into the ledger: see `ReadDuty`.
-    -- 'ordered' is the queue of the jobs with a group. `reading` tells people what it waits for.
+    -- A cancel can only count jobs in the ledger. So `ReadDuty` first moves messages sent before `cutoff` there from the `unread` queues.
+    -- Each is named after its subsystem, or 'ordered' for jobs with a group. `reading` tells the operator what the move is waiting for.
     unread text[] not null default '{}',
     reading text,
-    -- The action counts the jobs that were created before this time. When the last queue has been read, it is set to that moment.
+    -- The action counts only jobs created before this time. We move it to the present when the last queue in `unread` has been read.
     cutoff timestamptz not null default now(),
     search_cursor text not null default '',
-    -- What was counted: the jobs with their types and states, and the other matches by gaia.bulk_objection.
+    -- The result of the count: the jobs to act on, with their types and states. `left_alone` counts the excluded jobs by reason.
     jobs bigint not null default 0,
     types text[] not null default '{}',
     states jsonb not null default '{}',
     left_alone jsonb not null default '{}',
-    -- For a retry: up to 5 jobs for each member of `left_alone`, as SUBSYSTEM/KEY.
+    -- For a retry: up to 5 example jobs for each reason in `left_alone`, as SUBSYSTEM/KEY.
     examples jsonb not null default '{}',
-    -- How many of the jobs have a subject that only begins with that of the filter.
+    -- Counts the jobs whose subject matches the filter only as a prefix, such as 'anna' for the filter 'ann'.
     longer_subjects bigint not null default 0,
     -- A cancel or a drop would also cancel at least this many jobs that depend on the counted ones.
     downstream bigint not null default 0,
-    -- Whether there were more jobs than one action takes.
+    -- True if more jobs matched than the limit for one action, so some were left out.
     is_cut boolean not null default false,
-    -- The message of cancelled jobs.
+    -- The error message that a cancel stores in each job.
     reason text not null default 'cancelled by an operator',
-    -- The jobs that it has acted on, and those that had changed since the count.
+    -- `changed` counts the jobs that the action has acted on. `skipped` counts those it left out because they changed after the count.
     changed bigint not null default 0,
     skipped bigint not null default 0,
-    -- Whether a retry goes on past failures.
+    -- If true, a bulk retry continues even when retried jobs fail again.
     continues boolean not null default false,
-    -- What became of the retried jobs: see gaia.wave_verdict. Jobs are written as SUBSYSTEM/KEY.
+    -- A retry runs its jobs in growing batches, called waves. These columns sum up the results. `failed_job` is SUBSYSTEM/KEY.
     passed bigint not null default 0,
     failures bigint not null default 0,
     failed_job text,
     waves integer not null default 0,
-    -- The jobs that the retry waits for.
+    -- The jobs of the current batch whose outcome is still open, as SUBSYSTEM/KEY. The next batch waits for them.
     wave text[] not null default '{}',
-    -- False once it has ended and its rows in gaia.bulk_job are deleted.
+    -- False once the action has ended and we have deleted its rows in gaia.bulk_job.
     has_rows boolean not null default true,
     created_at timestamptz not null default now(),
     changed_at timestamptz not null default now()
@@ -122,11 +122,11 @@ create table gaia.bulk_action (
 create index bulk_action_open on gaia.bulk_action (state) where has_rows;
 create index bulk_action_age on gaia.bulk_action (created_at);
 
--- A line of the plan of a retry: see plans.functions.sql. The action is 'run', 'repeat', 'keep' or 'leave'.
+-- One line in the preview of a retry: see plans.functions.sql. `action` is 'run', 'repeat', 'keep' or 'leave'.
 -- If `step` is null, the line is about the job itself.
 create type gaia.retry_line as (job text, step text, action text, reason text, other text);
 
--- The jobs that a bulk action has counted and not yet acted on, in its order.
+-- The jobs that a bulk action has counted and must still act on. It takes them in the order of `place`.
 create table gaia.bulk_job (
     action text not null,
     place bigint[] not null,

@@ -1,10 +1,10 @@
--- Cancels a job, resolves it, or ends its delay. Each takes effect when the caller's transaction commits.
+-- Functions that cancel a job, resolve it, or end its delay. Each takes effect when the caller's transaction commits.
 
 -- Cancels a job in any state. Other services can call it too, in their own transactions.
 --   select gaia.cancel('api', 'order-17', 'the customer left');
 -- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it waits in a step and runs once more to undo its steps),
 -- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
--- The fleet passes false for `is_decision` if the job only shares the fate of its run, its caller or an upstream job.
+-- `is_decision` is false if nobody asked to cancel this very job, but its run, its caller or an upstream job was cancelled.
 create or replace function gaia.cancel(
     the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true) returns text
 language plpgsql as $$
@@ -40,8 +40,8 @@ begin
     return answer;
 end $$;
 
--- Cancels a job that the leader has locked, without waiting for another lock. An open transaction that cancelled the job before it
--- existed still holds the row of the request. In that case this changes nothing, and returns false.
+-- Cancels a job that the leader has locked, and never waits for another lock. If an open transaction has locked the job's row in
+-- gaia.cancellation (it cancelled the job before the job existed), we change nothing and return false.
 create or replace function gaia.cancel_at_once(
     the_subsystem text, the_key text, the_reason text, the_code text default 'cancelled', is_decision boolean default false) returns boolean
 language plpgsql set lock_timeout = '1ms' as $$
@@ -54,8 +54,8 @@ exception when lock_not_available then
     return false;
 end $$;
 
--- A step is indeterminate if it has begun and has no result. This applies an operator's decision to such a step of a locked job.
--- If `the_step` is null, it only checks that no such step is in the way of a decision about the whole job.
+-- Applies an operator's decision to an indeterminate step of a locked job: a step that has begun and has no result.
+-- If `the_step` is null, the decision is about the whole job. Then we only check that it is not 'succeeded' while a step is indeterminate.
 create or replace function gaia.resolve_step(job gaia.job, the_step text, decision text, the_output text) returns void
 language plpgsql as $$
 declare
@@ -105,7 +105,7 @@ begin
     elsif the_output is not null and decision <> 'succeeded' then
         raise exception 'an output needs the decision succeeded; leave it out' using errcode = 'invalid_parameter_value';
     end if;
-    -- Fails if it is not JSON, because it becomes part of the job's result.
+    -- This cast raises an error unless the output is valid JSON. We need that, because the output becomes part of the job's result.
     perform the_output::json;
     select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
     if locked.state = 'discarded' and locked.errors -> -1 ->> 'code' = 'step.undecodable'
@@ -135,15 +135,15 @@ begin
             the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end);
     else
         perform gaia.restart_jobs(array[the_subsystem], array[the_key], note);
-        -- The operator has said what became of one step, and not that the job must go on. So a request to cancel it still applies.
+        -- The operator decided about one step only. If somebody had asked to cancel the job, that request still applies.
         perform gaia.cancel(the_subsystem, the_key, reason, false) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
         perform gaia.rejoin_groups(array[the_subsystem], array[the_key]);
     end if;
     return 'resolved';
 end $$;
 
--- Ends the wait of a delayed job or a retry, or the sleeps of a job. Returns false if the job does not wait for a time. A job that waits
--- only for signals or calls is an error, because it would wait again at once: invalid_parameter_value (22023).
+-- Makes a job due now if it is delayed, waits for its next attempt, or sleeps in a step. Returns false if it does not wait for a time.
+-- Raises invalid_parameter_value (22023) if the job waits only for signals or calls, because it would wait again at once.
 create or replace function gaia.run_now(the_subsystem text, the_key text) returns boolean
 language plpgsql as $$
 declare

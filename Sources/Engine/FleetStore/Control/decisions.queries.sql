@@ -5,7 +5,7 @@
 select gaia.cancel($1, $2, $3) as answer;
 
 -- name: cancelledJobs
--- The running jobs of a worker that were cancelled. Requests of the last minutes are enough, because each claim reads the requests too.
+-- Lists a worker's running jobs that it must cancel. We read only recent requests, because a claim has already checked the older ones.
 -- $1 worker, $2 epoch
 with requests as materialized (
     select subsystem, key, reason
@@ -15,12 +15,12 @@ with requests as materialized (
 )
 select job.subsystem, job.key, requests.reason
 from requests, gaia.job_by_key(requests.subsystem, requests.key) job
--- An erasure ends a job while its handler still runs.
+-- Erasing a person marks a job as cancelled while its handler still runs. The worker must stop that handler too.
 where (job.state = 'running' or job.state = 'cancelled' and job.erased) and job.worker = $1 and job.epoch = $2;
 
 -- name: cancelWaiting
--- Cancels jobs that wait although they were cancelled. The request came before the job was stored, or while an attempt was ending.
--- The next claim would find it, but there is none while the job is paused or not due.
+-- Cancels paused or delayed jobs that have an open request to cancel them. Such a request came before the job was stored, or while an
+-- attempt was ending. Normally the next claim applies the request, but no worker claims a job that is paused or not due.
 -- $1 term, $2 the age of the oldest request in ms, $3 at most
 with waiting as materialized (
     select cancellation.subsystem, cancellation.key, cancellation.reason, locked.state
@@ -28,7 +28,7 @@ with waiting as materialized (
         select state from gaia.job
         where subsystem = cancellation.subsystem and key = cancellation.key
           and (state in ('scheduled', 'queued', 'retrying')
-            -- A running job waits too, if its worker was lost and it is paused in the backlog.
+            -- Include a 'running' job whose worker is gone and that is back in the backlog. While it is paused, nobody claims it.
             or state = 'running' and gaia.is_takeable(job)
               and exists (select from gaia.backlog_by_key(job.subsystem, job.key) entry where entry.state = 'ready'))
           and (not_before > now() or exists (select from gaia.pause where scope in ('*', job.subsystem, job.type)))
@@ -43,7 +43,7 @@ from waiting
 order by subsystem, key;
 
 -- name: resolve
--- A decision about an earlier run must not count for a later one, so the operator can name the fencing token that they saw.
+-- Resolves a job. The operator can pass the fencing token that they saw. If the job has run again since, we only answer 'changed'.
 -- $1 subsystem, $2 key, $3 decision, $4 output, $5 reason, $6 token or null, $7 step or null
 select case when $6::int8 <> (select token from gaia.job where subsystem = $1 and key = $2 for no key update) then 'changed'
     else gaia.resolve($1, $2, $3, $4, $5, $7) end as answer;
@@ -58,7 +58,7 @@ select case when $5::int8 <> (select token from gaia.job where subsystem = $1 an
     else gaia.retry($1, $2, $3, $4::text[]) end as answer;
 
 -- name: retryPlan
--- What the retry of a job or of a run would do, with one row for each action and reason.
+-- Previews the retry of a job or a run. Returns one row for each action and reason, with a count and up to 3 examples.
 -- $1 subsystem, $2 key and $3 a new payload, or nulls; $4 a run or null; $5 what to repeat
 select action, reason, step is not null as is_step, count(*) as count, min(other) as other,
     (array_agg(
@@ -76,7 +76,7 @@ group by 1, 2, 3
 order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2;
 
 -- name: stoppedJob
--- The facts from which we advise an operator about a job that has ended without success.
+-- Returns what we need to advise an operator about a job that ended without success: what prevents a retry, and its unfinished steps.
 -- $1 subsystem, $2 key
 select state = 'indeterminate' as is_indeterminate, objection.reason, objection.other,
     array(select name from gaia.steps_of(job.subsystem, job.key) step where step.state = 'started' order by number) as started

@@ -6,7 +6,7 @@ with paused as (insert into gaia.pause (scope, reason) values ($1, $2) on confli
 select (select count(*) from paused) as paused, pg_notify('gaia_control', '')::text as notified;
 
 -- name: resume
--- The notification makes workers read the pauses and the state of the backlogs. So they pick the waiting jobs at once.
+-- Ends a pause and notifies the workers. They then reload the pauses and the backlogs' state, and pick the waiting jobs at once.
 -- $1 scope
 with resumed as (delete from gaia.pause where scope = $1 returning scope)
 select (select count(*) from resumed) as resumed, pg_notify('gaia_control', '')::text as notified;
@@ -15,8 +15,8 @@ select (select count(*) from resumed) as resumed, pg_notify('gaia_control', ''):
 select scope, reason, since from gaia.pause order by scope;
 
 -- name: pauseSearched
--- Returns the given subsystems that are paused, and whose queue can contain a cancelled job. A request to cancel a job counts if it was
--- made during the pause, or if its job has not arrived yet. A run that was cancelled during the pause can have jobs in any queue.
+-- Returns those of the given subsystems that are paused and may have a cancelled job in their queue. We assume so if a job was cancelled
+-- during the pause, or is cancelled but not in the ledger yet. A run that was cancelled during the pause can have jobs in any queue.
 -- $1 subsystems, $2 the age of the oldest request in ms
 select distinct given.name
 from unnest($1::text[]) as given (name) join gaia.pause on pause.scope in ('*', given.name)

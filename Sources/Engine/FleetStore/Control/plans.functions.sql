@@ -3,7 +3,7 @@
 -- For example, this returns a line for the job, one for each of its steps, and one for each job that was cancelled because of it:
 --   select * from gaia.retry_plan('shop', 'order-17', repeat => '{label}');
 
--- The lines of a plan about the steps of a job that runs again, and about the children that it will call again.
+-- Returns the lines of a retry's preview for the steps of one job. It includes the children that the job would call again.
 create or replace function gaia.step_lines(stored gaia.job, repeat text[]) returns setof gaia.retry_line
 language plpgsql stable as $$
 declare
@@ -12,7 +12,7 @@ declare
     child gaia.job;
 begin
     for step in select * from gaia.steps_of(stored.subsystem, stored.key) where stored.steps > 0 order by number loop
-        -- The job was cancelled in this wait, and failed while it undid its steps. It goes on undoing them, so the wait has no line.
+        -- Skip the wait in which the job was cancelled, if the job then failed while undoing its steps. A retry only continues the undo.
         continue when step.state = 'cancelled' and stored.state <> 'cancelled' and step.name <> all (repeat);
         select * into child from gaia.job where subsystem = step.child_subsystem and key = step.child_key;
         line.job := stored.subsystem || '/' || stored.key;
@@ -30,7 +30,7 @@ begin
     end loop;
 end $$;
 
--- What gaia.retry would do. The first line is about the job itself.
+-- Previews what gaia.retry would do, and changes nothing. The first row is about the job itself.
 create or replace function gaia.retry_plan(the_subsystem text, the_key text, the_payload text default null, repeat text[] default '{}')
 returns setof gaia.retry_line
 language plpgsql stable as $$
@@ -48,8 +48,8 @@ begin
     loop
         line := (judged.job, null, case when judged.reason is null then 'run' else 'leave' end, judged.reason, judged.other);
         if judged.is_named and judged.reason is null then
-            -- Naming a job overrides decisions, and the reason says which one. If the work may then be done twice, the action is
-            -- 'repeat', and the operator must confirm it.
+            -- Retrying a job by name overrides the safeguards that would otherwise skip it, and `reason` says which one. If work could then
+            -- be done twice, the action is 'repeat', and the operator must confirm it.
             line.reason := case
                 when stored.state = 'indeterminate' then stored.state
                 when gaia.may_have_run(stored) then 'may-have-run'
@@ -73,7 +73,7 @@ begin
     end loop;
 end $$;
 
--- What gaia.retry_run would do.
+-- Previews what gaia.retry_run would do with each job of a run, and changes nothing.
 create or replace function gaia.retry_run_plan(run text, repeat text[] default '{}') returns setof gaia.retry_line
 language plpgsql stable set enable_seqscan = off set jit = off as $$
 #variable_conflict use_column

@@ -1,22 +1,22 @@
--- Requests that change something. `FleetStore.once` calls these functions.
+-- Makes requests that change something safe to repeat, and refuses those that arrive too late. `FleetStore.once` calls these functions.
 
--- A principal can be the id of a person, so gaia.request stores this hash in its place.
+-- Hashes the name of a request's sender (the principal). The name can be a person's id, so gaia.request stores only the hash.
 create or replace function gaia.request_sender(principal text) returns text
 language sql immutable as $$
     select case when starts_with(principal, 'user:') then 'user:' else '' end || encode(gaia.text_hash(principal), 'hex')
 $$;
 
--- Returns the earlier copy of a request, if there is one. If another transaction is working on a copy, this waits for it first.
+-- Looks up a request by sender and id, to detect a repeat. If another transaction is handling the same request, we wait for it first.
 create or replace function gaia.find_request(principal text, the_id text) returns setof gaia.request
 language plpgsql as $$
 begin
-    -- If the sender of this transaction freezes, it must not keep jobs locked.
+    -- If the client freezes during this transaction, end its session, so that it does not keep jobs locked.
     perform set_config('idle_in_transaction_session_timeout', '30s', true);
     perform pg_advisory_xact_lock(1195460936, hashtext(principal || the_id));
     return query select * from gaia.request where sender = gaia.request_sender(principal) and id = the_id;
 end $$;
 
--- Stores a request without its answer, and returns null. If it is late or in progress, this stores nothing and returns the error code.
+-- Records that a request has begun, and returns null. If it is late or already in progress, we store nothing and return an error code.
 create or replace function gaia.begin_request(
     principal text, the_id text, the_content bytea, claimed timestamptz, the_scope bytea, the_parent bytea, the_effect bytea,
     job_subsystem text, job_key text) returns text
@@ -28,8 +28,8 @@ begin
     if coalesce(the_parent, the_scope) is not null then
         perform pg_advisory_xact_lock(1195460937, hashtext(coalesce(the_parent, the_scope)::text));
     end if;
-    -- A sender whose clock is ahead must not make the requests of others late, so `sent` is never in the future. If a change that is not
-    -- atomic begins a second time, it keeps the time of its first copy.
+    -- The sender's clock may be ahead. We cap `sent` at the present, or later requests from others would look older and be refused.
+    -- If the request was interrupted and now begins again, it keeps the time that we stored the first time.
     sent := least(
         claimed, date_trunc('milliseconds', clock_timestamp()),
         (select sent_at from gaia.request where sender = the_sender and id = the_id));
@@ -44,12 +44,12 @@ begin
                 union all
                 select * from gaia.request where parent = the_scope and claimed_at > sent
             ) other
-            -- If two requests of one sender both come from a clock that is ahead, that clock gives their order.
+            -- If a sender's clock is ahead, the capped `sent_at` cannot order its own requests. So we compare them by `claimed_at`.
             where effect <> the_effect and (sent_at > sent and (binds_others or sender = the_sender)
                 or sender = the_sender and claimed_at > claimed and (claimed > sent or claimed_at <= now()))) then
         return 'late_request';
     end if;
-    -- A change that is not atomic holds no lock while it runs. If it has no answer after 10 s, we assume that its process has died.
+    -- A change that takes several transactions holds no lock. If it has no answer after 10 s, we assume it died, and let a repeat begin.
     insert into gaia.request as earlier (sender, id, content, effect, scope, parent, claimed_at, sent_at)
     values (the_sender, the_id, the_content, the_effect, the_scope, the_parent, coalesce(claimed, sent), sent)
     on conflict (sender, id) do update set begun_at = now() where earlier.answer is null and earlier.begun_at < now() - interval '10 s';

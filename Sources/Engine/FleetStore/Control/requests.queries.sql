@@ -1,4 +1,4 @@
--- The record of requests that change something, and of what operators did.
+-- Records the requests that change something, and keeps the audit log of operators' actions.
 
 -- name: requestFind
 -- $1 principal, $2 id, $3 content
@@ -9,12 +9,12 @@ select content = sha256($3) as is_same, answer from gaia.find_request($1, $2);
 select gaia.begin_request($1, $2, sha256($3), to_timestamp($4::int8 / 1000.0), sha256($5), sha256($6), sha256($7), $8, $9);
 
 -- name: requestRelease
--- Lets the next copy of a request begin, after this one has failed. $1 principal, $2 id
+-- Marks a failed request as no longer in progress, so that the sender can repeat it at once. $1 principal, $2 id
 update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender($1) and id = $2;
 
 -- name: requestEnd
--- Stores the answer to a request. If the request concerns others, its row in gaia.operator_action gets the outcome. If not, it is deleted.
--- $1 principal, $2 id, $3 answer, $4 whether it concerns others, $5 the id of that row or null, $6 outcome
+-- Stores a request's answer. If the request changed something or came from an operator, we complete its audit row. If not, we delete it.
+-- $1 principal, $2 id, $3 answer, $4 whether it changed something or came from an operator, $5 the audit row's id or null, $6 outcome
 with shown as (
     update gaia.operator_action set outcome = $6 where id = $5 and $4
 ), not_shown as (
@@ -27,7 +27,7 @@ update gaia.request set answer = $3, binds_others = $4 where sender = gaia.reque
 insert into gaia.operator_action (actor, verb, target) values ($1, $2, $3) returning id;
 
 -- name: actionList
--- What operators did, the latest first.
+-- Lists the audit log of operators' actions, newest first.
 -- $1 the highest id, $2 target or null, $3 at most
 select id, at, actor, verb, target, outcome
 from gaia.operator_action

@@ -1,14 +1,14 @@
--- Retry: runs jobs again that are discarded, cancelled or indeterminate. It is the one verb for a job, a run and a filter.
+-- Retry: runs discarded, cancelled or indeterminate jobs again. It works on one job, on a run, or on all jobs that match a filter.
 --
--- gaia.judge_retry decides which jobs run again. The retry itself, its plan (plans.functions.sql) and the advice to operators all use
--- its rules. They are rules 1, 2 and 5 of docs/guarantees.md: what has succeeded is kept, and a decision stands.
+-- gaia.judge_retry decides which jobs run again, for the retry itself, its preview (plans.functions.sql) and our advice to operators.
+-- It follows rules 1, 2 and 5 of docs/guarantees.md: we keep what has succeeded, respect decisions, and treat a run as one unit.
 
--- A retry that changes the payload or repeats a step needs a new idempotency key. This is the suffix that makes the key new.
+-- Returns the suffix, such as '~518302941', that makes an idempotency key new after a retry changed the payload or repeated a step.
 -- `name` is the name of a step, or '' for the job itself.
 create or replace function gaia.revision_suffix(revisions jsonb, name text) returns text
 language sql immutable as $$ select coalesce('~' || (revisions ->> name), '') $$;
 
--- Gives these names a new revision. It is random, so that the new key is not that of another job, such as 'order~2'.
+-- Gives each named step a new revision, the suffix of its idempotency key. It is random, as 'order~2' could be another job's key.
 create or replace function gaia.with_revision(revisions jsonb, names text[]) returns jsonb
 language sql as $$
     select coalesce(revisions, '{}') || coalesce(jsonb_object_agg(name, 100000000 + floor(random() * 900000000)::integer), '{}')
@@ -31,7 +31,7 @@ language sql stable as $$
     from (select job.errors -> -1) last (error)
 $$;
 
--- Whether a person has given a job up: cancelled it, dropped it, or resolved it as discarded.
+-- Whether a person has decided that a job must not run again: they cancelled it, dropped it, or resolved it as discarded.
 create or replace function gaia.is_given_up(job gaia.job) returns boolean
 language plpgsql stable as $$
 begin
@@ -51,8 +51,8 @@ $$;
 create or replace function gaia.goes_on_undoing(job gaia.job) returns boolean
 language sql immutable as $$ select job.is_undoing and job.state <> 'cancelled' $$;
 
--- Whether any caller still wants the result of a child. Such a caller waits for the child, or has stopped with it and would call it
--- again in a retry. With `heeds_people`, callers that a person has given up do not count.
+-- Whether any caller still needs a child's result: the caller is waiting for it, or has stopped and would call it again in a retry.
+-- With `heeds_people`, we ignore callers that a person has cancelled, dropped or resolved as discarded.
 create or replace function gaia.is_wanted(child gaia.job, heeds_people boolean) returns boolean
 language plpgsql stable as $$
 declare
@@ -70,10 +70,10 @@ begin
     return false;
 end $$;
 
--- Why a job cannot run again, or null. This looks only at the job and its children. `other` names the step, job or run in the way.
--- - is_named: the operator has named this job, which overrides decisions.
--- - repeat: the steps that the operator has named.
--- - lifted_run: a run whose cancellation the retry ends.
+-- Returns why a job cannot be retried, or null. We check only the job and its children. `other` names the step, job or run in the way.
+-- - is_named: the operator asked for this specific job. That overrides earlier decisions, such as a cancellation.
+-- - repeat: the steps that the operator wants to run again.
+-- - lifted_run: the run that is being retried, if any. We ignore that it is cancelled.
 create or replace function gaia.own_objection(
     stored gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
 language plpgsql stable as $$
@@ -122,9 +122,9 @@ begin
     end loop;
 end $$;
 
--- When a job fails, an on_failure job can compensate for that, for example with a refund. Once it has begun, the failed job must not run
--- again unasked. This returns the failed jobs, each with its on_failure job as `other`. It finds all of them among `jobs`, and can return
--- more. The on_failure jobs in `repeat` do not count. Jobs are written as SUBSYSTEM/KEY.
+-- Finds failed jobs whose on_failure job, such as a refund, has begun. Only an explicit request may retry those. `other` is the
+-- on_failure job. The result covers all of `jobs`, and can include other jobs of their workflows. We ignore the on_failure jobs that
+-- are listed in `repeat`. All jobs are written as SUBSYSTEM/KEY.
 create or replace function gaia.compensated(jobs text[], repeat text[]) returns table (job text, other text)
 language sql stable as $$
     with recursive later (job, is_on_failure) as (
@@ -144,7 +144,7 @@ language sql stable as $$
     select subsystem || '/' || key, min(other) from earlier where not is_first group by 1
 $$;
 
--- The cancelled or dropped jobs that a job depends on, as SUBSYSTEM/KEY. If the job ran again without them, it would be cancelled again.
+-- Lists a job's cancelled or dropped upstream jobs, as SUBSYSTEM/KEY. If we retried the job without them, it would be cancelled again.
 create or replace function gaia.lost_upstreams(the_subsystem text, the_key text) returns setof text
 language sql stable as $$
     select upstream.subsystem || '/' || upstream.key
@@ -154,7 +154,7 @@ language sql stable as $$
       and (upstream.state = 'cancelled' or gaia.is_given_up(upstream)) and (dependency.plan_token <= upstream.waited_token) is not true
 $$;
 
--- Why a retry cannot begin with this job: a reason of gaia.own_objection, or that nobody needs the job.
+-- Returns why a retry cannot start from this job, or null. We run the checks of gaia.own_objection, and also refuse a job nobody needs.
 create or replace function gaia.first_objection(
     job gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
 language plpgsql stable as $$
@@ -167,8 +167,9 @@ begin
     end if;
 end $$;
 
--- Judges the given jobs, and the jobs that were cancelled only because of them. A job runs again if its `reason` is null. With `is_named`,
--- `repeat` has steps of the one given job. Otherwise it has jobs, as SUBSYSTEM/KEY. See gaia.own_objection for the other arguments.
+-- Decides which jobs a retry runs again, among the given jobs and those that were cancelled only because of them. A null `reason` means
+-- yes. With `is_named`, the operator asked for one specific job, and `repeat` lists its steps to redo. Otherwise `repeat` lists jobs to
+-- redo, as SUBSYSTEM/KEY. `lifted_run` is the run that is being retried, if any: we ignore that it is cancelled.
 create or replace function gaia.judge_retry(subsystems text[], keys text[], is_named boolean, repeat text[], lifted_run text)
 returns table (subsystem text, key text, reason text, other text)
 language plpgsql stable set enable_seqscan = off set enable_hashjoin = on set jit = off as $$
@@ -206,8 +207,8 @@ begin
     from judged left join (select job, min(upstream) as upstream from stuck group by job) obstacle using (job);
 end $$;
 
--- What gaia.judge_retry would say about this job alone. The reason is null if the job would run again. To judge many jobs, call
--- gaia.compensated once for all of them, and pass its jobs as `compensated`.
+-- Returns why this one job cannot be retried, or null, by the rules of gaia.judge_retry. To check many jobs faster, call
+-- gaia.compensated once for all of them, and pass the jobs that it returns as `compensated`.
 create or replace function gaia.retry_objection(
     stored gaia.job, is_named boolean, compensated text[] default null, out reason text, out other text)
 language plpgsql stable as $$
@@ -239,7 +240,7 @@ begin
     loop
         if past.name <> all (repeat) and (gaia.is_caught(past, locked.steps) or past.state = 'cancelled' and locked.state <> 'cancelled')
         then
-            -- A step counts as caught if later steps exist, and this loop can delete those. With 0, it stays caught.
+            -- A failure counts as caught by the handler if the job has more than `steps_before` steps. We may delete steps, so store 0.
             update gaia.step set steps_before = 0
             where key = past.key and subsystem = past.subsystem and name = past.name and gaia.is_caught(past, locked.steps);
         elsif past.kind in ('call', 'sleep') and past.state in ('waiting', 'again', 'failed', 'cancelled') then
@@ -249,9 +250,9 @@ begin
             where key = past.key and subsystem = past.subsystem and name = past.name;
         else
             delete from gaia.step where key = past.key and subsystem = past.subsystem and name = past.name;
-            -- If its signal stayed, the step would read it again, and nobody could replace a bad one.
+            -- Delete the signal that the step had read. Otherwise the step would read it again, and nobody could replace a bad signal.
             delete from gaia.signal where past.kind = 'signal' and key = past.key and subsystem = past.subsystem and read_by = past.name;
-            -- A step that was interrupted keeps its key, so that the other service can still drop the repeat.
+            -- Give the step a new idempotency key, unless it was interrupted. Then the service it called must still recognise the repeat.
             if past.kind in ('step', 'call') and past.state <> 'started' then
                 revised := revised || past.name;
             end if;
@@ -262,15 +263,15 @@ begin
     perform gaia.count_steps(locked.subsystem, locked.key);
 end $$;
 
--- Runs these locked jobs again unless gaia.judge_retry objects, with the jobs that were cancelled because of them. Returns how many
--- run again. Each keeps its key, its errors and its steps. Its attempts, its age and its deadline start again, and it no longer expires.
+-- Retries these locked jobs, and the jobs that were cancelled because of them, where gaia.judge_retry allows it. Returns how many
+-- run again. Each keeps its key, its errors and its steps. We reset its attempts, its age and its deadline, and remove its expiry.
 -- `payloads` has a new payload or null for each job. This can take the lock of a backlog, so commit at once.
 create or replace function gaia.run_again(
     subsystems text[], keys text[], is_named boolean, repeat text[], note text, payloads text[] default null) returns integer
 language plpgsql as $$
 declare
     repeated_jobs constant text[] := case when is_named then '{}' else repeat end;
-    -- For each of the given jobs, as SUBSYSTEM/KEY, its index in the arrays.
+    -- Maps each given job, as SUBSYSTEM/KEY, to its index in the argument arrays.
     numbers constant jsonb := (
         select jsonb_object_agg(subsystem || '/' || key, number)
         from unnest(subsystems, keys) with ordinality given (subsystem, key, number));
@@ -283,7 +284,7 @@ begin
     from (
         select job.subsystem, job.key, case when not gaia.is_same_json(payloads[number], job.payload) then payloads[number] end as payload
         from (
-            -- The jobs are locked in this order.
+            -- Sort by subsystem and key, because we lock the jobs in this order.
             select subsystem, key, (numbers ->> (subsystem || '/' || key))::integer as number
             from gaia.judge_retry(subsystems, keys, is_named, repeat, null) where reason is null order by subsystem, key
         ) judged, lateral (
@@ -312,8 +313,8 @@ begin
         if is_repeated or not gaia.goes_on_undoing(locked) then
             delete from gaia.cancellation where subsystem = locked.subsystem and key = locked.key;
         end if;
-        -- The database may have lost steps of an attempt. With this retry, the operator says that the step in doubt did not run.
-        -- So that attempt did not get to later steps either.
+        -- A failover or a restore may have lost records of this job's steps, so the job stopped at a step that may have run. By retrying,
+        -- the operator says that the step did not run. Then no later step ran either, and we can trust the records again.
         if locked.steps_doubted and locked.state = 'indeterminate' then
             update gaia.job set steps_doubted = false where subsystem = locked.subsystem and key = locked.key;
         end if;
@@ -321,7 +322,7 @@ begin
     perform gaia.restart_jobs(chosen.subsystems, chosen.keys, gaia.new_error('retried', 'retried', note), chosen.payloads, repeated_jobs);
     perform gaia.wait_again(chosen.subsystems, chosen.keys), gaia.rejoin_groups(chosen.subsystems, chosen.keys);
 
-    -- The leader may have cancelled more dependents of these jobs since they were judged. Those run again too.
+    -- The leader may have cancelled more dependents of these jobs since we chose what to retry. Retry those too.
     select array_agg(subsystem) as subsystems, array_agg(key) as keys into late
     from (
         select distinct dependency.subsystem, dependency.key
@@ -359,7 +360,7 @@ begin
     end loop;
 end $$;
 
--- Raises an error unless a retry of this job can take this payload and repeat these steps.
+-- Checks the arguments of a retry. Raises an error if the new payload is not a JSON object, or a step in `repeat` cannot be repeated.
 create or replace function gaia.check_retry(job gaia.job, the_payload text, repeat text[]) returns void
 language plpgsql stable as $$
 declare
@@ -389,7 +390,7 @@ end $$;
 -- Runs a discarded, cancelled or indeterminate job again. Steps that have succeeded are kept, also with a new payload, unless `repeat`
 -- names them.
 --   select gaia.retry('shop', 'order-17', '{"postcode": "SW1A 1AA"}', repeat => '{label}');
--- Returns 'retried', 'unknown', or the reason of gaia.retry_objection. A step that cannot be repeated is an error:
+-- Returns 'retried', 'unknown' (no such job), or why it was refused, such as 'erased'. A step that cannot be repeated is an error:
 -- invalid_parameter_value (22023).
 create or replace function gaia.retry(the_subsystem text, the_key text, the_payload text default null, repeat text[] default '{}')
 returns text
@@ -413,7 +414,7 @@ begin
         where subsystem = the_subsystem and key = the_key);
 end $$;
 
--- The jobs of a run that a retry must judge, the oldest first. Raises an error if a job in `repeat` cannot be repeated.
+-- Lists a run's jobs that ended without success or are in `repeat`, oldest first. Raises an error if one in `repeat` cannot be repeated.
 create or replace function gaia.stopped_in_run(the_run text, repeat text[], out subsystems text[], out keys text[])
 language plpgsql stable as $$
 declare
@@ -434,7 +435,7 @@ begin
     from gaia.job where run = the_run and (state in ('discarded', 'cancelled', 'indeterminate') or subsystem || '/' || key = any (repeat));
 end $$;
 
--- A job that must end before its run can be retried, as SUBSYSTEM/KEY, or null. There are two kinds:
+-- Returns a job that must end before we can retry its run, as SUBSYSTEM/KEY, or null. There are two kinds:
 -- - The job was asked to stop, and would end as cancelled after the retry.
 -- - The job is part of a clean-up that has begun, and a clean-up must not run beside the other jobs.
 create or replace function gaia.busy_job(the_run text) returns text
@@ -443,7 +444,7 @@ begin
     return (
         select min(subsystem || '/' || key) from gaia.job
         where run = the_run and finished_at is null and (waits_for is distinct from 'jobs' or is_cleanup and exists (
-            -- A clean-up job counts although it waits, if the job that enqueued it has succeeded. The leader is about to release it.
+            -- A waiting clean-up job also delays the retry if the job that enqueued it has succeeded, because it is about to start.
             select from gaia.dependencies_of(job.subsystem, job.key) dependency,
                 gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key) upstream
             where dependency.plan_token is not null and upstream.state = 'succeeded')

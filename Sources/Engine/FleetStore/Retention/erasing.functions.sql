@@ -1,10 +1,10 @@
--- Erasing a person: see docs/how-to/erasing.md. A job belongs to its subject, and to the people in the members that its type declares.
+-- Erases a person: see docs/how-to/erasing.md. A job is a person's if they are its subject, or are in a declared field of its payload.
 --
 -- An id is first added to gaia.erased_person. From then on gaia.screen_job removes that person from every job that is written.
 -- So erasing a stored job means writing it again, and a job that was still in a queue is erased when it arrives.
 
--- Which of these people are erased. Call it in each transaction that stores data about them: `gaia forget` waits for the
--- transactions that hold this lock, because they may have got their answer before the erasure. The lock class spells "GAIE".
+-- Returns those of the given people who are erased. Call it in each transaction that stores personal data. It takes a shared lock ("GAIE"
+-- in ASCII), so that `gaia forget` can wait for the transactions that checked just before the erasure.
 create or replace function gaia.erased_among(ids text[]) returns text[]
 language plpgsql set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
 begin
@@ -18,7 +18,7 @@ begin
             offset 0));
 end $$;
 
--- PostgreSQL cannot look into JSON that has "\u0000" or half of a surrogate pair, so these become replacement characters.
+-- Parses a payload as JSON. PostgreSQL cannot read "\u0000" or half of a surrogate pair, so we first replace those with U+FFFD.
 create or replace function gaia.readable_json(payload text) returns json
 language sql immutable as $$
     select case when strpos(payload, '\u') = 0 then payload
@@ -26,7 +26,7 @@ language sql immutable as $$
             payload, '\\u0000|\\ud[89ab]\w\w(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]\w\w', '\\ufffd', 'gi') end::json
 $$;
 
--- The people that a payload declares. Null if there are none, or if it does not have the declared shape.
+-- Returns the ids of the people in a payload, from the field that gaia.person_field names. Null if there are none, or the shape is wrong.
 create or replace function gaia.people_in(the_type text, payload text) returns text[]
 language plpgsql stable as $$
 declare
@@ -51,7 +51,7 @@ begin
     end;
 end $$;
 
--- A payload without the entries of erased people. Null if the job is for nobody else, so that nothing of it can stay.
+-- Removes the entries of erased people from a payload. Returns null if the job's subject is erased, or all people in the payload are.
 create or replace function gaia.without_erased(the_type text, subject text, payload text) returns text
 language plpgsql as $$
 declare
@@ -74,7 +74,7 @@ begin
         from json_each(gaia.readable_json(payload)) with ordinality as member (key, value, number));
 end $$;
 
--- Whether a job is erased, or `gaia forget` is about to erase it. Ask this before you store its texts without locking it.
+-- Whether a job is erased, or `gaia forget` is about to erase it. Check this before you store text for a job that you have not locked.
 create or replace function gaia.is_erased(job gaia.job) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -84,8 +84,8 @@ begin
     return gaia.erased_among(gaia.people_in(job.type, job.payload) || job.subject) <> '{}';
 end $$;
 
--- Whether a payload repeats that of an erased job. Apart from erased people, both must be the same. If nothing is left of the job,
--- nothing can be compared, and any payload is a repeat. It runs with the owner's rights, for every role that can enqueue.
+-- Whether the payload `given` matches the `stored` payload of an erased job, ignoring erased people. If nothing is left of the stored
+-- payload, any payload matches. The function runs with its owner's rights, so that every role that can enqueue can call it.
 create or replace function gaia.repeats_erased(the_type text, stored text, given text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -96,7 +96,7 @@ begin
     given := gaia.without_erased(the_type, null, given);
     return stored is null or coalesce(gaia.readable_json(stored)::jsonb = gaia.readable_json(given)::jsonb, false);
 exception when data_exception or program_limit_exceeded then
-    -- jsonb cannot store every number.
+    -- jsonb cannot store some numbers, such as huge ones. In that case, compare the payloads as text.
     return coalesce(stored = given, false);
 end $$;
 
@@ -106,8 +106,8 @@ language sql immutable as $$
     from jsonb_array_elements(errors) with ordinality as entry (error, number)
 $$;
 
--- An erased job goes on if it is for other people too. Its handler gets the payload from the message, which can still name the erased
--- person. So the ledger keeps no text that the attempts of such a job write.
+-- Blanks the output, progress note and error messages that an attempt of an erased job writes. Such a job still runs if it is for other
+-- people too. Its handler gets the payload from the broker's message, so what it writes can still name the erased person.
 create or replace function gaia.screen_attempt() returns trigger
 language plpgsql as $$
 begin
@@ -135,13 +135,13 @@ begin
     end if;
 end $$;
 
--- What a call keeps of the output or the error of an erased job.
+-- Returns what a step may keep of an erased job's result: an error without its message, or JSON null in place of an output.
 create or replace function gaia.erased_output(step_state text, output text) returns text
 language sql immutable as $$
     select case step_state when 'failed' then (output::jsonb || '{"message": "(erased)"}')::text else 'null' end
 $$;
 
--- A schedule loses the entries of erased people, and is refused if it is for nobody else.
+-- Removes erased people from a schedule's payload when it is written. We refuse the schedule if it is only for erased people.
 create or replace function gaia.screen_schedule() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -155,9 +155,9 @@ end $$;
 create or replace trigger cron_people before insert or update of type, subject, payload on gaia.cron
 for each row execute function gaia.screen_schedule();
 
--- Fills gaia.job.people from the payload, and removes erased people from the job. A job that is for others too goes on without them. Any
--- other job is cancelled unless it has succeeded, so that nobody can retry it. It runs with the owner's rights, for every role that can
--- enqueue.
+-- Removes erased people from a job that is being written, and fills gaia.job.people from its payload. If the job is for other people too,
+-- it goes on. If not, we cancel it unless it has succeeded, so that nobody can retry it. The function runs with its owner's rights, so
+-- that it works for every role that can enqueue.
 create or replace function gaia.screen_job() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -169,17 +169,17 @@ begin
         return new;
     end if;
     people := gaia.people_in(new.type, new.payload);
-    -- Once a job's details are removed, only an erasure writes its payload. Nothing is left in that payload for other people.
+    -- If retention has already emptied the payload, only an erasure would write it again. So we then erase the job completely.
     if new.details_removed or gaia.erased_among(people || new.subject) <> '{}'
-        -- If an insert repeats a stored job, the new row stays as it is, because a claim compares the two. `gaia forget` finds the stored
-        -- row by itself. The lock keeps retention from deleting that row in the meantime.
+        -- If an insert repeats a stored job, leave the new row unchanged, because the claim compares the two. `gaia forget` erases the
+        -- stored row separately. We lock that row, so that retention cannot delete it in the meantime.
         and (tg_op = 'UPDATE' or not exists (select from gaia.job where subsystem = new.subsystem and key = new.key for no key update))
     then
         rest := case when not new.details_removed then gaia.without_erased(new.type, new.subject, new.payload) end;
         people := gaia.people_in(new.type, rest);
         new.erased := true;
         new.payload := coalesce(rest, '{}');
-        -- A job from SQL has no hash until the dispatcher has normalised its payload. If the job goes on, that must still happen.
+        -- A job enqueued from SQL has no hash until the dispatcher normalises its payload. Keep it null if the job will still run.
         new.payload_hash := case when rest is null or new.payload_hash is not null then gaia.text_hash(new.payload) end;
         new.output := case when new.output is not null then 'null' end;
         new.progress := null;
@@ -191,7 +191,7 @@ begin
         if rest is null then
             new.subject := null;
             new.producer := null;
-            -- A group is often named after its person. The job's row in the backlog keeps the name until it has left its group.
+            -- A group's name often contains the person's id, so clear it. The backlog keeps the name until the job has left its group.
             new.group_name := null;
             new.group_skips := false;
             new.debounce := null;
@@ -214,7 +214,7 @@ begin
     return new;
 end $$;
 
--- Creates the trigger for gaia.screen_job. Its condition lists the declared types, so that other jobs without a subject do not run it.
+-- Creates the trigger for gaia.screen_job. It fires only for jobs that have a subject, or whose type is in gaia.person_field.
 create or replace function gaia.watch_people() returns void
 language plpgsql as $$
 begin
@@ -225,8 +225,8 @@ begin
 end $$;
 select gaia.watch_people();
 
--- Declares that jobs of a type name a person in a member of their payload, or in that member of each entry of a list. It holds for
--- jobs that are written from now on. Only the owner of the schema can call it.
+-- Declares which payload field of a job type has a person's id, so that an erasure finds those jobs. With `list`, the field is in each
+-- entry of that array. It applies to jobs that are written from now on. Only the owner of the schema can call it.
 --   select gaia.declare_people('shop.ship.v1', 'customer', list => 'parcels');
 create or replace function gaia.declare_people(type text, member text, list text default null) returns void
 language sql as $$
@@ -234,7 +234,7 @@ language sql as $$
     select gaia.watch_people();
 $$;
 
--- Erases a person from some of their jobs, and returns how many. Jobs that another transaction has locked are left out.
+-- Erases a person from up to `jobs_max` of their jobs, and returns how many. We skip jobs that another transaction has locked.
 create or replace function gaia.erase_jobs(person text, jobs_max integer) returns integer
 language plpgsql set enable_seqscan = off set enable_bitmapscan = on set jit = off as $$
 declare
@@ -253,7 +253,7 @@ begin
         for no key update skip locked
     ) locked;
     with erased as (
-        -- Writing the payload runs gaia.screen_job. A replaced job has the output and the people of the job that ran in its place.
+        -- Rewriting the payload fires gaia.screen_job, which erases. Also blank a debounced job's copy of its replacement's output.
         update gaia.job
         set payload = payload, people = null, output = case when replaced_by is null or output is null then output else 'null' end
         from unnest(subsystems, keys, states) as locked (subsystem, key, state)
@@ -270,7 +270,7 @@ begin
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) select subsystem, key, now(), 'answer' from ended
         on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null
     ), cancellations as (
-        -- This stops a running handler, and replaces the reason of an earlier request.
+        -- Add a request to cancel the job, which stops a running handler. If one exists, overwrite its reason, which can name the person.
         insert into gaia.cancellation (subsystem, key, reason)
         select subsystem, key, '(erased)' from erased
         where (state, old_state) = ('cancelled', 'running') or exists (select from gaia.cancellation_by_key(erased.subsystem, erased.key))
@@ -284,8 +284,8 @@ begin
     return coalesce(cardinality(keys), 0);
 end $$;
 
--- Follows gaia.erase_jobs, in a transaction of its own: it takes the lock of the subsystem's backlog. Settles some rows of the person's
--- ended jobs, and returns how many. When none is left, it deletes what the backlog has about them as a subject.
+-- Removes a batch of a person's finished jobs from a backlog, and returns how many. Once none is left, we delete their limits and other
+-- backlog data. Call it after gaia.erase_jobs, in a separate transaction, because it locks the subsystem's backlog.
 create or replace function gaia.erase_from_backlog(the_subsystem text, person text, jobs_max integer) returns integer
 language plpgsql as $$
 declare
@@ -294,7 +294,7 @@ declare
     keys text[];
     has_unfinished boolean;
 begin
-    -- No index finds these rows by their subject, so the search is slow. It runs before the lock is taken.
+    -- No index finds backlog rows by subject, so this search is slow. We therefore run it before we lock the backlog.
     select (array_agg(key) filter (where has_ended))[:jobs_max], bool_or(not has_ended) into keys, has_unfinished
     from (
         select key, not exists (select from gaia.job_by_key(backlog.subsystem, backlog.key) where finished_at is null) as has_ended
@@ -303,7 +303,7 @@ begin
     perform gaia.lock_backlog(the_subsystem);
     if keys is not null then
         perform gaia.settle(the_subsystem, keys, null, true);
-        -- A taken row stays until its handler has stopped, so that the next job of its group does not start before that.
+        -- Clear the subject of rows that remain. A row stays while its handler runs, so that the next job of its group cannot start early.
         update gaia.backlog set subject = '' where key = any (keys) and subsystem = the_subsystem;
         return cardinality(keys);
     end if;

@@ -9,7 +9,7 @@ insert into gaia.erased_person (hash) values (gaia.text_hash($1)) on conflict do
 delete from gaia.erased_person where hash = gaia.text_hash($1);
 
 -- name: eraseWriters
--- The open transactions that store data about people: see gaia.erased_among.
+-- Lists the open transactions that may be storing personal data, so that an erasure can wait for them. They hold gaia.erased_among's lock.
 select distinct virtualtransaction from pg_locks
 where locktype = 'advisory' and classid = 1195460933 and objsubid = 2
   and database = (select oid from pg_database where datname = current_database());
@@ -19,7 +19,7 @@ where locktype = 'advisory' and classid = 1195460933 and objsubid = 2
 select gaia.erase_jobs($1, $2);
 
 -- name: eraseSubsystems
--- The subsystems whose backlog can know a subject.
+-- Lists the subsystems whose backlog tables may contain a person's id as a subject.
 select name from gaia.subsystem union select subsystem from gaia.backlog_clock order by 1;
 
 -- name: eraseFromBacklog
@@ -52,8 +52,8 @@ with screened as materialized (
 select count(*) from screened where rest is distinct from payload;
 
 -- name: eraseFilters
--- Removes the filters of bulk actions that name a person, as a subject or in the name of a run. An action that has counted its jobs goes on
--- without its filter. But if its patch names the person, the action ends, or it would write the id into more payloads.
+-- Clears each bulk action's filter that names a person, as a subject or in a run's name. An action that has counted its jobs can go on
+-- without a filter. But if its patch names the person, we end the action, or it would write the id into more payloads.
 -- $1 id
 update gaia.bulk_action
 set filter = null, search_cursor = '', (state, patch) = (
@@ -66,7 +66,7 @@ set filter = null, search_cursor = '', (state, patch) = (
 where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0 or gaia.patch_names(patch, $1);
 
 -- name: eraseScreen
--- For each job of a message: whether it names erased people, and if so, what is left of its payload.
+-- Checks each given job for erased people. If it names any, `rest` is its payload without them, or null if nothing can stay.
 -- $1 types, $2 subjects, $3 payloads
 with screened as materialized (
     select position, payload, gaia.without_erased(type, subject, payload) as rest

@@ -1,11 +1,11 @@
--- Retention of jobs: first their details go, and later their keys. See "The size of the ledger" in docs/scaling.md.
+-- Retention deletes old jobs in two stages: first their details, such as the payload, and later their rows. See docs/scaling.md.
 --
--- The index job_kept has one range for each type and `kept_as`, ordered by age. So retention reads no job that is too young. At first, a
--- job's age counts from its creation, because every completion would have to write an index on its end. So retention finds a few jobs too
--- early. It sets their `reviews`, which moves them to the time of their end, or out of the index until they have ended.
+-- The index job_kept sorts the jobs of each type and `kept_as` by age, so we never read jobs that are too young. At first, the age counts
+-- from a job's creation, because indexing its end would slow down every completion. So we find a few jobs too early. We then set their
+-- `reviews`, which indexes them by their end time instead, or removes them from the index until they have ended.
 
--- A hash that is the same for all spellings of a payload. If jsonb cannot store the payload, or would write a number with thousands of
--- digits, this is the hash of its text.
+-- Hashes a payload so that spacing and key order do not matter. If jsonb cannot store the payload, or would expand a number to thousands
+-- of digits, we hash the plain text instead.
 create or replace function gaia.content_hash(payload text) returns bytea
 language plpgsql immutable strict as $$
 declare
@@ -25,8 +25,8 @@ exception when data_exception or program_limit_exceeded then
     return gaia.text_hash(payload);
 end $$;
 
--- Whether a payload repeats that of a job without details. For an erased job the rule is that of gaia.repeats_erased. It runs with the
--- owner's rights, for every role that can enqueue.
+-- Whether the payload `given` matches that of a stored job, of which retention has kept only the `hash`. For an erased job, we ignore the
+-- entries of erased people. The function runs with its owner's rights, so that every role that can enqueue can call it.
 create or replace function gaia.repeats_removed(the_type text, is_erased boolean, hash bytea, given text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -36,7 +36,7 @@ begin
     return coalesce(hash in (gaia.content_hash(given), gaia.text_hash(given)), false);
 end $$;
 
--- Whether something still needs a job that has ended. `is_key_needed`: a succeeded job can lose its details, but its row must stay.
+-- Says whether retention must keep a finished job. `is_needed`: keep all of it. `is_key_needed`: keep its row, but its details can go.
 -- Note that a cancelled job of a run can run again. PostgreSQL inlines this function, so keep it one stable SQL statement.
 create or replace function gaia.need_for(the_subsystem text, the_key text) returns table (is_needed boolean, is_key_needed boolean)
 language sql stable as $$
@@ -49,32 +49,32 @@ language sql stable as $$
             select from gaia.dependencies_on(job.subsystem || '/' || job.key) dependency,
                 gaia.job_by_key(dependency.subsystem, dependency.key) dependent
             where dependent.state not in ('succeeded', 'cancelled') or dependent.state = 'cancelled' and dependent.run is not null
-                -- The dependency that closed a cycle is 'done', so no two jobs keep each other.
+                -- We mark one dependency of each cycle as 'done'. Skip it, or the jobs of the cycle would keep each other forever.
                 and (job.state = 'succeeded' or dependency.progress <> 'done' or gaia.is_not_needed(job.state, job.errors))
-                -- A dependent that was not needed runs again only together with an upstream job that has not ended well.
+                -- A skipped ('not-needed') dependent can run again only if one of its upstream jobs has not succeeded and is retried.
                 and (not gaia.is_not_needed(dependent.state, dependent.errors)
                     or exists (select from gaia.dependencies_of(dependent.subsystem, dependent.key) where progress <> 'done')))
-        -- A clean-up job waits through this job for an earlier one that can still run.
+        -- This job links a later clean-up job to an earlier job that can still run. Without it, the clean-up could start too soon.
         or exists (
             select from gaia.pending_dependencies_of(job.subsystem || '/' || job.key)
             where progress = 'busy'
               and (select finished_at is null or state = 'cancelled' from gaia.job_by_key(upstream_subsystem, upstream_key)) is not false
               and exists (select from gaia.dependencies_on(job.subsystem || '/' || job.key)))
-        -- The job's schedule has not noted yet how it ended.
+        -- The job belongs to a cron run, and its schedule has not yet recorded how the job ended.
         or job.run is not null
             and (select checked_at < job.finished_at and check_at is not null from gaia.cron_result where run = job.run) is true
-        -- A caller has no copy of the job's result yet.
+        -- A job that called this one is still waiting, and has not copied the result yet.
         or job.is_called and exists (select from gaia.calls_of(job.subsystem, job.key) where state = 'waiting')
-        -- A debounced job that this one has replaced has no copy of the result yet.
+        -- This job ran in place of a debounced job, which has not copied the result yet.
         or job.debounce is not null
             and exists (select from gaia.backlog where subsystem = job.subsystem and replaced_by = job.key offset 0)
-        -- The job was cancelled, and an upstream job is not finished. Its next attempt can repeat a fan-out that names this job as `next`.
+        -- The job was cancelled, but an upstream job has started and not finished. Its next attempt may name this job as its follow-up.
         or job.state = 'cancelled' and exists (
             select from gaia.dependencies_of(job.subsystem, job.key)
             where not is_call
               and (select finished_at is null and claimed_at is not null from gaia.job_by_key(upstream_subsystem, upstream_key)))
-        -- The reasons of `is_key_needed` keep any other job whole, because only a succeeded job can stay without its details. But a
-        -- parent that has failed does not count here, or parent and child could keep each other.
+        -- Only a succeeded job can be kept without its details. So keep any other job whole while a caller has a copy of its personal
+        -- data, or its parent is unfinished or indeterminate. We ignore a failed parent, or parent and child could keep each other forever.
         or job.state <> 'succeeded' and (is_copied or strpos(job.producer, '/') > 0
             and exists (select from gaia.job_named(job.producer) where finished_at is null or state = 'indeterminate')) is true,
         job.state = 'succeeded' and (
@@ -83,7 +83,7 @@ language sql stable as $$
                 and (select state <> 'succeeded' and (state <> 'cancelled' or run is not null) from gaia.job_named(job.producer))
             or is_copied)
     from gaia.job_by_key(the_subsystem, the_key) job, lateral (
-        -- A caller has a copy of the job's output or error. An erasure can find that copy only through the job's row.
+        -- `is_copied`: a caller's step has a copy of this job's output or error. To erase a person from that copy, we need this job's row.
         select job.is_called and (job.subject is not null or job.people is not null) and exists (
             select from gaia.calls_of(job.subsystem, job.key) step
             where step.output <> 'null' and (
@@ -91,14 +91,14 @@ language sql stable as $$
     ) caller (is_copied)
 $$;
 
--- The places of locked jobs in their table, for an update or a delete.
+-- Returns the ctids of locked jobs, so that an update or a delete can address their rows directly.
 create or replace function gaia.places_of_jobs(the_subsystem text, keys text[]) returns tid[]
 language plpgsql stable as $$
 begin
     return array(select (select ctid from gaia.job where subsystem = the_subsystem and key = given.key) from unnest(keys) as given (key));
 end $$;
 
--- Deletes locked jobs with their other rows. Triggers delete their steps and logs.
+-- Deletes locked jobs and their rows in other tables. Triggers delete their steps and logs.
 create or replace function gaia.delete_jobs(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
 declare
@@ -125,7 +125,7 @@ begin
     delete from gaia.dependency using gone where dependency.subsystem = gone.subsystem and dependency.key = gone.key;
 end $$;
 
--- Removes the details of locked jobs. Signals keep their keys, so that their repeats are recognised too.
+-- Removes the payloads, outputs, steps and logs of locked jobs. We keep their signals' keys, so that we still recognise a repeated signal.
 create or replace function gaia.remove_details(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
 declare
@@ -141,13 +141,13 @@ begin
     update gaia.job
     set details_removed = true, payload = '', output = null, progress = null, steps = 0, steps_started = 0, step_bytes = 0,
         reviews = 0, postponed_to = null,
-        -- A feature may have blanked the payload. Then only the old hash stands for it.
+        -- If a feature such as Memory has blanked the payload, the stored hash no longer matches it. Keep that hash of the original.
         payload_hash = case when payload_hash <> gaia.text_hash(payload) then payload_hash else gaia.content_hash(payload) end
     where ctid = any (places);
 end $$;
 
--- Decides for each of these locked jobs what happens to it, and returns how many were deleted. The times are those of gaia.retain.
---   'early'     its time is not over
+-- Applies retention to these locked jobs, and returns how many it deleted. We remove details after `span`, and rows after `key_span`.
+--   'early'     the job is unfinished, or too young
 --   'needed'    something still needs it, so retention looks again later
 --   'details'   its details are removed
 --   'key'       it is deleted
@@ -160,7 +160,7 @@ declare
     kept_runs text[];
     verdicts record;
 begin
-    -- The jobs of a run stay until the time of each of them is over.
+    -- We keep a run's jobs until all of them are old enough to delete. Mark those that are old enough as `outlived`.
     places := gaia.places_of_jobs(the_subsystem, array(
         select key from unnest(run_keys) given, gaia.job_by_key(the_subsystem, given)
         where not outlived and state <> 'indeterminate' and finished_at < now() - key_span));
@@ -184,7 +184,7 @@ begin
     into verdicts from judged;
     places := gaia.places_of_jobs(the_subsystem, verdicts.early);
     update gaia.job set reviews = 0 where ctid = any (places);
-    -- The pause until the next look doubles each time, from 10 seconds to about a day.
+    -- Postpone the jobs that are still needed. The delay until we check them again doubles each time, from 10 seconds to about a day.
     places := gaia.places_of_jobs(the_subsystem, verdicts.needed);
     update gaia.job
     set reviews = least(coalesce(reviews, 0) + 1, 13),
@@ -194,16 +194,16 @@ begin
     return coalesce(cardinality(verdicts.keys), 0);
 end $$;
 
--- Deals with the next jobs of one range of job_kept, from `start` on. `span` is how long the jobs stay in this range, and `key_span` how
--- long their rows stay. `next` is the start of the next call, or null if no job is left. Locked jobs are left to the next round.
+-- Applies retention to the next batch of old jobs with this type and `kept_as`, from the time `start` on. We skip locked jobs. Jobs stay
+-- untouched for `span`, and their rows stay for `key_span`. Pass `next` as the next call's `start`. It is null when no job is left.
 create or replace function gaia.retain(
     the_type text, the_kept_as text, span interval, key_span interval, start timestamptz, out deleted integer, out next timestamptz)
 language plpgsql as $$
 declare
     jobs_max constant integer := 500;
-    -- Each step, each log line, and each 25 bytes of text weigh 1. Without this bound, a call for large jobs would time out in every round.
+    -- Limits the size of a batch, or a batch of large jobs would always time out. Each step, log line and 25 bytes of text count as 1.
     weight_max constant integer := 100000;
-    -- Most jobs end this soon after their creation. Retention waits that much longer, so that they are due at its first look.
+    -- Most jobs end within this time of their creation. We wait that much longer, so that we rarely read a job too early.
     slack constant interval := least(span / 2, '30 seconds');
     subsystems text[];
     keys text[];
@@ -226,7 +226,7 @@ begin
             for update of job skip locked
         ) locked
     ) weighed;
-    -- The jobs of a type have one subsystem. It is taken from the rows, because somebody may have changed a job's type by hand.
+    -- All jobs of a type normally have the same subsystem. We still group by subsystem, in case somebody has changed a type by hand.
     select coalesce(sum(gaia.retain_jobs(subsystem, its_keys, span, key_span, slack)), 0) into deleted
     from (select subsystem, array_agg(key) as its_keys from unnest(subsystems, keys) as job (subsystem, key) group by subsystem) batch;
 end $$;

@@ -1,12 +1,12 @@
 -- Deletes what the ledger no longer needs.
 
 -- name: retainRanges
--- The ranges of the index job_kept with their oldest entries, by one lookup for each.
+-- Lists each combination of type and `kept_as` with the time of its oldest job. Each takes one lookup in the index job_kept.
 with recursive first (type, kept_as, kept_from) as (
     (select type collate "C", kept_as, kept_from from gaia.job where kept_from is not null order by 1, 2, 3 limit 1)
     union all
     select next.* from first, lateral (
-        -- The next range of this type, or else the next type. With one comparison of both columns, PostgreSQL could read a whole range.
+        -- Find this type's next `kept_as`, or else the next type. If we compared both columns at once, PostgreSQL could scan many jobs.
         (select type collate "C", kept_as, kept_from from gaia.job
             where kept_from is not null and type collate "C" = first.type and kept_as > first.kept_as order by 1, 2, 3 limit 1)
         union all
@@ -17,15 +17,15 @@ with recursive first (type, kept_as, kept_from) as (
 select type, kept_as, kept_from from first;
 
 -- name: retain
--- $1 type, $2 kept_as, $3 its time in ms, $4 the time of the keys in ms, $5 start, $6 term
+-- $1 type, $2 kept_as, $3 its retention time in ms, $4 how long to keep the jobs' rows in ms, $5 the time to start from, $6 term
 with round as materialized (
     select gaia.retain($1, $2, gaia.from_ms($3::int8), gaia.from_ms($4::int8), $5) as outcome from gaia.leader where term = $6
 )
 select (outcome).deleted, (outcome).next from round;
 
 -- name: retainSignals
--- Looks once at each old signal that was sent before its job. If the job has come, the signal stays as long as the job. Otherwise
--- it is deleted.
+-- Deletes old signals whose job never arrived. If the job has arrived, we clear `is_early`, and the signal then stays as long as
+-- the job does.
 -- $1 hours, $2 term, $3 at most
 with old as materialized (
     select ctid as place, exists (select from gaia.job_by_key(signal.subsystem, signal.key)) as has_job
@@ -42,7 +42,7 @@ with old as materialized (
 select count(*) from old;
 
 -- name: retainRest
--- Deletes old rows that belong to jobs and workers. Rows that another statement has locked are left to the next round.
+-- Deletes old rows from the smaller tables, such as gone workers and dead letters. We leave locked rows to the next round.
 -- $1 hours, $2 term
 with now_leading as (
     select from gaia.leader where term = $2
@@ -58,7 +58,7 @@ with now_leading as (
         for update skip locked))
     returning 1
 ), cancellations as (
-    -- If the job of a request exists, gaia.delete_jobs deletes both together.
+    -- Delete only the requests that have no job. gaia.delete_jobs deletes the others together with their jobs.
     delete from gaia.cancellation
     where ctid = any (array(
         select ctid from gaia.cancellation
@@ -85,7 +85,7 @@ with now_leading as (
         for update skip locked))
     returning 1
 ), buckets as (
-    -- A full bucket means the same as no row. Buckets that were used in the last minute stay.
+    -- Delete rate-limit buckets that have refilled, because a missing row also means "full". Keep those used in the last minute.
     delete from gaia.limit_bucket
     where name = any (array(
         select name from gaia.limit_bucket bucket
@@ -98,7 +98,7 @@ with now_leading as (
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
 ), requests as (
-    -- A request stays for a day. But a sender keeps only its latest 100,000 requests, and a user only 1,000.
+    -- Keep requests for a day, but only the latest 100,000 for each sender, or the latest 1,000 if the sender is a user.
     delete from gaia.request
     where ctid = any (array(
         select place

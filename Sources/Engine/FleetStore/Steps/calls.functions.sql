@@ -1,6 +1,6 @@
 -- Calls: a step enqueues a child job and waits for its result.
 
--- Whether a child was cancelled only because of its caller, and can run again for another one.
+-- Whether a child job was cancelled only because its caller stopped. Such a child can run again if another job calls it.
 create or replace function gaia.is_orphan(the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 begin
@@ -10,7 +10,7 @@ begin
           and (gaia.own_objection(child, false, '{}', null)).reason is null);
 end $$;
 
--- Whether a called child has not ended, although no job waits for it any more.
+-- Whether a called child is still unfinished although no job waits for it any more.
 create or replace function gaia.is_abandoned(the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 begin
@@ -22,8 +22,8 @@ begin
             where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || the_key and not always and plan_token is null);
 end $$;
 
--- Passes the cancellation or the deadline of a locked job on to its children, except those that another job needs too. Returns whether
--- the job must still wait for one of them to stop.
+-- Cancels the children of a locked job that was cancelled or has passed its deadline. We spare children that another job needs too.
+-- Returns true if the job must still wait for a child to stop.
 create or replace function gaia.stop_children(caller gaia.job) returns boolean
 language plpgsql as $$
 declare
@@ -33,7 +33,7 @@ declare
     must_wait boolean := false;
 begin
     for child in
-        -- `is_asked`: the child has a request to cancel it, and still runs or undoes its steps.
+        -- `is_asked`: we have already asked the child to cancel, but it is still running or undoing its steps.
         select name, child_subsystem as subsystem, child_key as key, exists (
             select from gaia.cancellation_by_key(child_subsystem, child_key) request, gaia.job_by_key(request.subsystem, request.key) job
             where job.state = 'running' or job.is_undoing) as is_asked
@@ -43,7 +43,7 @@ begin
         if not child.is_asked and gaia.is_abandoned(child.subsystem, child.key) then
             perform from gaia.job where subsystem = child.subsystem and key = child.key and room > 0 for no key update skip locked;
             room := room - found::integer;
-            -- Another job can have called the child just before the lock, so this checks again.
+            -- Another job may have called the child just before we locked it, so check again that nobody needs it.
             if not found or not gaia.is_abandoned(child.subsystem, child.key) or not gaia.cancel_at_once(
                 child.subsystem, child.key, format('its caller %s/%s %s', caller.subsystem, caller.key,
                     case caller.state when 'discarded' then 'has passed its deadline' else 'was cancelled' end)) then
@@ -63,7 +63,7 @@ begin
     return must_wait;
 end $$;
 
--- When a job has ended, this wakes its callers. If it was cancelled or has passed its deadline, the leader also stops its children.
+-- Wakes the callers of a job that has ended. If the job was cancelled or missed its deadline, we also ask the leader to stop its children.
 create or replace function gaia.wake_relatives(job gaia.job) returns void
 language plpgsql as $$
 begin
@@ -76,8 +76,8 @@ begin
     end if;
 end $$;
 
--- Enqueues the child of a call, unless it exists. `child` is a job document, whose key is optional. Returns the child's name, or in `flaw`
--- why the call is refused. If both `child_key` and `flaw` are null, the attempt no longer owns its job.
+-- Enqueues the child job of a call, unless it exists. `child` describes it in JSON, with an optional key. Returns its subsystem and key,
+-- or in `flaw` why we refuse the call. If both `child_key` and `flaw` are null, the attempt no longer owns its job.
 -- With `is_again`, an operator has retried the caller, so a child that has failed runs again, with the payload of this call.
 create or replace function gaia.start_child(
     caller gaia.job, the_name text, child jsonb, is_again boolean, out child_subsystem text, out child_key text, out flaw text)
@@ -92,16 +92,16 @@ declare
     hint text;
 begin
     child_subsystem := split_part(child ->> 'type', '.', 1);
-    -- No client can take a key that begins with 'call/': see ReservedNames.swift.
+    -- Build the child's default key. Clients cannot use keys that begin with 'call/' (see ReservedNames.swift), so it cannot clash.
     child_key := 'call/' || caller.subsystem || '/' || caller.key || '/' || the_name || gaia.revision_suffix(caller.revisions, the_name);
     child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
         else 'call/' || left(the_name, 30) || '~' || encode(gaia.text_hash(child_key), 'hex') end);
-    -- The leader may just be cancelling the child together with another caller. The lock waits for that.
+    -- The leader may be cancelling this child right now, because another of its callers has stopped. The lock waits for that to finish.
     select * into existing from gaia.job where subsystem = child_subsystem and key = child_key for no key update;
-    -- A job that exists keeps its own group.
+    -- Find the group that the child would run in. An existing child keeps its own group, whatever this call asks for.
     child_group := case when not found then child ->> 'group'
                         when existing.state <> 'succeeded' then existing.group_name end;
-    -- This job, the jobs that wait for it in a call, their callers, and so on.
+    -- Collect the chain of callers: this job, the jobs that have called it and wait for it, their callers, and so on.
     with recursive chain (subsystem, key, depth) as (
         select caller.subsystem, caller.key, 1
         union
@@ -137,7 +137,7 @@ begin
     if caller.priority <> 0 and gaia.is_fair(child_subsystem) then
         child := jsonb_build_object('priority', caller.priority) || child;
     end if;
-    -- After a retry, the job's own child is not enqueued again. Its payload may differ now, and that would be a conflict.
+    -- If the caller was retried and its child exists, do not enqueue the child again. A changed payload would be refused as a conflict.
     if (is_again and existing.is_child) is not true then
         if gaia.fan_out(
             caller.subsystem, caller.key, caller.token, caller.traceparent,
@@ -146,14 +146,14 @@ begin
             return;
         end if;
     end if;
-    -- If the child is just being completed, this update waits for that. Any later completion sees the step, and wakes the caller.
+    -- If another transaction is completing the child, this update waits for it. Any later completion sees our call, and wakes the caller.
     update gaia.job set is_called = true where subsystem = child_subsystem and key = child_key returning steps > 0 into has_steps;
     if not found then
-        -- Retention has just deleted an old job with this key.
+        -- Retention has just deleted an old job with the child's key. Start over, to enqueue a new child.
         select * into child_subsystem, child_key, flaw from gaia.start_child(caller, the_name, child, is_again);
         return;
     elsif has_steps then
-        -- The child may have made calls itself. Such calls are checked one at a time, or two of them could close a cycle together.
+        -- The child may have made calls itself. Check for a cycle under a global lock, or two concurrent calls could create one unseen.
         perform pg_advisory_xact_lock(1195460935, 0);
         if gaia.depends_on(array[child_subsystem], array[child_key], caller.subsystem, caller.key) then
             flaw := cycle_flaw;

@@ -1,6 +1,6 @@
--- Sending signals: see docs/how-to/steps.md. gaia.end_waits gives them to the steps that wait.
+-- Sends signals to jobs: see docs/how-to/steps.md. gaia.end_waits later delivers each signal to a step that waits for it.
 
--- Does the work of gaia.signal. The fleet's own programs call it directly, with JSON as text, because jsonb cannot store all JSON.
+-- Implements gaia.signal, with the payload as text. Our own programs call it directly, because jsonb cannot store all valid JSON.
 create or replace function gaia.send_signal(job text, name text, the_payload text, key text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 #variable_conflict use_variable
@@ -37,7 +37,7 @@ begin
         end if;
         return 'duplicate';
     end if;
-    -- These checks follow the insert, so that a repeat never fails them. An error rolls the insert back.
+    -- We check after the insert, so that a repeated signal gets 'duplicate' instead of one of these errors. An error undoes the insert.
     if receiver.state in ('succeeded', 'discarded', 'cancelled') then
         raise exception 'the signal ''%'' was not sent: % has ended as %', name, job, receiver.state
             using errcode = 'object_not_in_prerequisite_state', hint = case receiver.state

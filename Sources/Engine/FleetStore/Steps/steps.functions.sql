@@ -3,8 +3,8 @@
 -- Whoever changes the steps of a job locks that job's row first, and an attempt must also have the job's current token. So a new attempt
 -- sees every step that an older one will ever record. gaia.write_step takes that lock, and passes the row to its parts as `locked`.
 
--- The limits of one job. `StepLimit` in the program has the same figures. In the language SQL, this function would be planned again for
--- every step.
+-- Returns the limits on one job's steps, signals and calls. `StepLimit` in Swift has the same numbers. We use plpgsql, because PostgreSQL
+-- would plan a `language sql` function again for every step.
 create or replace function gaia.step_limits(
     out steps integer, out output_bytes integer, out total_bytes integer, out signals integer, out call_depth integer)
 language plpgsql immutable as $$
@@ -16,7 +16,7 @@ begin
     call_depth := 100;
 end $$;
 
--- What is wrong with the name of a step or a signal, or null. Without slashes, SUBSYSTEM/KEY/NAME names one step in the whole fleet.
+-- Returns an error message if a step or signal name is invalid, or null. We forbid slashes, so that SUBSYSTEM/KEY/NAME is unambiguous.
 create or replace function gaia.flaw_in_step_name(the_name text) returns text
 language sql immutable as $$
     select case when (octet_length(the_name) between 1 and 200 and the_name !~ '[\x01-\x1f\x7f/]') is not true then
@@ -24,16 +24,16 @@ language sql immutable as $$
         || ''' cannot name a step or a signal; use 1 to 200 bytes of printable text without a slash' end
 $$;
 
--- Whether JSON nests deeper than `CanonicalJSON.depthMax`. The programs refuse such JSON, so a worker might be unable to read its claim.
+-- Whether JSON nests deeper than 100 levels (`CanonicalJSON.depthMax`). We must not store such JSON, because workers refuse to parse it.
 create or replace function gaia.is_too_deep(value jsonb) returns boolean
 language sql immutable as $$ select value @? 'strict $.**{100} ? (@.type() == "array" || @.type() == "object")' $$;
 
--- A step of a running job has ended, so its attempts and its age start again.
+-- Resets a running job's attempt count and age. We call it when a step ends, because the job has made progress.
 create or replace function gaia.start_afresh(locked gaia.job) returns void
 language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subsystem = locked.subsystem and key = locked.key $$;
 
--- Why gaia.write_step must refuse a request, or null. `stored` is the step's row, if it has one. `is_new`: the request would add a row,
--- or replace that one.
+-- Validates a request to write a step, and returns an error message or null. `stored` is the step's current row, if it has one.
+-- `is_new` is true if the request would add a row or replace `stored`.
 create or replace function gaia.flaw_in_step(
     locked gaia.job, stored gaia.step, is_new boolean, verb text, the_kind text, the_name text, value text, bytes integer, time_ms bigint)
 returns text
@@ -55,7 +55,7 @@ begin
             'has a result of %s bytes, and the limit is %s; store it elsewhere, and return a reference', bytes, limits.output_bytes)
         when verb = 'sleep' and time_ms is null or time_ms < 0 or the_kind <> 'step' and time_ms > gaia.to_ms('3660 days')
             then 'needs a time from 0 to 10 years'
-        -- A step that has begun must be able to end, so it can exceed the limit. But thousands of such steps must not add up.
+        -- A step that has begun must be able to finish, so we let it exceed the job's size limit. We refuse only beyond twice the limit.
         when not is_new and (bytes = 0 or locked.step_bytes <= 2 * limits.total_bytes) then null
         when stored.number is null and locked.steps >= limits.steps
             then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
@@ -64,7 +64,7 @@ begin
         end);
 end $$;
 
--- Answers a request with what the step's row already says: the step has ended, or it has begun and the request is 'fail'.
+-- Answers a request from the step's stored row. We use it if the step has already ended, or if 'fail' arrives for a 'started' step.
 create or replace function gaia.replay_step(locked gaia.job, stored gaia.step, verb text, value text) returns text
 language plpgsql as $$
 begin
@@ -78,7 +78,7 @@ begin
         else stored.state end;
 end $$;
 
--- Adds the row for 'record', 'start' or 'fail', and returns the answer. If the handler tries a failed step again, `failed` is its old row.
+-- Inserts a step's row for 'record', 'start' or 'fail', and returns the answer. `failed` is the old row if a failed step is tried again.
 create or replace function gaia.add_step(
     locked gaia.job, failed gaia.step, verb text, the_name text, the_output text, bytes integer, time_ms bigint, the_use bigint)
 returns text
@@ -92,7 +92,7 @@ begin
     insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at, use_number, steps_before)
     values (
         locked.subsystem, locked.key, the_name, coalesce(failed.number, locked.steps + 1), 'step', new_state, locked.token, the_output,
-        -- A step cannot have begun before its attempt. The bound of 1e13 prevents an overflow.
+        -- Compute the start time from the step's duration, but never before the attempt's claim. The cap of 1e13 ms prevents an overflow.
         case verb when 'record' then now() - least(gaia.from_ms(least(coalesce(time_ms, 0), 1e13)), now() - locked.claimed_at)
             else now() end,
         case when the_output is not null then now() end, the_use, case verb when 'fail' then 0 end);
@@ -125,14 +125,14 @@ begin
         update gaia.step set use_number = the_use where key = locked.key and subsystem = locked.subsystem and name = started.name;
     elsif verb = 'forget' and started.use_number <= the_use then
         delete from gaia.step where key = locked.key and subsystem = locked.subsystem and name = started.name;
-        -- A step that is throttled again and again must not use up the job's steps.
+        -- If this was the job's last step, free its number. Otherwise a step that is throttled again and again would use up the step limit.
         update gaia.job set steps_started = steps_started - 1, steps = steps - (steps = started.number)::integer
         where subsystem = locked.subsystem and key = locked.key;
     end if;
     return case verb when 'record' then 'succeeded' when 'start' then 'started' else 'forgotten' end;
 end $$;
 
--- Applies 'sleep', 'signal' or 'call' to a wait that is new or has not ended. If the wait is over already, it ends at once.
+-- Starts or continues a step that waits: a 'sleep', a 'signal' or a 'call'. If what it waits for has already happened, it ends at once.
 create or replace function gaia.write_wait(
     locked gaia.job, stored gaia.step, is_new boolean, verb text, the_name text, value text, time_ms bigint,
     out answer text, out result text)
@@ -141,7 +141,7 @@ declare
     the_signal constant text := case verb when 'signal' then value end;
     flaw text;
 begin
-    -- A job that undoes its steps must come to an end, so it can only wait for calls.
+    -- A cancelled job that is undoing its steps must finish. So we let it wait for calls, but cancel any sleep or wait for a signal.
     answer := case when locked.is_undoing and verb <> 'call' then 'cancelled' else 'waiting' end;
     result := case answer when 'cancelled' then to_json(gaia.undo_reason(locked))::text end;
     if is_new and verb = 'call' then
@@ -182,12 +182,12 @@ begin
 end $$;
 
 -- Applies one request of a running attempt to a step. A repeat of the request changes nothing. A request that has timed out in the worker
--- can still arrive, even after later ones. So `awaited_by` is never withdrawn, and 'forget' leaves an intent with a higher number alone.
+-- can still arrive after later ones. So an attempt never clears its own `awaited_by`, and 'forget' ignores a 'start' with a higher number.
 --
 --   verb       value                    time_ms
 --   'record'   the output               how long the step took
---   'start'    a number                                              the intent of a step that must not be repeated
---   'forget'   the same number                                       withdraws that intent: the step has had no effect
+--   'start'    a number                                              announces a step that must not run twice
+--   'forget'   the same number                                       takes that 'start' back: the step has had no effect
 --   'fail'     the error                                             the step or the wait has failed, and the handler goes on
 --   'sleep'                             how long
 --   'signal'   the name of the signal   the longest wait, or null
@@ -197,8 +197,8 @@ end $$;
 -- - 'forgotten', after 'forget';
 -- - 'repeated': this attempt has recorded another output, which is in `result`;
 -- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.job_changed;
--- - 'busy': the request must be sent again by itself. With `is_shared`, the requests of many jobs share this transaction, so none waits
---   for a locked job. A 'call' is then always busy, because it must lock its child;
+-- - 'busy': send the request again without `is_shared`. With `is_shared`, many jobs' requests share this transaction, so we never
+--   wait for a locked job. A 'call' is then always busy, because it must lock its child;
 -- - 'invalid': `result` says why.
 create or replace function gaia.write_step(
     the_subsystem text, the_key text, the_token bigint, verb text, the_name text, value text, time_ms bigint, is_shared boolean,

@@ -1,7 +1,7 @@
 -- What attempts do with their steps, and how signals are sent.
 
 -- name: writeSteps
--- One array per column: $1 subsystems, $2 keys, $3 tokens, $4 verbs, $5 names, $6 values, $7 times in ms; $8 `is_shared`
+-- One array per column: $1 subsystems, $2 keys, $3 tokens, $4 verbs, $5 names, $6 values, $7 times in ms; $8 true to skip locked jobs
 select answer, result
 from unnest($1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[])
     with ordinality as given (subsystem, key, token, verb, name, value, time_ms, number),
@@ -13,7 +13,7 @@ order by number;
 select name, kind, state, output from gaia.step where key = $2 and subsystem = $1 and finished_at is not null;
 
 -- name: suspend
--- Follows `SQL.complete` in its transaction.
+-- Decides when to wake the jobs whose attempts ended to wait in a step. Run it after `SQL.complete`, in the same transaction.
 -- $1 subsystems, $2 keys, $3 tokens
 select gaia.suspend(subsystem, key, token)::text from unnest($1::text[], $2::text[], $3::int8[]) as given (subsystem, key, token);
 
@@ -26,7 +26,7 @@ select gaia.send_signal($1, $2, $3, $4);
 select 1 from gaia.signal where key = $2 and subsystem = $1 and signal_key = $3;
 
 -- name: awaitedSignals
--- The signals that a job waits for. `wait` identifies the first wait for each.
+-- Lists the signals that a job waits for. `wait` is an id for the first step that waits for that signal.
 -- $1 subsystem, $2 key, $3 at most
 select distinct on (signal) signal, number || '-' || gaia.microseconds(started_at) as wait
 from gaia.awaited_steps($1, $2) where kind = 'signal'

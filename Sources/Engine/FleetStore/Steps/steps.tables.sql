@@ -3,7 +3,7 @@
 -- For example, a handler charges a card in the step 'charge', and then waits for the signal 'approved'. The wait ends the attempt. When the
 -- signal comes, the next attempt reads the result of 'charge' from gaia.step, and does not charge again.
 
--- A step is found by its name, never by its position. So a deploy can add, remove and reorder steps.
+-- The recorded steps of each job. We find a step by its name, never by its position, so a deploy can add, remove and reorder steps.
 create table gaia.step (
     subsystem text not null,
     key text not null,
@@ -11,13 +11,13 @@ create table gaia.step (
     -- The step's position in its job. A step that runs again keeps it, unless a retry has deleted the step.
     number integer not null,
     kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
-    -- 'started': it must not be repeated, and has begun.
+    -- 'started': the step has begun, has no result yet, and must not run twice.
     -- 'failed': its child has failed, or its body threw an error that the handler caught.
     -- 'timed-out': no signal came in time.
     -- 'cancelled': the job was cancelled in this wait.
-    -- 'again': a retry lets it call its child again.
+    -- 'again': the job was retried, and this step must call its child again.
     -- 'erased': it had succeeded, and its output was erased with a person.
-    -- 'too-large': the job had no room for the result of this wait.
+    -- 'too-large': the result of this wait would exceed the job's size limit for step results.
     -- 'removed': its child had succeeded long before the call, and retention had removed the output.
     state text not null check (state in (
         'started', 'waiting', 'succeeded', 'failed', 'timed-out', 'cancelled', 'again', 'erased', 'too-large', 'removed')),
@@ -25,12 +25,12 @@ create table gaia.step (
     steps_before integer,
     -- For a call: its job was cancelled or has passed its deadline, and the leader must still stop the child.
     is_stopping boolean not null default false,
-    -- The tokens of the last attempt that wrote the step, and of the last one that was told to wait for it.
+    -- Fencing tokens. `token`: the last attempt that wrote the step. `awaited_by`: the last attempt that we told to wait for it.
     token bigint not null,
     awaited_by bigint,
-    -- Whether the attempt in `awaited_by` has asked again, and was told that the wait is over.
+    -- True once the attempt in `awaited_by` has asked about this wait again, and we have answered that it is over.
     is_told boolean not null default false,
-    -- For 'started': the highest number that the attempt has sent with the intent.
+    -- An attempt numbers its 'start' requests for a step. We keep the highest, so that a late 'forget' cannot undo a newer start.
     use_number bigint not null default 1,
     -- JSON: the result, the payload of the signal, or the output or the error of the child.
     output text,
@@ -44,7 +44,7 @@ create table gaia.step (
 ) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02);
 create index step_child on gaia.step (child_key) where child_key is not null;
 
--- A signal stays after it was read, so that a repeat is recognised. Its job need not exist.
+-- Signals sent to jobs. We keep a signal after it was read, to recognise a repeat. A signal can arrive before its job exists.
 create table gaia.signal (
     subsystem text not null,
     key text not null,
@@ -62,12 +62,12 @@ create table gaia.signal (
 );
 create index signal_early on gaia.signal (sent_at) where is_early;
 
--- Jobs that the leader must look at, because something has happened that they may wait for.
+-- The leader's to-do list. A row says that something happened that this job may be waiting for, such as a signal.
 create table gaia.wake (
     id bigint generated always as identity primary key,
     subsystem text not null,
     key text not null,
-    -- The upstream job of the dependency to judge. Null if the leader must look at the job itself: see gaia.wake_job.
+    -- The upstream job whose dependency the leader must check. If null, the leader checks the job's own waits: see gaia.wake_job.
     upstream_subsystem text,
     upstream_key text
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

@@ -1,10 +1,10 @@
--- The waits that end an attempt: sleeps, signals and calls.
+-- Waits: a job that sleeps, waits for a signal or calls a child ends its attempt, and continues in a later one.
 --
 -- Such a job is 'scheduled' with waits_for = 'step'. It is due when the first time limit of its waits runs out. Whatever can end a wait
 -- earlier adds a row to gaia.wake in its own transaction, and the leader then makes the job due. So the sender of a signal and the end
 -- of a child lock no other job, and no wake-up is lost.
 
--- The steps that a job waits in, ordered by their time limits. None if the job is due.
+-- Lists the steps in which a job is waiting, the earliest timeout first. Returns no rows if the job is already due.
 create or replace function gaia.awaited_steps(the_subsystem text, the_key text) returns setof gaia.step
 language plpgsql stable as $$
 declare
@@ -19,8 +19,8 @@ begin
     end if;
 end $$;
 
--- 'sleeping', 'awaiting-signal' or 'awaiting-call' for a job that waits in a step, and null for any other. If the job has several
--- waits, a signal goes before a call, and a call before a sleep.
+-- Returns what a job's steps wait for: 'awaiting-signal', 'awaiting-call' or 'sleeping'. If several apply, we return the first in this
+-- list. Returns null if the job does not wait in a step.
 create or replace function gaia.step_wait_of(the_subsystem text, the_key text) returns text
 language plpgsql stable as $$
 begin
@@ -30,22 +30,22 @@ begin
         from gaia.awaited_steps(the_subsystem, the_key));
 end $$;
 
--- Has the leader look at a job after this transaction has committed.
+-- Asks the leader to check, after this transaction commits, whether a job can continue.
 create or replace function gaia.wake_later(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 begin
     insert into gaia.wake (subsystem, key) values (the_subsystem, the_key);
 end $$;
 
--- Ends the waits of a locked job that are over. With `only_name`, it looks only at that step. A signal goes only to a wait that the last
--- attempt has reached, because a deploy may have removed the others from the handler.
+-- Finishes each waiting step of a locked job whose sleep is over, whose signal came or timed out, or whose child ended. `only_name` limits
+-- this to one step. Only steps that the last attempt reached get signals, because a deploy may have removed the others from the handler.
 create or replace function gaia.end_waits(locked gaia.job, only_name text default null) returns void
 language plpgsql as $$
 declare
     wait gaia.step;
     bytes bigint := 0;
     is_erased boolean;
-    -- The name of each unread signal. With it, thousands of waits do not each search all signals.
+    -- The names of the job's unread signals. We load them once, so that thousands of waits do not each search gaia.signal.
     unread text[];
     place integer;
 begin
@@ -64,7 +64,7 @@ begin
             from gaia.job child
             where subsystem = wait.child_subsystem and key = wait.child_key and state in ('succeeded', 'discarded', 'cancelled');
             continue when not found;
-            -- The child was cancelled together with another caller. This job still needs it, so it makes the call again.
+            -- The child was cancelled only because another of its callers stopped. This job still needs it, so it must call it again.
             if only_name is null and locked.finished_at is null and gaia.is_orphan(wait.child_subsystem, wait.child_key) then
                 update gaia.step set state = 'again' where key = locked.key and subsystem = locked.subsystem and name = wait.name;
                 continue;
@@ -79,7 +79,7 @@ begin
             end if;
             place := array_position(unread, wait.signal);
             continue when place is null and coalesce(wait.until > now(), true);
-            -- Retention can update a signal without locking its job, which moves the row. So this names the row by its key.
+            -- Find the signal's row by its key, not by ctid. Retention can update the row without locking the job, which changes its ctid.
             update gaia.signal set read_by = wait.name
             where (key, subsystem, signal_key) = (
                 select key, subsystem, signal_key from gaia.signal
@@ -104,8 +104,8 @@ begin
         end if;
         update gaia.step
         set state = wait.state, output = wait.output, finished_at = now(),
-            -- If the attempt has other waits too, a later step can belong to a parallel branch, and does not show that the handler has
-            -- caught this failure. Then this stays null, until the attempt sends 'fail'.
+            -- Store the job's step count, so that any later step shows that the handler caught this failure. That does not work if the
+            -- attempt has parallel waits, whose branches add steps too. Then we leave it null until the attempt sends 'fail'.
             steps_before = case when wait.state in ('failed', 'timed-out') then (
                 select greatest(locked.steps, wait.number) where not exists (
                     select from gaia.step
@@ -118,7 +118,7 @@ begin
     end if;
 end $$;
 
--- Cancels a locked job at its waits, and lets it run once more to undo its steps. Returns false if it waits in no step.
+-- Cancels the waiting steps of a locked job, and lets the job run once more to undo its work. Returns false if it waits in no step.
 create or replace function gaia.begin_undo(locked gaia.job, the_reason text) returns boolean
 language plpgsql as $$
 begin
@@ -126,8 +126,8 @@ begin
         select from gaia.step where key = locked.key and subsystem = locked.subsystem and awaited_by = locked.token and not is_told) then
         return false;
     end if;
-    -- A wait can be over without the handler knowing it yet. That wait is cancelled too, or the job would go on with its work. A call that
-    -- a retry has reopened, and that the handler has not made again, stays open: it can be the call that undoes the steps.
+    -- We also cancel a wait that is over if the handler does not know that yet. Otherwise the job would go on with its work. We leave
+    -- calls in the state 'again' (reopened by a retry) alone, because the handler may need such a call to undo its steps.
     with cancelled as (
         update gaia.step
         set state = 'cancelled', output = to_json(the_reason)::text, finished_at = now(), steps_before = locked.steps,
@@ -143,15 +143,15 @@ begin
     return true;
 end $$;
 
--- Why a job that undoes its steps was cancelled. Null for any other job.
+-- Returns the reason for the cancellation of a job that is now undoing its steps. Returns null for any other job.
 create or replace function gaia.undo_reason(job gaia.job) returns text
 language sql stable as $$
     select case when job.is_undoing then coalesce(
         (select reason from gaia.cancellation where subsystem = job.subsystem and key = job.key), 'cancelled') end
 $$;
 
--- Brings a locked job up to date with what has happened around it, and ends its waits that are over. If its last attempt has ended to
--- wait, the job becomes due as soon as one of the waits of that attempt is over.
+-- Applies to a locked job what has happened since it last ran, such as a signal, a child's end or its run's cancellation. If the job is
+-- waiting in steps, we make it due as soon as one of those waits is over.
 create or replace function gaia.wake_job(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 declare
@@ -159,11 +159,11 @@ declare
     due timestamptz;
 begin
     select * into locked from gaia.job where subsystem = the_subsystem and key = the_key;
-    -- An erased job may have been stored while the transaction of a signal was open. That signal still has its payload.
+    -- A signal sent while the erased job was being stored may still have its payload. So erase the job's steps and signals again.
     if locked.erased then
         perform gaia.erase_steps(locked);
     end if;
-    -- The job may have ended while the transaction of gaia.add_waiter was open. That waiter still needs the result.
+    -- A client may have asked for the result (gaia.add_waiter) just as the job ended, and so missed it. Publish the result again.
     if locked.finished_at is not null and exists (select from gaia.waiter where subsystem = the_subsystem and key = the_key) then
         perform gaia.publish_now(the_subsystem, the_key);
     end if;
@@ -182,19 +182,19 @@ begin
     from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = locked.token and not is_told;
     if due < locked.not_before then
         perform gaia.make_due(the_subsystem, the_key, due);
-        -- If the job waited for a child that needed an operator, its dependents have noted it as stopped. Now it goes on.
+        -- The job's dependents may have recorded it as 'stopped', because its child needed an operator. It continues now, so update them.
         perform gaia.wake_dependents(the_subsystem, the_key)
         where exists (select from gaia.dependencies_on(the_subsystem || '/' || the_key) where progress = 'stopped');
     end if;
 end $$;
 
--- When an attempt ends to wait, `SQL.complete` leaves the job without a due time. This follows in the same transaction, and sets one.
+-- Decides when to wake a job whose attempt ended to wait in a step. Call it in the transaction of `SQL.complete`, which sets no due time.
 create or replace function gaia.suspend(the_subsystem text, the_key text, the_token bigint) returns void
 language plpgsql as $$
 declare
     the_reason text;
 begin
-    -- A wait is no failure. A job that runs for months must not add up its attempts, its age, or the crashes of its workers.
+    -- Waiting is not a failure, so reset the job's attempts, age and crashes. Otherwise a job that runs for months would hit their limits.
     update gaia.job set attempt = 0, aged_from = null, crashes = 0, waited_token = token
     where subsystem = the_subsystem and key = the_key and token = the_token and state = 'scheduled'
     returning case when not is_undoing then coalesce(
@@ -205,7 +205,7 @@ begin
     elsif the_reason is not null then
         perform gaia.cancel(the_subsystem, the_key, the_reason, false);
     elsif exists (select from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = the_token and is_told) then
-        -- A wait is marked as told, but that answer may have gone to a late copy of the request, and not to the handler.
+        -- We have answered that a wait is over, but the handler may have missed it: the request can be a late duplicate. Run the job now.
         perform gaia.make_due(the_subsystem, the_key, now());
     elsif not exists (select from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = the_token)
         or gaia.may_have_ended(the_token) then
@@ -224,16 +224,16 @@ begin
         or not exists (select from gaia.job where subsystem = wake.subsystem and key = wake.key);
 end $$;
 
--- The leader's work on gaia.wake. Rows of locked jobs stay. A row that causes an error goes to the end, and `failure` has the error.
--- Half of a round goes to the newest rows, so that a signal does not wait for the rows of a large run that was cancelled or retried.
+-- Processes a batch of gaia.wake for the leader. We skip locked jobs. If a row causes an error, we queue it again and report `failure`.
+-- Half of the batch is the newest rows, so that a signal is not stuck behind the many rows of a cancelled or retried run.
 create or replace function gaia.follow_wakes(rows_max integer, out followed integer, out has_more boolean, out failure text)
 language plpgsql as $$
 declare
     woken record;
 begin
     followed := 0;
-    -- The rows that this transaction adds send no notification, or a row that fails would be tried again without a pause. The leader
-    -- learns of them from `has_more`.
+    -- Turn off notifications for the gaia.wake rows that we add here. Otherwise the leader would retry a failing row without a pause.
+    -- It learns of the new rows from `has_more`.
     perform set_config('gaia.follows_wakes', 'on', true);
     for woken in
         with gone as (
@@ -248,7 +248,7 @@ begin
         from gone group by subsystem, key order by min(id)
     loop
         begin
-            -- A job that was stored after the statement above began is not locked yet.
+            -- Lock the job again: if it was stored after the loop's query began, we do not hold its lock yet.
             perform from gaia.job where subsystem = woken.subsystem and key = woken.key for no key update skip locked;
             if not found and exists (select from gaia.job where subsystem = woken.subsystem and key = woken.key) then
                 insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)
@@ -259,7 +259,7 @@ begin
                 perform gaia.wake_job(woken.subsystem, woken.key);
             end if;
             if woken.is_for_dependencies then
-                -- A search through more than 2,000 dependencies would hold up other jobs. It is left to the pass over all dependencies.
+                -- Search at most 2,000 dependencies, so that other jobs are not held up. The leader's periodic review does larger searches.
                 perform gaia.settle_dependencies(woken.subsystem, woken.key, woken.subsystems, woken.keys, 2000);
             end if;
             followed := followed + woken.rows;

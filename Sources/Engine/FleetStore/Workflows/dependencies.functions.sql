@@ -5,15 +5,15 @@
 --
 -- Whoever changes the dependencies of a job locks that job's row first. So a job cannot get a dependency while it is released.
 
--- The dependencies that keep a job waiting now. The condition on `state` must not match that of the index dependency_open, or the planner
--- could read that whole index.
+-- The dependencies that keep a job waiting now. We write `not in` on purpose: if the condition matched that of the partial index
+-- dependency_open, the planner could read that whole index.
 create or replace view gaia.open_dependency as
 select * from gaia.dependency
 where state not in ('met', 'closed')
   and (select waits_for = 'jobs' from gaia.job where job.subsystem = dependency.subsystem and job.key = dependency.key);
 
--- The entries of a valid list such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, the stricter entry
--- counts. `is_mixed`: the list names the job both with and without on_failure.
+-- Parses a valid list of upstream jobs, such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, the stricter entry
+-- counts. `is_mixed` is true if the list names the job both with and without on_failure.
 create or replace function gaia.upstreams(after jsonb)
 returns table (subsystem text, key text, always boolean, on_failure boolean, is_mixed boolean)
 language sql immutable as $$
@@ -27,9 +27,9 @@ language sql immutable as $$
     group by job
 $$;
 
--- Whether one of the jobs in `subsystems` and `keys` is the job `the_key`, or waits for it, directly or through others. Cancelled jobs
--- count, because a clean-up job waits through them. The search runs from both ends in turns, with a growing budget. So it costs only as
--- much as the smaller side, and a chain is cheap to build from either end.
+-- Whether any job in `subsystems` and `keys` is the job `the_key`, or waits for it, directly or through others. We follow cancelled
+-- jobs too, because a clean-up job also waits for the jobs before them. We search alternately from both ends, with a growing limit on
+-- rows. So the cost depends on the smaller side, and adding a job to either end of a long chain is cheap.
 create or replace function gaia.depends_on(subsystems text[], keys text[], the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 declare
@@ -63,9 +63,9 @@ begin
     return is_found;
 end $$;
 
--- Adds dependencies to a job that the caller has locked. Returns false, and adds none, if they would close a cycle. It cannot
--- see the rows of other open transactions, so the leader checks again.
--- An unknown subsystem is an error, because the job would otherwise wait for a week for a job that cannot come.
+-- Adds dependencies to a job that the caller has locked. Returns false, and adds none, if they would create a cycle. We cannot
+-- see the rows of other open transactions, so the leader checks for cycles again later.
+-- An unknown subsystem is an error. Otherwise the job would wait a week for an upstream job that can never arrive.
 create or replace function gaia.add_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
 declare
@@ -104,10 +104,10 @@ begin
     return true;
 end $$;
 
--- Whether a job has all of these dependencies. A handler may have added others.
+-- Whether a job has all the dependencies in `after`. It can have more, because a handler can add some.
 --
--- A failover can lose a job that was released, while its message is still in a queue. The job then comes back from the message,
--- without dependencies. They were met before its release, so return true. Repeating its enqueue or fan-out then succeeds.
+-- We also return true for a job that a failover lost after its dependencies were met. Such a job is stored again from its queued
+-- message, without dependencies, and a repeat of its enqueue must still succeed.
 create or replace function gaia.has_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
 language sql stable as $$
     select not exists (
@@ -122,13 +122,13 @@ language sql stable as $$
                 where subsystem = the_subsystem and key = the_key and queued_at < created_at and gaia.may_have_lost(queued_at))
 $$;
 
--- Turns a job that this transaction has just scheduled into a waiting job.
--- Returns false, and deletes the job, if it would close a cycle.
+-- Makes a job that this transaction has just stored wait for the jobs in `after`.
+-- Returns false, and deletes the job, if that would create a cycle.
 create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
 begin
     delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
-    -- If somebody has deleted an earlier job with this key by hand, its dependencies are still here. Met ones would never release this job.
+    -- Remove dependencies left by an earlier job with this key that was deleted by hand. If already met, they would never release this job.
     delete from gaia.dependency where subsystem = the_subsystem and key = the_key;
     if not gaia.add_dependencies(the_subsystem, the_key, after) then
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
@@ -137,14 +137,14 @@ begin
     perform gaia.hold_back(the_subsystem, the_key);
     update gaia.job set is_cleanup = true
     where subsystem = the_subsystem and key = the_key and finished_at is null and (select bool_and(always) from gaia.upstreams(after));
-    -- The job of an erased person has ended when it was stored. Its result must still be published.
+    -- A job for an erased person is cancelled as soon as it is stored. We must still publish its result.
     if not gaia.is_unfinished(the_subsystem, the_key) then
         perform gaia.publish_now(the_subsystem, the_key);
     end if;
     return true;
 end $$;
 
--- Does what gaia.enqueue does, for a job that waits for other jobs.
+-- Enqueues a job like gaia.enqueue, but the job waits for the jobs in `after`.
 --   select gaia.enqueue_after('["api/a", {"job": "api/b", "always": true}]', 'api.request.v1', '{"url": "http://…"}', 'report');
 -- Errors: invalid_parameter_value (22023) for a malformed list or a cycle; unique_violation (23505) if the job exists and does not wait
 -- for these jobs. It runs with the rights of the schema's owner, so that a service needs no right to update jobs.
@@ -156,7 +156,7 @@ create or replace function gaia.enqueue_after(
     run text default null, expires_at timestamptz default null
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp
--- As in FleetStore.keyed: the caller's session may have planned these statements when the tables were empty.
+-- Force index lookups, as FleetStore.keyed does: the caller's session may have planned these statements when the tables were empty.
 set enable_seqscan = off set jit = off as $$
 declare
     the_subsystem constant text := split_part(type, '.', 1);
@@ -205,7 +205,7 @@ begin
     return answer;
 end $$;
 
--- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. A job without a
+-- Enqueues `jobs`, a JSON list, for a running parent job. The optional follow-up job `next` then waits for them too. A job without a
 -- subject gets that of its parent, so that they are erased together. A job without a run joins its parent's run, unless it is debounced.
 -- The jobs start when the parent has succeeded or begins a wait. If this is a call, or the parent undoes its steps, they start at once.
 -- Returns
@@ -248,17 +248,17 @@ begin
     end if;
     if next_key is not null and (
         is_next_waiting is not true or not gaia.depends_on(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
-        -- An earlier attempt may have made the same fan-out, and `next` may have been released since.
+        -- `next` does not wait for this job. That is fine if an earlier attempt has already made it wait for the same new jobs.
         return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
     end if;
-    -- Jobs are enqueued in the order of their keys, which is the order of locks. But jobs with a group keep the order of the list.
+    -- Enqueue in key order, so that all transactions take their locks in the same order. Jobs with a group keep the order of the list.
     for child in
         select document from jsonb_array_elements(jobs) with ordinality as entry (document, number)
         order by case when document ? 'group' then number end, split_part(document ->> 'type', '.', 1), document ->> 'key'
     loop
         child_subsystem := split_part(child ->> 'type', '.', 1);
         if corrected_since is not null then
-            -- An operator has corrected this job's payload. A child that still waits for this job gets its new payload too.
+            -- An operator retried the parent with a new payload. If this child exists and still waits for the parent, update its payload.
             update gaia.job
             set payload = child ->> 'payload',
                 payload_hash = case when payload_hash is not null then gaia.text_hash(child ->> 'payload') end

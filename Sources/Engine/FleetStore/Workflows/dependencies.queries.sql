@@ -8,8 +8,8 @@ from unnest($1::text[], $2::text[], $3::text[]) with ordinality as given (subsys
 order by position;
 
 -- name: makeWait
--- Follows `SQL.schedule` in its transaction. Lets the jobs that it has added wait for their upstream jobs. Returns the jobs that
--- were deleted again because they would close a cycle.
+-- Makes the jobs that `SQL.schedule` has just added in this transaction wait for their upstream jobs. If a job would create a cycle,
+-- we delete it again and return it.
 -- $1 subsystems, $2 keys, $3 lists of upstream jobs as JSON
 with added as materialized (
     select * from unnest($1::text[], $2::text[], $3::text[]) as given (subsystem, key, after)
@@ -18,8 +18,8 @@ with added as materialized (
 select subsystem, key from added where not gaia.make_wait(subsystem, key, after::jsonb);
 
 -- name: withdrawDependents
--- Follows `SQL.makeWait` in its transaction. If the transaction has not added one of these jobs, its key may belong to a different job.
--- So this deletes the jobs that the transaction has added and that wait for that key, directly or through others. Returns them.
+-- Runs after `SQL.makeWait`, in the same transaction. If we did not add one of the given jobs, its key may belong to an unrelated job.
+-- Our new jobs must not wait for that one. So we delete and return the new jobs that wait for it, directly or through others.
 -- $1 subsystems, $2 keys
 with recursive doubtful (subsystem, key, is_added) as (
     select subsystem, key, false from unnest($1::text[], $2::text[]) as given (subsystem, key)
@@ -41,7 +41,7 @@ returning job.subsystem, job.key;
 select gaia.fan_out($1, $2, $3, $4, $5::text::jsonb, $6::text::jsonb, $7, $8, $9, $10) as answer;
 
 -- name: upstreamResults
--- A page of the jobs that a job has waited for, with their outputs. A dead-lettered job counts as discarded.
+-- Lists a page of a job's upstream jobs, with their outputs. We report a dead-lettered job as discarded.
 -- $1 subsystem, $2 key, $3 subsystem and $4 key of the first upstream job, $5 at most
 select upstream_subsystem, upstream_key,
     coalesce(job.state, (select 'discarded' from gaia.dead_letter_by_key(upstream_subsystem, upstream_key))),
@@ -56,7 +56,7 @@ left join gaia.job_by_key(upstream_subsystem, upstream_key) job on true
 order by upstream_subsystem, upstream_key;
 
 -- name: upstreamFailures
--- The jobs before a job, however far up, that have ended without success. Cancelled ones come last. The columns are those of
+-- Lists the direct and indirect upstream jobs of a job that ended without success. Cancelled ones come last. The columns are those of
 -- `SQL.upstreamResults`.
 -- $1 subsystem, $2 key, $3 at most
 with recursive earlier (subsystem, key) as (
@@ -73,8 +73,8 @@ order by job.state is not distinct from 'cancelled', earlier.subsystem, earlier.
 limit $3::int8;
 
 -- name: dependencyReview
--- Compares a page of open dependencies with the ledger. It only reads. Returns those that need a change ('outdated') or could be part
--- of a cycle ('unchecked'), and the last one of a full page.
+-- Compares a page of open dependencies with the ledger, and changes nothing. Returns those that need an update ('outdated') or a check
+-- for cycles ('unchecked'). If the page is full, we also return its last row, as the cursor for the next page.
 -- $1 to $4 the last dependency of the previous page, $5 the size of a page
 with page as materialized (
     select dependency, row_number() over (order by subsystem, key, upstream_subsystem, upstream_key) = $5::int8 as is_last
@@ -94,8 +94,8 @@ with page as materialized (
 select * from judged where verdict is not null or is_last;
 
 -- name: dependencySettle
--- Settles outdated dependencies, job by job. After a second, the rest is left to the next pass. Returns the number of jobs that
--- have changed.
+-- Updates outdated dependencies, and releases, blocks or cancels their jobs. We stop after a second, and leave the rest to the leader's
+-- next review. Returns the number of jobs that changed.
 -- $1 term; one array per column: $2 subsystem, $3 key, $4 upstream subsystem, $5 upstream key
 select count(*) filter (where case when position = 1 or clock_timestamp() < statement_timestamp() + interval '1 second'
     then gaia.settle_dependencies(subsystem, key, subsystems, keys, null) end) as changed
@@ -109,7 +109,7 @@ from (
 ) job;
 
 -- name: dependencyCycles
--- Checks dependencies for cycles. In a long chain each check is slow, so after 20 ms the rest is left to the next pass.
+-- Checks dependencies for cycles. In a long chain each check is slow, so we stop after 20 ms and leave the rest to the next review.
 -- $1 term; one array per column: $2 subsystem, $3 key, $4 upstream subsystem, $5 upstream key
 select count(case when position = 1 or clock_timestamp() < statement_timestamp() + interval '20 milliseconds'
     then gaia.break_cycle(subsystem, key, upstream_subsystem, upstream_key) end)
@@ -118,9 +118,9 @@ from unnest($2::text[], $3::text[], $4::text[], $5::text[])
 where exists (select from gaia.leader where term = $1);
 
 -- name: relatedJobs
--- The jobs that a job waits for, or those that wait for it, in groups with some examples each. Groups that need an operator come
+-- Counts a job's upstream jobs or its dependents by type and state, with some example keys. Rows that need an operator come
 -- first. Besides the states of the ledger there are 'waiting' (for other jobs), 'blocked', 'dead-lettered' and 'absent'.
--- $1 subsystem, $2 key, $3 true for upstream jobs, $4 examples per group, $5 groups at most
+-- $1 subsystem, $2 key, $3 true for upstream jobs and false for dependents, $4 examples per row, $5 rows at most
 with related as (
     select upstream_subsystem as subsystem, upstream_key as key, always, on_failure
     from gaia.dependency where $3::bool and subsystem = $1 and key = $2 and not is_call
@@ -147,9 +147,9 @@ order by state in ('discarded', 'indeterminate', 'dead-lettered') and not always
 limit $5::int8;
 
 -- name: holdingUpstream
--- Follows the dependencies that block a job, or else those that keep it waiting, for 10,000 jobs at most. Returns the last job on
--- that way, and the job that waits for it.
--- $1 subsystem, $2 key, $3 true for those that block
+-- Finds the job that ultimately holds up a given job, by following its dependencies upstream for at most 10,000 jobs. Returns the last
+-- job that we reach, and the job that waits directly for it.
+-- $1 subsystem, $2 key, $3 true to follow blocked dependencies, false to follow those that are still in progress
 with recursive way (subsystem, key, next_subsystem, next_key, depth) as (
     select $1::text, $2::text, null::text, null::text, 0
     union all

@@ -1,11 +1,11 @@
 -- How the leader releases, blocks and cancels the jobs that wait for other jobs. See dependencies.functions.sql.
 --
 -- gaia.judge compares one dependency with the ledger. It looks only at the upstream job and at that job's own dependencies. So a
--- change travels down a workflow one job at a time, through gaia.wake. The leader also makes a regular pass over all open dependencies
+-- change travels down a workflow one job at a time, through gaia.wake. The leader also reviews all open dependencies periodically
 -- (`SQL.dependencyReview`), which finds what gaia.wake has missed.
 
--- Has the leader judge the dependencies on a job. It takes 1,000 at most, and leaves the others to the pass. Returns
--- whether there were any.
+-- Asks the leader to check the jobs that wait for this job, and returns whether there are any. We queue at most 1,000. The leader's
+-- periodic review of all dependencies finds the rest.
 create or replace function gaia.wake_dependents(the_subsystem text, the_key text) returns boolean
 language plpgsql as $$
 begin
@@ -15,7 +15,7 @@ begin
     return found;
 end $$;
 
--- Has the leader judge the dependencies of a job on these upstream jobs, also 1,000 at most.
+-- Asks the leader to check one job's dependencies on the given upstream jobs. We queue at most 1,000 of them.
 create or replace function gaia.wake_dependencies(the_subsystem text, the_key text, subsystems text[], keys text[]) returns void
 language plpgsql as $$
 begin
@@ -23,7 +23,7 @@ begin
     select the_subsystem, the_key, * from unnest(subsystems[:1000], keys[:1000]);
 end $$;
 
--- When a job has ended or runs again, this has the leader judge the dependencies on it, and its own.
+-- Asks the leader to check a job's dependents and its own dependencies. We call it when the job has ended or is retried.
 create or replace function gaia.wake_workflow(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 begin
@@ -33,7 +33,7 @@ begin
     having count(*) > 0;
 end $$;
 
--- A dead letter blocks the jobs that wait for its job, so they are judged again when it comes or goes.
+-- A dead-lettered job blocks the jobs that wait for it. So when a dead letter is added, changed or removed, the leader must check them.
 create or replace function gaia.dead_letter_changed() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 begin
@@ -49,7 +49,7 @@ begin
     return exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and state = 'blocked');
 end $$;
 
--- Whether a job was cancelled only because nothing failed before it.
+-- Whether a job was skipped: it runs only after a failure, and nothing failed. We store that as 'cancelled' with the code 'not-needed'.
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
 language sql immutable as $$ select state = 'cancelled' and errors -> -1 ->> 'code' is not distinct from 'not-needed' $$;
 
@@ -82,7 +82,7 @@ begin
                 else gaia.needs_operator(the_subsystem, head.key, depth + 1) end;
 end $$;
 
--- The progress of a job and of all that comes before it: see gaia.dependency. Null if the ledger does not have the job.
+-- Sums up a job and all jobs upstream of it as 'busy', 'ignored', 'stopped' or 'done' (see gaia.dependency). Null if there is no such job.
 create or replace function gaia.progress_of(the_subsystem text, the_key text) returns text
 language plpgsql stable as $$
 declare
@@ -103,7 +103,7 @@ begin
         when least_progress is null and stored.has_ended_well then 'done' else 'stopped' end;
 end $$;
 
--- If a key is that of a scheduled (cron) job, and the schedule exists: the time of its tick. schedules.functions.sql makes these keys.
+-- Reads the time from a cron job's key, such as 'cron/backup/2026-05-01T03:00Z'. Null for other keys, or if the schedule does not exist.
 create or replace function gaia.tick_of(the_subsystem text, the_key text) returns timestamptz
 language plpgsql stable as $$
 declare
@@ -119,7 +119,7 @@ begin
     end;
 end $$;
 
--- What a dependency must become. PostgreSQL inlines this function, so keep it one stable SQL statement.
+-- Computes the new state of a dependency from the ledger. PostgreSQL inlines this function, so keep it one stable SQL statement.
 -- - verdict: its new state, or why its job must be cancelled: 'cancelled', 'not-needed', 'dropped' or 'absent'.
 -- - progress: its new progress.
 -- - has_ignored: the progress of the upstream job comes from an 'ignored' dependency, so it can be out of date.
@@ -143,7 +143,7 @@ language sql stable as $$
             when upstream.state = 'discarded' or gaia.needs_operator(dependency.upstream_subsystem, dependency.upstream_key) then 'blocked'
             else 'waiting' end,
         case when latest.progress not in ('busy', 'ignored') then latest.progress
-            -- The progress matters only while the dependent job waits, or while another job depends on that one.
+            -- Track the progress only while the dependent job waits, or another job depends on it. Otherwise mark it 'ignored'.
             when dependent.is_waiting or dependency.always and dependent.can_wait or exists (
                 select from gaia.dependencies_on(dependency.subsystem || '/' || dependency.key) later where later.progress <> 'done')
             then 'busy' else 'ignored' end,
@@ -151,7 +151,7 @@ language sql stable as $$
         not dependency.acyclic and latest.progress = 'busy' and (upstream.is_waiting or upstream.state = 'cancelled') is true
     from (select) one_row
     left join lateral (
-        -- A job that was released but has not started can wait again.
+        -- `can_wait` includes a job whose dependencies were met but that has not started yet. We can still make it wait again.
         select waits_for = 'jobs' as is_waiting, waits_for = 'jobs' or not gaia.has_begun(job) and finished_at is null as can_wait
         from gaia.job_by_key(dependency.subsystem, dependency.key) job
     ) dependent on true
@@ -171,7 +171,7 @@ language sql stable as $$
             where dropped_at is null or dropped_at >= dependency.since or dependency.state = 'blocked'),
             case when dependency.state <> 'blocked' and dependency.since < now() - interval '7 days'
                 and (gaia.tick_of(dependency.upstream_subsystem, dependency.upstream_key) > now() - interval '7 days') is not true
-                -- If messages from that week still wait in its queue, it may be one of them.
+                -- If its queue still has messages from that week, the upstream job may be among them, so keep waiting.
                 and not exists (
                     select from gaia.queue_wait
                     where subsystem = dependency.upstream_subsystem and since < dependency.since + interval '7 days')
@@ -187,7 +187,7 @@ language sql stable as $$
             when missing.verdict is not null then 'stopped'
             -- The upstream job had stopped, and retention has deleted it since.
             when dependency.progress = 'stopped' and dependent.can_wait is not true then 'stopped'
-            -- The upstream job will be cancelled when it arrives.
+            -- The upstream job is not stored yet, but has a request to cancel it. So it will never run.
             when not dependency.always
                 and exists (select from gaia.cancellation_by_key(dependency.upstream_subsystem, dependency.upstream_key)) then 'stopped'
             else 'busy' end as progress
@@ -195,9 +195,9 @@ language sql stable as $$
     ) latest
 $$;
 
--- Whether no job before the `always` dependencies of a job runs or can run. Their stored progress says so, but an operator may just have
--- retried an earlier job. So this judges all earlier dependencies that are not done, in one snapshot, and wakes those that are out of
--- date. If it reaches `rows_max` dependencies, it gives up and returns false.
+-- Confirms that nothing upstream of a job's `always` dependencies runs or can run. The stored progress can be stale if an operator has just
+-- retried an earlier job. So we check all unfinished upstream dependencies in one snapshot, and queue the stale ones for the leader.
+-- If we reach `rows_max` dependencies, we give up and return false.
 create or replace function gaia.is_all_stopped(the_subsystem text, the_key text, rows_max integer) returns boolean
 language plpgsql as $$
 declare
@@ -227,7 +227,7 @@ begin
     return outdated = 0 and visited is distinct from rows_max;
 end $$;
 
--- Ends the wait of a locked job whose dependencies are all met. Returns false if the job must go on waiting.
+-- Makes a locked job due once all its dependencies are met, or cancels an on_failure job if nothing failed. False: it must keep waiting.
 create or replace function gaia.end_wait(the_subsystem text, the_key text, rows_max integer) returns boolean
 language plpgsql as $$
 declare
@@ -250,8 +250,8 @@ begin
     return true;
 end $$;
 
--- Checks whether these upstream jobs let a job start, and then releases, blocks or cancels the job. Returns whether anything
--- has changed. A job that another transaction has locked is left to the next pass. `rows_max` limits gaia.is_all_stopped.
+-- Updates a job's dependencies on the given upstream jobs, and then releases, blocks or cancels the job. Returns whether anything changed.
+-- We skip a job that another transaction has locked. `rows_max` limits how many dependencies we search upstream of a clean-up job.
 create or replace function gaia.settle_dependencies(the_subsystem text, the_key text, subsystems text[], keys text[], rows_max integer)
 returns boolean
 language plpgsql as $$
@@ -274,7 +274,7 @@ begin
     was_blocked := gaia.is_blocked(the_subsystem, the_key);
     old_progress := gaia.progress_of(the_subsystem, the_key);
 
-    -- Verdicts that cancel the job come first.
+    -- Check each dependency. We take those that cancel the job first, because the others then no longer matter.
     for edge in
         select given.*, judged.*, given.subsystem || '/' || given.key as upstream
         from (select distinct * from unnest(subsystems, keys)) as given (subsystem, key), lateral (
@@ -282,13 +282,13 @@ begin
             from gaia.dependency, gaia.judge(dependency)
             where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, given.subsystem, given.key)
             offset 0) judged
-        -- An absent job cannot be locked, so it may be stored at any moment. It then has new dependencies, and wake-ups of its own. The
-        -- loop names rows by `row_id`, so that it cannot write to those.
+        -- If the job was not in the ledger, we hold no lock on it, and another transaction can store it at any time with new dependencies.
+        -- We must not change those. So we stop if the job exists by now, and update only the rows that we have read, by `row_id`.
         where not (is_absent and exists (select from gaia.job where subsystem = the_subsystem and key = the_key))
         order by verdict not in ('cancelled', 'dropped', 'absent'), verdict <> 'not-needed', given.subsystem, given.key
     loop
         if edge.verdict in ('cancelled', 'not-needed', 'dropped', 'absent') then
-            -- A retry of the upstream job locks it too. So the retry either prevents this cancellation or sees it.
+            -- Lock the upstream job, as a retry of it does. Then a concurrent retry either prevents this cancellation or sees it.
             perform from gaia.job where subsystem = edge.subsystem and key = edge.key and finished_at is not null for share skip locked;
             if not found and exists (select from gaia.job where subsystem = edge.subsystem and key = edge.key) then
                 return has_changed;
@@ -298,7 +298,7 @@ begin
                 else 'did not arrive within a week' end), case edge.verdict when 'not-needed' then edge.verdict else 'cancelled' end);
         end if;
         if edge.has_ignored and edge.progress = 'busy' then
-            -- This job needs the progress of the upstream job, so the leader must check the ignored dependencies of that job again.
+            -- The leader had stopped tracking the upstream job's own dependencies ('ignored'). This job needs their progress, so resume.
             with resumed as (
                 update gaia.dependency set progress = 'busy'
                 where ctid = any (array(
@@ -315,8 +315,8 @@ begin
             continue;
         end if;
         continue when (edge.verdict, edge.progress) = (edge.old_state, edge.old_progress);
-        -- One failure can block a long chain of jobs, and only the first of them gets the event 'job.blocked'. If this job is directly
-        -- behind another failure already, it has had its event, and `blocker` becomes ''.
+        -- One failure can block a long chain of jobs. We emit 'job.blocked' only for the job directly after the failure, and only once.
+        -- If another failed upstream job already blocks this job directly, we set `blocker` to '' and emit nothing.
         if edge.verdict = 'blocked' and edge.old_state <> 'blocked' and not edge.is_behind and blocker is null then
             blocker := case when was_blocked and exists (
                 select from gaia.dependency
@@ -345,13 +345,13 @@ begin
     end if;
 
     if is_waiting then
-        -- Is any dependency still open? The leader settles them in ascending order, and during a long transaction the index keeps the
-        -- entries of the met ones. So the search begins at the other end.
+        -- Look for a dependency that is still open. We search backwards: the leader updates dependencies in ascending order, and during a
+        -- long transaction the start of the index fills with dead entries.
         perform from gaia.dependency where subsystem = the_subsystem and key = the_key and state in ('waiting', 'blocked')
         order by upstream_subsystem desc, upstream_key desc limit 1;
         if not found then
             if not gaia.end_wait(the_subsystem, the_key, rows_max) then
-                -- One dependency stays open, so that the pass comes back to the job.
+                -- The job cannot start yet. Reopen one dependency, so that the leader's periodic review checks the job again.
                 update gaia.dependency set state = 'waiting'
                 where (subsystem, key, upstream_subsystem, upstream_key) = (
                     select subsystem, key, upstream_subsystem, upstream_key from gaia.dependency
@@ -360,7 +360,7 @@ begin
             end if;
         end if;
     end if;
-    -- A job with steps can be a caller. Its progress has changed with its child, before this call, so the comparison would miss that.
+    -- Wake the dependents if this job's status changed. Always do so if it has steps: a child can change its progress before we look.
     if gaia.is_blocked(the_subsystem, the_key) <> was_blocked or gaia.progress_of(the_subsystem, the_key) <> old_progress
         or locked.steps > 0 then
         perform gaia.wake_dependents(the_subsystem, the_key);
@@ -368,8 +368,8 @@ begin
     return has_changed;
 end $$;
 
--- If the dependency of a job on the job `its_key` is part of a cycle, this cancels the job and closes the dependency. A cycle can only come
--- from transactions that did not see each other. Each dependency is checked after its commit, so the last check sees the whole cycle.
+-- Cancels a job and closes its dependency on the job `its_key`, if that dependency is part of a cycle. Only concurrent transactions can
+-- create a cycle. We check each dependency after its commit, so the last check sees the whole cycle.
 create or replace function gaia.break_cycle(the_subsystem text, the_key text, its_subsystem text, its_key text) returns void
 language plpgsql as $$
 declare

@@ -2,15 +2,15 @@
 --
 -- A row in gaia.run_cancellation cancels a run. Each claim reads it, so no job of the run starts after its commit. The rest of this file
 -- ends the jobs that no worker would claim soon, and asks running jobs to stop:
--- - A job that is stored later, or was locked, gets a row in gaia.wake.
--- - The leader passes over the stored jobs, again and again with growing pauses. Later passes find the jobs that transactions stored or
---   claimed before they could see the request.
+-- - If a job is stored later, or is locked when we try to cancel it, we ask the leader to do so through gaia.wake.
+-- - The leader scans the run's jobs repeatedly, with growing pauses. Later scans find the jobs that concurrent transactions stored or
+--   claimed before they could see the cancellation.
 
--- A lookup like those in lookups.functions.sql.
+-- Returns the jobs of a run. `offset 0` keeps the planner on the index lookup: see lookups.functions.sql.
 create or replace function gaia.jobs_of_run(the_run text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job where run = the_run offset 0 $$;
 
--- Raises an error unless this can name a run. `Job.flaw(inRun:)` in the program has the same rule.
+-- Raises an error unless `run` is a valid name for a run. `Job.flaw(inRun:)` in Swift has the same rule.
 create or replace function gaia.check_run(run text) returns void
 language plpgsql immutable as $$
 begin
@@ -20,7 +20,7 @@ begin
     end if;
 end $$;
 
--- The state of a job as its run shows it: see `RunSummary.jobStates`.
+-- Returns the state that we show for a job in the summary of its run. It adds states such as 'skipped': see `RunSummary.jobStates`.
 create or replace function gaia.state_in_run(job gaia.job) returns text
 language sql stable as $$
     select case
@@ -32,7 +32,7 @@ language sql stable as $$
         else coalesce(gaia.wait_of(job.subsystem, job.key, job.waits_for), job.state) end
 $$;
 
--- Whether retention must still keep any job of this run. The search begins with the newest job, which is the most likely one.
+-- Whether any job of this run is still within its retention time. We start with the newest job, which is the most likely to be.
 create or replace function gaia.is_run_kept(the_run text) returns boolean
 language plpgsql stable as $$
 begin
@@ -53,8 +53,8 @@ begin
     return true;
 end $$;
 
--- Cancels the next page of a run's jobs, for a request that the caller has locked. Locked jobs are left to the leader. An open transaction
--- may have asked to cancel one of the jobs before that job existed. With `is_patient` this waits for it, and otherwise it skips the job.
+-- Cancels the next page of a run's jobs. The caller must lock `request` first. We leave locked jobs to the leader. An open transaction
+-- can also hold a job's row in gaia.cancellation. With `is_patient` we wait for that transaction, and otherwise we skip the job.
 create or replace function gaia.sweep_run(
     request gaia.run_cancellation, is_patient boolean,
     out cancelled integer, out requested integer, out spared integer, out is_complete boolean)
@@ -110,7 +110,7 @@ end $$;
 -- Cancels all jobs of a run, also those that arrive later, when the caller's transaction commits. Clean-up jobs still run, unless
 -- `includes_cleanup` is true. A repeat keeps the first reason.
 --   select * from gaia.cancel_run('import-2026-12-27', 'wrong file');
--- It looks at the first 1,000 jobs itself, and counts those that it has cancelled, asked to stop, and spared. Unless `is_complete`, the
+-- We handle the first 1,000 jobs here, and count those that we cancelled, asked to stop, and spared. If `is_complete` is false, the
 -- leader does the rest. `is_known` says whether the ledger has a job of the run.
 create or replace function gaia.cancel_run(
     run text, reason text default 'cancelled', includes_cleanup boolean default false,

@@ -1,7 +1,7 @@
 -- Lists, shows, cancels and retries runs. The functions are in runs.functions.sql.
 
 -- name: runsByName
--- The names of runs, with one index lookup for each.
+-- Lists the names of runs in order. We jump from one name to the next in the index, so we need not read all jobs of each run.
 -- $1 prefix, $2 the last name of the previous page, $3 at most
 with recursive name (run) as (
     (select run from gaia.job where run ~>=~ $1::text and run ~>~ $2::text order by run using ~<~ limit 1)
@@ -12,8 +12,8 @@ with recursive name (run) as (
 select run from name where starts_with(run, $1) limit $3::int8;
 
 -- name: runsByStart
--- One step of the search for the newest runs. It reads some jobs, and returns the runs whose first job is among them. The last row is
--- the cursor of the next step, so it is returned even if `matches` is false.
+-- Lists runs, newest first. We read a page of jobs, and return the runs whose first job is on that page. The last row is the cursor
+-- for the next page, so we return it even if `matches` is false.
 -- $1 prefix; $2 microseconds and $3 run of the cursor; $4 how many jobs to read
 with recent as (
     select run, min(created_at) as started_at, sum(count(*)) over () = $4::int8 as has_more,
@@ -34,8 +34,8 @@ select run, gaia.microseconds(started_at) as microseconds, matches, has_more fro
 order by started_at desc, run desc;
 
 -- name: runSummaries
--- One row for each run and state, or one without a state for a run without jobs.
--- $1 names, $2 how many jobs to count for each
+-- Counts the jobs of each run by state. A run without jobs gets one row with a null state.
+-- $1 the names of the runs, $2 the most jobs to count for each run
 with named as materialized (
     select run, exists (select from gaia.jobs_of_run(given.run) offset $2::int8) as is_cut,
         (select request from gaia.run_cancellation request where hash = gaia.text_hash(given.run)) as request
@@ -54,7 +54,7 @@ left join lateral (
 ) summary on true;
 
 -- name: runJobs
--- A page of the jobs of a run, or the failed ones among its newest jobs.
+-- Lists a page of a run's jobs. If $6 is set, it lists only the failed jobs among the run's newest $6 jobs.
 -- $1 run; $2 microseconds, $3 subsystem and $4 key of the last job of the previous page; $5 at most; $6 null, or among how many jobs to
 -- look for failures; $7 how many upstream jobs to name
 with page as (
@@ -82,7 +82,7 @@ order by created_at, job.subsystem, job.key;
 select * from gaia.cancel_run($1, $2, $3);
 
 -- name: sweepRun
--- Cancels the next page of jobs for the cancelled run that has been due longest. Returns no row if none is due.
+-- Takes the cancelled run that has waited longest for the leader, and cancels the next page of its jobs. Returns no row if none is due.
 -- $1 term
 with due as materialized (
     select request from gaia.run_cancellation request
@@ -98,5 +98,5 @@ select cancelled from due, gaia.sweep_run(request, false);
 select * from gaia.retry_run($1, $2::text[]);
 
 -- name: busyJobOfRun
--- A job that must end before its run can be retried, or null. $1 run
+-- Returns a job that must end before we can retry its run, or null. $1 run
 select gaia.busy_job($1);
