@@ -273,7 +273,7 @@ language plpgsql as $$
 declare
     rows_max constant integer := 10000;
     ended text;
-    deleted integer;
+    batch_end gaia.bulk_job;
 begin
     if not exists (select from gaia.leader where term = the_term) then
         return false;
@@ -289,9 +289,11 @@ begin
     if not found then
         return false;
     end if;
-    delete from gaia.bulk_job where ctid = any (array(select ctid from gaia.bulk_job where action = ended limit rows_max));
-    get diagnostics deleted = row_count;
-    if deleted < rows_max then
+    select * into batch_end from gaia.bulk_job where action = ended order by place, subsystem, key offset rows_max - 1 limit 1;
+    if found then
+        delete from gaia.bulk_job where action = ended and (place, subsystem, key) <= (batch_end.place, batch_end.subsystem, batch_end.key);
+    else
+        delete from gaia.bulk_job where action = ended;
         delete from gaia.bulk_action where id = ended and state = 'abandoned';
         -- Clear the reason and the patch. They can name a person, and an erasure might not find them here.
         update gaia.bulk_action set has_rows = false, reason = default, patch = null where id = ended;

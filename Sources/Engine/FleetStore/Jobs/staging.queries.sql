@@ -29,11 +29,11 @@ from normalised;
 -- We skip locked rows until the leader's next round.
 -- $1 term; $2 subsystem; $3 the key of one job, or null for all due jobs; $4 for how many seconds; $5 rows at most
 with named as (
-    select ctid from gaia.scheduled_job
+    select key from gaia.scheduled_job
     where subsystem = $2 and key = $3::text and due_at + interval '0' <= now() and reason <> 'answer'
     for update skip locked
 ), due as (
-    select ctid from gaia.scheduled_job
+    select key from gaia.scheduled_job
     where $3 is null and subsystem = $2 and due_at <= now() and reason <> 'answer'
     order by due_at
     limit $5
@@ -41,7 +41,8 @@ with named as (
 )
 update gaia.scheduled_job
 set due_at = now() + make_interval(secs => $4)
-where ctid = any (array(select * from named union all select * from due)) and exists (select from gaia.leader where term = $1);
+where key = any (array(select key from named union all select key from due)) and subsystem = $2
+  and exists (select from gaia.leader where term = $1);
 
 -- name: due
 -- Returns the scheduled jobs that are due, oldest first. That includes rows whose job is missing, or they would stay due for ever. We skip

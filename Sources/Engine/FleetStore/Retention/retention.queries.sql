@@ -110,11 +110,8 @@ with now_leading as (
     delete from gaia.bulk_action where not has_rows and created_at < now() - interval '90 days' and exists (select from now_leading)
 ), cron_jobs as (
     delete from gaia.cron_job
-    where ctid = any (array(
-        select ctid from gaia.cron_job
-        where exists (select from now_leading) and not gaia.is_unfinished(subsystem, key) and not exists (
-            select from gaia.jobs_of_run(cron_job.key) job where job.state <> 'succeeded' and not gaia.is_not_needed(job.state, job.errors))
-        for update skip locked))
+    where exists (select from now_leading) and not gaia.is_unfinished(subsystem, key) and not exists (
+        select from gaia.jobs_of_run(cron_job.key) job where job.state <> 'succeeded' and not gaia.is_not_needed(job.state, job.errors))
 ), cron_skips as (
     delete from gaia.cron_skip
     where ctid = any (array(
