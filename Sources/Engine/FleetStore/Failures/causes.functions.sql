@@ -135,7 +135,8 @@ begin
         from (
             select ctid as place, * from gaia.discarded_job failure
             -- Skip rows that changed after this statement began. If a person was just erased, we would still see the job's old message.
-            where fingerprint = cause and xmin = (select xmin from gaia.discarded_job where subsystem = failure.subsystem and key = failure.key)
+            where fingerprint = cause
+              and xmin = (select xmin from gaia.discarded_job where subsystem = failure.subsystem and key = failure.key)
             order by at limit jobs_max for update skip locked
         ) unassigned
         left join gaia.job_by_key(unassigned.subsystem, unassigned.key) job on true

@@ -1,8 +1,8 @@
 -- Waits: a job that sleeps, waits for a signal or calls a child ends its attempt, and continues in a later one.
 --
 -- Such a job is 'scheduled' with waits_for = 'step'. It is due when the first time limit of its waits runs out. Whatever can end a wait
--- earlier adds a row to gaia.wake in its own transaction, and the leader then makes the job due. So the sender of a signal and the end
--- of a child lock no other job, and no wake-up is lost.
+-- earlier adds a row to gaia.wake in its own transaction, and the leader then makes the job due. So sending a signal or ending a child
+-- never locks the waiting job, and no wake-up is lost.
 
 -- Lists the steps in which a job is waiting, the earliest timeout first. Returns no rows if the job is already due.
 create or replace function gaia.awaited_steps(the_subsystem text, the_key text) returns setof gaia.step
