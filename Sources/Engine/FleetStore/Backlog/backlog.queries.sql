@@ -86,7 +86,7 @@ select cardinality(keys) as picked, wait_ms
 from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4);
 
 -- name: takenJobs
--- Returns the jobs that were picked for one request of a worker, in the order in which they should start.
+-- Returns the jobs that were picked for one request of a worker, in starting order.
 -- $1 worker, $2 epoch, $3 request id
 select entry.subsystem, entry.key, taken_at, job.type, payload, reply_to, correlation_id, job.subject, traceparent, producer,
     backoff, job.priority, job.group_name, group_skips, claimed_at is null as is_new,

@@ -43,7 +43,7 @@ create table gaia.backlog (
     epoch integer,
     request text,
     taken_at timestamptz,
-    -- Numbers the deliveries in the order in which they were taken. Unlike `taken_at`, it rises even if the clock is set back.
+    -- A sequence number for each pick of a job. Unlike `taken_at`, it rises even if the clock is set back.
     take_number bigint,
     primary key (key, subsystem),
     constraint backlog_owner check (num_nonnulls(worker, epoch, request, taken_at) = case state when 'taken' then 4 else 0 end)

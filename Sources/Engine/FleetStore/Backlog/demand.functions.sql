@@ -5,7 +5,7 @@
 
 -- The next four functions each read a limited number of rows in index order. operating.queries.sql uses them too.
 
--- Returns a type's lanes (per-subject queues) that have jobs and are not closed by a limit, in the order in which a pick would serve them.
+-- Returns a type's lanes (per-subject queues) that have jobs and are not closed by a limit, in pick order.
 create or replace function gaia.best_lanes(the_subsystem text, the_type text, at_most bigint) returns setof gaia.lane
 language sql stable as $$
     select * from gaia.lane where subsystem = the_subsystem and type = the_type and head is not null and opens_at is null

@@ -43,7 +43,7 @@ language sql stable as $$
     end
 $$;
 
--- Returns the sort key that decides in which order a bulk action takes its jobs.
+-- Returns a job's sort key within a bulk action.
 -- - Cancel: cancelling one job can let another start. So we take the waiting jobs first, and cancel a group from its last job backwards.
 -- - Retry and drop: we sort by the time that a job ended, or by its creation if it has a group. Clean-up jobs come last.
 create or replace function gaia.bulk_place(verb text, job gaia.job) returns bigint[]
@@ -172,7 +172,7 @@ declare
     subsystems text[] := '{}';
     keys text[] := '{}';
     payloads text[] := '{}';
-    -- The groups in which we met a locked job, as SUBSYSTEM/GROUP. We postpone their other jobs too, to keep each group in order.
+    -- Groups that have a locked job, as SUBSYSTEM/GROUP. We postpone their other jobs too, to keep each group in order.
     held text[] := '{}';
 begin
     select * into bulk from gaia.bulk_action

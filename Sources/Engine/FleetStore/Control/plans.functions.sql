@@ -12,7 +12,7 @@ declare
     child gaia.job;
 begin
     for step in select * from gaia.steps_of(stored.subsystem, stored.key) where stored.steps > 0 order by number loop
-        -- Skip the wait in which the job was cancelled, if the job then failed while undoing its steps. A retry only continues the undo.
+        -- If the job failed while undoing its steps, a retry only continues the undo. So skip the wait that was cancelled.
         continue when step.state = 'cancelled' and stored.state <> 'cancelled' and step.name <> all (repeat);
         select * into child from gaia.job where subsystem = step.child_subsystem and key = step.child_key;
         line.job := stored.subsystem || '/' || stored.key;

@@ -50,6 +50,6 @@ language sql stable as $$ select * from gaia.dependency where subsystem = the_su
 create or replace function gaia.pending_dependencies_of(job text) returns setof gaia.dependency
 language sql stable as $$ select * from gaia.dependency where subsystem || '/' || key = job and progress <> 'done' offset 0 $$;
 
--- Returns the dependencies in which `job` (SUBSYSTEM/KEY) is the upstream job.
+-- Returns the dependencies of other jobs on `job` (SUBSYSTEM/KEY).
 create or replace function gaia.dependencies_on(job text) returns setof gaia.dependency
 language sql stable as $$ select * from gaia.dependency where upstream_subsystem || '/' || upstream_key = job offset 0 $$;

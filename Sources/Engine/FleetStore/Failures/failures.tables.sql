@@ -33,7 +33,7 @@ create table gaia.cause_count (
     -- For a subgroup, the name of its cause. For a cause, the job type. Each cause's total has a second row with '', to rank all causes.
     parent text not null,
     name text not null,
-    -- The minute in which the jobs were discarded, or 'infinity' in the row that has the total.
+    -- When the jobs were discarded, rounded down to the minute. 'infinity' marks the total.
     minute timestamptz not null,
     jobs bigint not null,
     primary key (parent, name, minute)

@@ -206,7 +206,7 @@ begin
     loop
         step_began := clock_timestamp();
         if filter ->> 'run' <> '' then
-            -- Move the cursor straight to the run's next job, to skip periods in which the run has none.
+            -- Move the cursor straight to the run's next job, to skip the gaps between its jobs.
             execute format(
                 'select created_at from gaia.job where run = (select $1) and created_at %s $2 order by created_at %s limit 1',
                 case when is_ascending then '>=' else '<=' end, direction)

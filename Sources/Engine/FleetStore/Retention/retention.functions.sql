@@ -25,7 +25,7 @@ exception when data_exception or program_limit_exceeded then
     return gaia.text_hash(payload);
 end $$;
 
--- Whether the payload `given` matches that of a stored job, of which retention has kept only the `hash`. For an erased job, we ignore the
+-- Whether the payload `given` matches a stored job's. Retention has kept only that payload's `hash`. For an erased job, we ignore the
 -- entries of erased people. The function runs with its owner's rights, so that every role that can enqueue can call it.
 create or replace function gaia.repeats_removed(the_type text, is_erased boolean, hash bytea, given text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$

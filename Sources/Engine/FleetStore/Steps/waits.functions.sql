@@ -4,7 +4,7 @@
 -- earlier adds a row to gaia.wake in its own transaction, and the leader then makes the job due. So sending a signal or ending a child
 -- never locks the waiting job, and no wake-up is lost.
 
--- Lists the steps in which a job is waiting, the earliest timeout first. Returns no rows if the job is already due.
+-- Lists a job's waiting steps, the earliest timeout first. Returns no rows if the job is already due.
 create or replace function gaia.awaited_steps(the_subsystem text, the_key text) returns setof gaia.step
 language plpgsql stable as $$
 declare

@@ -170,7 +170,7 @@ create or replace function gaia.claim_pulled(
 language plpgsql as $$
 declare
     begun record;
-    -- The subsystems in which a pick can find a job: by name, and in the order in which they are asked.
+    -- The subsystems in which a pick can find a job: sorted by name, and in pick order.
     offering text[] := '{}';
     turns text[];
     reserved bigint[];
