@@ -60,10 +60,11 @@ struct PlanTests {
                 func add(_ count: Int, _ state: String, endedDaysAgo days: String) async throws {
                     try await pool.script(
                         """
-                        insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, created_at, finished_at)
-                        select 'test', gen_random_uuid(), 'test.do.v1', '\(state)', 1, '{}', sha256('{}'), now() - interval '9 days',
+                        insert into gaia.job (
+                            subsystem, key, type, state, attempts_max, payload, payload_hash, created_at, kept_from, finished_at)
+                        select 'test', gen_random_uuid(), 'test.do.v1', '\(state)', 1, '{}', sha256('{}'), created, created,
                             now() - \(days) * interval '1 day'
-                        from generate_series(1, \(count))
+                        from generate_series(1, \(count)), (select now() - interval '9 days') job (created)
                         """)
                 }
                 try await add(1, "succeeded", endedDaysAgo: "8")

@@ -68,6 +68,26 @@ struct RetentionTests {
         }
     }
 
+    @Test("A job that ends after retention has looked at it, or after a retry, is kept for the time of its last state")
+    func refiled() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (worker, failure) = (try await ledger.worker(), JobFailure(.permanent, code: "p", message: ""))
+            let keys = "select key || ' ' || details_removed from gaia.job order by 1"
+            let long = try await ledger.own("long", by: worker)
+            try await passTime(ledger)
+            _ = try await ledger.complete("long", long, .succeed(output: "1"))
+            for key in ["failed", "retried"] {
+                _ = try await ledger.complete(key, ledger.own(key, by: worker), .discard(failure))
+            }
+            #expect(try await ledger.store.retry(Ledger.identity("retried")) == "retried")
+            try await succeed(Ledger.request("retried"), ledger)
+            try await passTime(ledger, rules: "test details=3h discarded=1h")
+            #expect(try await ledger.lines(keys) == ["long false", "retried false"])
+            try await passTime(ledger, rules: "test details=3h")
+            #expect(try await ledger.lines(keys) == ["long true", "retried true"])
+        }
+    }
+
     /// Two hours pass, and details are kept for one.
     private func passTime(_ ledger: Ledger, rules: String = "test details=1h") async throws {
         try await ledger.pool.script(

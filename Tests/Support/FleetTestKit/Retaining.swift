@@ -3,15 +3,18 @@ import FleetStore
 import PostgresClient
 
 extension FleetStore {
-    /// One whole round of retention, as if the pauses of the jobs that it has postponed were over.
+    /// One whole round of retention, as if the pauses of the jobs that it has postponed were over. It also notices
+    /// jobs whose times a test has set back.
     ///
     /// - Returns: how many jobs were deleted.
     @discardableResult
     package func retainAll(_ retention: Retention = Retention(), term: Int64) async throws -> Int {
         try await pool.script(
             """
-            update gaia.job set postponed_to = null
-            where ctid = any (array(select ctid from gaia.job where postponed_to is not null for update skip locked))
+            update gaia.job set kept_from = coalesce(finished_at, created_at)
+            where ctid = any (array(
+                select ctid from gaia.job
+                where kept_from > finished_at or kept_from > created_at and finished_at is null for update skip locked))
             """)
         var (ranges, count) = (try await retentionRanges(), 0)
         while let range = ranges.popLast() {

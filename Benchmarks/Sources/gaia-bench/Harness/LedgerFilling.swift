@@ -13,8 +13,9 @@ extension FleetStore {
             sql: """
                 insert into gaia.job (
                     subsystem, key, type, state, attempt, attempts_max, token, payload, payload_hash,
-                    created_at, claimed_at, finished_at, output)
-                select 'gaia', md5(number::text), 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', sha256('{}'), moment, moment, moment, 'null'
+                    created_at, kept_from, claimed_at, finished_at, output)
+                select 'gaia', md5(number::text), 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', sha256('{}'),
+                    moment, moment, moment, moment, 'null'
                 from (
                     select number, now() - random() * interval '14 days' as moment from generate_series($1::int8, $2::int8) number
                 ) numbered

@@ -50,8 +50,8 @@ begin
         return clock;
     end if;
     update gaia.lane set opens_at = null
-    where ctid = any (array(
-        select ctid from gaia.lane where subsystem = the_subsystem and opens_at <= moment order by opens_at limit 1000));
+    where subsystem = the_subsystem and opens_at <= moment and subject = any (array(
+        select subject from gaia.lane where subsystem = the_subsystem and opens_at <= moment order by opens_at limit 1000));
     keys := array(
         select key from gaia.backlog where subsystem = the_subsystem and state = 'away' and not_before <= moment
         order by not_before limit 1000);
@@ -71,10 +71,9 @@ declare
     number constant bigint := nextval('gaia.backlog_position');
 begin
     update gaia.backlog
-    set state = 'taken', worker = given.worker, epoch = given.epoch, request = given.request, taken_at = moment, take_number = number,
-        is_replaceable = false
-    from unnest(keys, workers, epochs, requests) as given (key, worker, epoch, request)
-    where backlog.ctid = (select ctid from gaia.backlog where key = given.key and subsystem = the_subsystem);
+    set state = 'taken', taken_at = moment, take_number = number, is_replaceable = false,
+        (worker, epoch, request) = (select workers[nth], epochs[nth], requests[nth] from array_position(keys, key) nth)
+    where key = any (keys) and subsystem = the_subsystem;
 end $$;
 
 -- Lists the types that have an open lane: ready jobs of a subject whose limit is not used up. It needs one index lookup for each type.

@@ -71,9 +71,10 @@ language sql stable as $$
     with recursive reached (job) as (
         select unnest(jobs)
         union
-        select dependent.job from reached, lateral (
-            select subsystem || '/' || key as job from gaia.open_dependency
-            where upstream_subsystem || '/' || upstream_key = reached.job and not always offset 0) dependent)
+        select unnest(array(
+            select subsystem || '/' || key from gaia.open_dependency
+            where upstream_subsystem || '/' || upstream_key = reached.job and not always))
+        from reached)
     select count(*) from (select from reached offset (select count(distinct job) from unnest(jobs) job) limit at_most) downstream
 $$;
 

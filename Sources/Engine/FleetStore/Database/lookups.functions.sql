@@ -20,6 +20,13 @@ language sql stable as $$ select * from gaia.job where subsystem = the_subsystem
 create or replace function gaia.job_named(name text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job_by_key(split_part(name, '/', 1), substr(name, strpos(name, '/') + 1)) $$;
 
+-- Returns the ctids of locked jobs, so that an update or a delete can address their rows directly.
+create or replace function gaia.places_of_jobs(the_subsystem text, keys text[]) returns tid[]
+language plpgsql stable as $$
+begin
+    return array(select (select ctid from gaia.job where subsystem = the_subsystem and key = given.key) from unnest(keys) as given (key));
+end $$;
+
 create or replace function gaia.scheduled_by_key(the_subsystem text, the_key text) returns setof gaia.scheduled_job
 language sql stable as $$ select * from gaia.scheduled_job where subsystem = the_subsystem and key = the_key offset 0 $$;
 

@@ -226,7 +226,6 @@ create or replace function gaia.fold_causes(changes_max integer) returns integer
 language plpgsql as $$
 declare
     folded integer;
-    emptied tid[];
 begin
     with taken as (
         delete from gaia.cause_change where id = any (array(select id from gaia.cause_change limit changes_max)) returning *
@@ -238,10 +237,9 @@ begin
         group by 1, 2, 3
         order by 1, 2, 3
         on conflict (parent, name, minute) do update set jobs = cause_count.jobs + excluded.jobs
-        returning ctid as place, jobs
     )
-    select (select count(*) from taken), array(select place from counted where jobs = 0) into folded, emptied;
-    delete from gaia.cause_count where ctid = any (emptied);
+    select count(*) into folded from taken;
+    delete from gaia.cause_count where jobs = 0;
     return folded;
 end $$;
 

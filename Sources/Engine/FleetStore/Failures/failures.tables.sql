@@ -39,6 +39,7 @@ create table gaia.cause_count (
     primary key (parent, name, minute)
 );
 create index cause_count_largest on gaia.cause_count (parent, jobs desc, name) where minute = 'infinity';
+create index cause_count_empty on gaia.cause_count (jobs) where jobs = 0;
 create index cause_count_recent on gaia.cause_count (minute) where length(name) = 12 and minute < 'infinity';
 
 -- Changes that the leader has not yet added to gaia.cause_count. If jobs updated the counts themselves, they would wait for each other.

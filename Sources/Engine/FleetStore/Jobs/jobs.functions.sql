@@ -82,4 +82,16 @@ begin
     on conflict (subsystem, key) do update set due_at = now(), reason = excluded.reason, worker = null, epoch = null;
 end $$;
 
-revoke execute on function gaia.publish_now from public;
+-- Deletes the waiters that have got their results. We skip a locked row, because another transaction is deleting it.
+create or replace function gaia.delete_waiters(subsystems text[], keys text[], queues text[], ids text[]) returns void
+language plpgsql as $$
+begin
+    delete from gaia.waiter
+    where ctid = any (array(
+        select locked.* from unnest(subsystems, keys, queues, ids) as given (subsystem, key, queue, id), lateral (
+            select ctid from gaia.waiter
+            where (subsystem, key, reply_to, correlation_id) = (given.subsystem, given.key, given.queue, given.id)
+            for update skip locked) locked));
+end $$;
+
+revoke execute on function gaia.publish_now, gaia.delete_waiters from public;

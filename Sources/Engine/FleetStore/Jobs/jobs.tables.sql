@@ -120,20 +120,13 @@ create table gaia.job (
 
     -- True once retention has emptied the payload and deleted the output, steps and log. gaia.content_hash then gives payload_hash.
     details_removed boolean not null default false,
-    -- How often retention has looked at the job and kept it. To put off its next look, retention sets `postponed_to`.
-    reviews smallint,
-    postponed_to timestamptz,
     -- True if the job's retention time is over. We still keep the job until the times of all other jobs in its run are over too.
     outlived boolean not null default false,
-    -- Selects which of the type's retention times applies next. 'details' is the time until the payload and the output are removed.
-    kept_as text collate "C" generated always as (case
-        when state = 'discarded' then 'discarded'
-        when details_removed or state = 'cancelled' and run is not null then 'succeeded'
-        else 'details' end) stored,
-    -- When that retention time begins. At first we use the creation time, so that a completion need not update the index job_kept.
-    kept_from timestamptz generated always as (case
-        when reviews is null then least(created_at, finished_at)
-        when state in ('succeeded', 'discarded', 'cancelled') then greatest(finished_at, postponed_to) end) stored,
+    -- Which of the type's retention times applies next, and when that time begins: see retention.functions.sql.
+    kept_as text collate "C" not null default 'details',
+    kept_from timestamptz default now(),
+    -- How often retention has kept the job because another job still needed it.
+    reviews smallint not null default 0,
 
     primary key (subsystem, key)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);

@@ -33,12 +33,7 @@ with answered as materialized (
             select ctid from gaia.scheduled_job where subsystem = answered.subsystem and key = answered.key and reason = 'recheck'
             for update skip locked) locked))
 )
-delete from gaia.waiter
-where ctid = any (array(
-    select locked.* from answered, lateral (
-        select ctid from gaia.waiter
-        where (subsystem, key, reply_to, correlation_id) = (answered.subsystem, answered.key, answered.reply_to, answered.correlation_id)
-        for update skip locked) locked));
+select gaia.delete_waiters(array_agg(subsystem), array_agg(key), array_agg(reply_to), array_agg(correlation_id))::text from answered;
 
 -- name: wait
 -- Registers a reply queue that gets the job's result when the job ends. We lock the job, so either its completion sees the new waiter, or
@@ -123,14 +118,9 @@ with unchanged as materialized (
     delete from gaia.scheduled_job using unchanged
     where scheduled_job.subsystem = unchanged.subsystem and scheduled_job.key = unchanged.key and not is_open and pause_ms is null
     returning scheduled_job.subsystem, scheduled_job.key
-), waiters as (
-    delete from gaia.waiter
-    where ctid = any (array(
-        select locked.*
-        from unnest($6::text[], $7::text[], $8::text[], $9::text[]) as reply (subsystem, key, reply_to, correlation_id), lateral (
-            select ctid from gaia.waiter
-            where (subsystem, key, reply_to, correlation_id) = (reply.subsystem, reply.key, reply.reply_to, reply.correlation_id)
-              and (reply.subsystem, reply.key) in (select * from done)
-            for update skip locked) locked))
+), answered as (
+    select gaia.delete_waiters(array_agg(subsystem), array_agg(key), array_agg(reply_to), array_agg(correlation_id))
+    from unnest($6::text[], $7::text[], $8::text[], $9::text[]) as reply (subsystem, key, reply_to, correlation_id)
+    where (subsystem, key) in (select * from done)
 )
-select count(*) as done from done;
+select (select count(*) from done) as done from answered;

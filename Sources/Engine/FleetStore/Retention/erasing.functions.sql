@@ -12,10 +12,9 @@ begin
     return array(
         select person from unnest(ids) person
         -- The principal user:ID is the same person as ID.
-        where exists (
-            select from gaia.erased_person
-            where hash in (gaia.text_hash(person), case when starts_with(person, 'user:') then gaia.text_hash(substr(person, 6)) end)
-            offset 0));
+        where (
+            select count(*) > 0 from gaia.erased_person
+            where hash in (gaia.text_hash(person), case when starts_with(person, 'user:') then gaia.text_hash(substr(person, 6)) end)));
 end $$;
 
 -- Parses a payload as JSON. PostgreSQL cannot read "\u0000" or half of a surrogate pair, so we first replace those with U+FFFD.

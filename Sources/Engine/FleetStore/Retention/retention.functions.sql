@@ -1,8 +1,18 @@
 -- Retention deletes old jobs in two stages: first their details, such as the payload, and later their rows. See docs/scaling.md.
 --
--- The index job_kept sorts the jobs of each type and `kept_as` by age, so we never read jobs that are too young. At first, the age counts
--- from a job's creation, because indexing its end would slow down every completion. So we find a few jobs too early. We then set their
--- `reviews`, which indexes them by their end time instead, or removes them from the index until they have ended.
+-- The index job_kept sorts the jobs of each type and `kept_as` by `kept_from`, so we never read jobs that are too young. At first,
+-- `kept_from` is a job's creation time, because setting it to the job's end would make every completion update the index. So we find a
+-- few jobs too early, and call gaia.refile_jobs for them.
+
+-- Returns which of the type's retention times applies to a job next. 'details' is the time until its payload and output are removed.
+-- A cancelled job of a run can be retried with that run, so it keeps its details as long as its row.
+create or replace function gaia.kept_as(job gaia.job) returns text
+language sql immutable as $$
+    select case
+        when job.state = 'discarded' then 'discarded'
+        when job.details_removed or job.state = 'cancelled' and job.run is not null then 'succeeded'
+        else 'details' end
+$$;
 
 -- Hashes a payload so that spacing and key order do not matter. If jsonb cannot store the payload, or would expand a number to thousands
 -- of digits, we hash the plain text instead.
@@ -91,11 +101,16 @@ language sql stable as $$
     ) caller (is_copied)
 $$;
 
--- Returns the ctids of locked jobs, so that an update or a delete can address their rows directly.
-create or replace function gaia.places_of_jobs(the_subsystem text, keys text[]) returns tid[]
-language plpgsql stable as $$
+-- Moves locked jobs to their exact places in the index job_kept. A job that has not ended, or is indeterminate, leaves the index. The
+-- trigger job_changed puts it back when it ends.
+create or replace function gaia.refile_jobs(the_subsystem text, keys text[]) returns void
+language plpgsql as $$
+declare
+    places constant tid[] := gaia.places_of_jobs(the_subsystem, keys);
 begin
-    return array(select (select ctid from gaia.job where subsystem = the_subsystem and key = given.key) from unnest(keys) as given (key));
+    update gaia.job
+    set kept_as = gaia.kept_as(job), kept_from = case when state <> 'indeterminate' then finished_at end, reviews = 0
+    where ctid = any (places);
 end $$;
 
 -- Deletes locked jobs and their rows in other tables. Triggers delete their steps and logs.
@@ -140,14 +155,14 @@ begin
     )
     update gaia.job
     set details_removed = true, payload = '', output = null, progress = null, steps = 0, steps_started = 0, step_bytes = 0,
-        reviews = 0, postponed_to = null,
+        kept_as = 'succeeded', kept_from = finished_at, reviews = 0,
         -- If a feature such as Memory has blanked the payload, the stored hash no longer matches it. Keep that hash of the original.
         payload_hash = case when payload_hash <> gaia.text_hash(payload) then payload_hash else gaia.content_hash(payload) end
     where ctid = any (places);
 end $$;
 
 -- Applies retention to these locked jobs, and returns how many it deleted. We remove details after `span`, and rows after `key_span`.
---   'early'     the job is unfinished, or too young
+--   'early'     the job is unfinished or too young, or another retention time applies to it
 --   'needed'    something still needs it, so retention looks again later
 --   'details'   its details are removed
 --   'key'       it is deleted
@@ -170,25 +185,23 @@ begin
 
     with judged as materialized (
         select key, case
-            when state not in ('succeeded', 'discarded', 'cancelled') or finished_at >= now() - span then 'early'
+            when state not in ('succeeded', 'discarded', 'cancelled') or finished_at >= now() - span
+                or kept_as <> gaia.kept_as(job) then 'early'
             when is_needed then 'needed'
             when finished_at >= now() - key_span then 'details'
             when run = any (kept_runs) then case when state = 'succeeded' and not details_removed then 'details' else 'needed' end
             when is_key_needed is not true then 'key'
             when details_removed then 'needed'
             else 'details' end as verdict
-        from unnest(keys) given, gaia.job_by_key(the_subsystem, given), gaia.need_for(the_subsystem, given)
+        from unnest(keys) given, gaia.job_by_key(the_subsystem, given) job, gaia.need_for(the_subsystem, given)
     )
     select array_agg(key) filter (where verdict = 'early') as early, array_agg(key) filter (where verdict = 'needed') as needed,
         array_agg(key) filter (where verdict = 'key') as keys, array_agg(key) filter (where verdict = 'details') as details
     into verdicts from judged;
-    places := gaia.places_of_jobs(the_subsystem, verdicts.early);
-    update gaia.job set reviews = 0 where ctid = any (places);
+    perform gaia.refile_jobs(the_subsystem, verdicts.early);
     -- Postpone the jobs that are still needed. The delay until we check them again doubles each time, from 10 seconds to about a day.
     places := gaia.places_of_jobs(the_subsystem, verdicts.needed);
-    update gaia.job
-    set reviews = least(coalesce(reviews, 0) + 1, 13),
-        postponed_to = now() - span - slack + interval '10 seconds' * 2 ^ coalesce(reviews, 0)
+    update gaia.job set reviews = least(reviews + 1, 13), kept_from = now() - span - slack + interval '10 seconds' * 2 ^ reviews
     where ctid = any (places);
     perform gaia.remove_details(the_subsystem, verdicts.details), gaia.delete_jobs(the_subsystem, verdicts.keys);
     return coalesce(cardinality(verdicts.keys), 0);
@@ -231,4 +244,4 @@ begin
     from (select subsystem, array_agg(key) as its_keys from unnest(subsystems, keys) as job (subsystem, key) group by subsystem) batch;
 end $$;
 
-revoke execute on function gaia.delete_jobs, gaia.remove_details, gaia.retain_jobs, gaia.retain from public;
+revoke execute on function gaia.delete_jobs, gaia.remove_details, gaia.retain_jobs, gaia.retain, gaia.refile_jobs from public;

@@ -28,16 +28,18 @@ select (outcome).deleted, (outcome).next from round;
 -- the job does.
 -- $1 hours, $2 term, $3 at most
 with old as materialized (
-    select ctid as place, exists (select from gaia.job_by_key(signal.subsystem, signal.key)) as has_job
+    select key, number, exists (select from gaia.job_by_key(signal.subsystem, signal.key)) as has_job
     from gaia.signal
     where is_early and sent_at < now() - $1::int4 * interval '1 hour' and exists (select from gaia.leader where term = $2)
     order by sent_at
     limit $3::int4
     for update skip locked
 ), kept as (
-    update gaia.signal set is_early = false where ctid = any (array(select place from old where has_job))
+    update gaia.signal set is_early = false
+    where key = any (array(select key from old where has_job)) and number = any (array(select number from old where has_job))
 ), gone as (
-    delete from gaia.signal where ctid = any (array(select place from old where not has_job))
+    delete from gaia.signal
+    where key = any (array(select key from old where not has_job)) and number = any (array(select number from old where not has_job))
 )
 select count(*) from old;
 

@@ -54,7 +54,12 @@ end $$;
 create or replace function gaia.rescue(the_subsystem text, keys text[]) returns text[]
 language plpgsql as $$
 declare
-    rescued text[];
+    rescued constant text[] := array(
+        select key from unnest(keys) as given (key)
+        where exists (
+            select from gaia.job where subsystem = the_subsystem and key = given.key and state = 'running' and gaia.is_takeable(job)
+            for no key update skip locked));
+    places constant tid[] := gaia.places_of_jobs(the_subsystem, rescued);
     ended text[];
 begin
     with changed as (
@@ -63,14 +68,10 @@ begin
             select freed.state, freed.attempt, freed.token + (freed.state <> 'queued')::integer, freed.crashes, false, freed.finished_at,
                 freed.errors
             from gaia.without_owner(job, is_own => false) freed)
-        where ctid = any (array(
-            select lost.* from unnest(keys) as given (key), lateral (
-                select ctid from gaia.job
-                where subsystem = the_subsystem and key = given.key and state = 'running' and gaia.is_takeable(job)
-                for no key update skip locked) lost))
+        where ctid = any (places)
         returning key, state
     )
-    select coalesce(array_agg(key), '{}'), array_agg(key) filter (where state <> 'queued') into rescued, ended from changed;
+    select array_agg(key) into ended from changed where state <> 'queued';
     perform gaia.publish_now(the_subsystem, key) from unnest(ended) as job (key);
     perform gaia.cancel(the_subsystem, job.key, cancellation.reason, false)
     from unnest(rescued) as job (key), gaia.cancellation_by_key(the_subsystem, job.key) cancellation;

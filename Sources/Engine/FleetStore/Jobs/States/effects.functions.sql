@@ -11,6 +11,9 @@ begin
     if new.erased then
         perform gaia.erase_steps(new);
     end if;
+    if new.kept_as <> gaia.kept_as(new) then
+        perform gaia.refile_jobs(new.subsystem, array[new.key]);
+    end if;
     if new.finished_at is not null and new.state <> 'succeeded' then
         perform gaia.count_outcome(new.type, new.state);
     elsif new.finished_at is null and gaia.run_cancel_reason(new.run, false) is not null then
@@ -45,6 +48,10 @@ begin
         return null;
     end if;
 
+    -- Another retention time applies to the job now, or retention had set it aside until its end.
+    if new.kept_as <> gaia.kept_as(new) or has_ended and new.kept_from is null then
+        perform gaia.refile_jobs(new.subsystem, array[new.key]);
+    end if;
     -- A job of a group has ended without success. Remember its place in the group, so that a retry can put it there again.
     if has_ended and new.state <> 'succeeded' and new.group_name is not null then
         update gaia.job set group_position = backlog.position from gaia.backlog
@@ -75,7 +82,7 @@ end $$;
 -- We cannot use "after update of state". An erasure changes the state inside another trigger, and that form would not fire for it.
 create or replace trigger job_changed after update on gaia.job
 for each row when (new.erased or case old.state
-    when 'running' then new.token <> old.token or new.state <> 'running' and (new.state <> 'succeeded' or new.is_called)
+    when 'running' then new.token <> old.token or new.state <> 'running' and (new.state <> 'succeeded' or new.is_called or new.kept_from is null)
     else new.state <> old.state and coalesce(old.finished_at, new.finished_at) is not null end)
 execute function gaia.job_changed();
 

@@ -128,14 +128,14 @@ create or replace function gaia.restart_jobs(
 language plpgsql as $$
 begin
     with named as materialized (
-        select given.*, stored.*, given.subsystem || '/' || given.key = any (repeated) as is_repeated
-        from unnest(subsystems, keys, payloads) with ordinality as given (subsystem, key, new_payload, number), lateral (
-            select ctid as row_id, case
+        select given.*, subsystem || '/' || key = any (repeated) as is_repeated, (
+            select case
                 -- A job that has never started keeps the rest of its delay.
                 when claimed_at is null and due_at > now() then due_at
                 -- A job from SQL can have ended before the leader normalised its payload. It cannot be queued until then.
-                when payload_hash is null and new_payload is null then now() end as wait_end
-            from gaia.job where subsystem = given.subsystem and key = given.key offset 0) stored
+                when payload_hash is null and new_payload is null then now() end
+            from gaia.job where subsystem = given.subsystem and key = given.key) as wait_end
+        from unnest(subsystems, keys, payloads) with ordinality as given (subsystem, key, new_payload, number)
     ), restarted as (
         update gaia.job
         set state = case when wait_end is null then 'queued' else 'scheduled' end, not_before = wait_end,
@@ -150,7 +150,7 @@ begin
             -- If the job was discarded because jobs waited for each other in a cycle, it moves to the end of its group to avoid that cycle.
             group_position = case when errors -> -1 ->> 'code' = 'cycle' then nextval('gaia.backlog_position') else group_position end,
             errors = gaia.with_error(errors, jsonb_build_object('attempt', attempt) || note)
-        from named where job.ctid = named.row_id
+        from named where job.ctid = (select ctid from gaia.job where subsystem = named.subsystem and key = named.key)
         returning job.subsystem, job.key, job.finished_at, nullif(wait_end, now()) as delay_end, number
     )
     -- The times are a microsecond apart, so that the leader stages the jobs in the given order.
