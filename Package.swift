@@ -239,7 +239,7 @@ let package = Package(
         drivers.tests(
             "AMQPClientTests",
             ["AMQPClient", "FleetModel", "FleetStack", "RawAMQP", "SystemThreads", "TestSupport", log]),
-        drivers.tests("PostgresClientTests", ["PostgresClient", "FleetStack", "TestSupport", log]),
+        drivers.tests("PostgresClientTests", ["PostgresClient", "FleetStack", "SystemThreads", "TestSupport", log]),
         drivers.tests(
             "CurlClientTests", ["CurlClient", "AddressPolicy", "FleetStack", "TestSupport"], exclude: ["Resources"]),
         drivers.tests("RootedFilesTests", ["RootedFiles", "FleetStack", "TestSupport"]),

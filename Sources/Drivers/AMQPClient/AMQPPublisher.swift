@@ -1,5 +1,6 @@
 import Logging
 import Synchronization
+import SystemThreads
 
 /// Publishes with confirms over its own connection, and reconnects automatically.
 ///
@@ -82,7 +83,7 @@ package final class AMQPPublisher: Sendable {
     package func publish(_ messages: [AMQPMessage]) async -> [AMQPPublishOutcome] {
         guard !messages.isEmpty else { return [] }
         let id = inbox.nextID()
-        let deadline = Instant.now().adding(publishTimeout)
+        let deadline = MonotonicInstant.now + publishTimeout
         let outcomes = await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
                 let batch = PublishBatch(id: id, messages: messages, deadline: deadline, continuation: continuation)

@@ -1,36 +1,16 @@
 import Glibc
+import SystemThreads
 
-/// Nanoseconds on the monotonic clock. The IO threads use it for deadlines.
-typealias Instant = Int64
-
-extension Instant {
+extension MonotonicInstant {
     /// Later than any deadline.
-    static let never = Int64.max
-
-    static func now() -> Instant {
-        var time = timespec()
-        clock_gettime(CLOCK_MONOTONIC, &time)
-        return Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec)
-    }
-
-    func adding(_ duration: Duration) -> Instant {
-        let (sum, overflow) = addingReportingOverflow(duration.nanoseconds)
-        return overflow ? .never : sum
-    }
+    static let never = MonotonicInstant.now + .seconds(1 << 40)
 }
 
 extension Duration {
-    var nanoseconds: Int64 {
-        let (seconds, attoseconds) = components
-        let (product, overflow) = seconds.multipliedReportingOverflow(by: 1_000_000_000)
-        return overflow ? .max : product.addingReportingOverflow(attoseconds / 1_000_000_000).partialValue
-    }
-
     /// At least a microsecond, because a zero `timeval` means "do not wait" in some calls and "wait forever" in others.
     var timeval: timeval {
-        let microseconds = Swift.max(nanoseconds / 1000, 1)
-        return Glibc.timeval(
-            tv_sec: Int(microseconds / 1_000_000), tv_usec: Int(microseconds % 1_000_000))
+        let (seconds, attoseconds) = Swift.max(self, .microseconds(1)).components
+        return Glibc.timeval(tv_sec: Int(seconds), tv_usec: Int(attoseconds / 1_000_000_000_000))
     }
 }
 

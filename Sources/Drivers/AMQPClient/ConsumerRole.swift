@@ -1,5 +1,6 @@
 import CRabbitMQ
 import Logging
+import SystemThreads
 
 /// The consumer's part of a connection: subscriptions, deliveries, acknowledgements. Only the IO thread uses it.
 final class ConsumerRole: LinkRole {
@@ -13,9 +14,9 @@ final class ConsumerRole: LinkRole {
             case idle
             case consuming
             /// The broker cancelled or refused it. Subscribe again at this time.
-            case cancelled(retryAt: Instant)
+            case cancelled(retryAt: MonotonicInstant)
             /// `basic.cancel` was sent; the answer must arrive by this time.
-            case stopping(Instant)
+            case stopping(MonotonicInstant)
         }
         let subscription: AMQPSubscription
         var status = Status.idle
@@ -32,7 +33,7 @@ final class ConsumerRole: LinkRole {
         /// quiet.
         var newest: UInt64 = 0, seen: UInt64 = 0
         /// When the next check is due.
-        var renewAt = Instant.never
+        var renewAt = MonotonicInstant.never
         var isRenewing = false
 
         /// On a new channel delivery tags start at 1, and no prefetch limit is set.
@@ -58,7 +59,7 @@ final class ConsumerRole: LinkRole {
     private var generation: UInt32 = 0
     private var arrived: [AMQPDelivery] = []
     private var commands: [AckCommand] = []
-    private var holdUntil = Instant.never
+    private var holdUntil = MonotonicInstant.never
     private var isStopping = false
     private(set) var isClosing = false
     /// Whether the subscriptions have been made once.
@@ -127,7 +128,7 @@ final class ConsumerRole: LinkRole {
         logger.warning(
             "cannot subscribe", metadata: ["queue": "\(queue)", "error": "\(error)", "retry_after": "\(wait)"])
         onEvent?(.consumerRefused(queue: queue, error))
-        lanes[lane].status = .cancelled(retryAt: .now().adding(wait))
+        lanes[lane].status = .cancelled(retryAt: .now + wait)
     }
 
     private func wantedPrefetch(_ lane: Int) -> UInt16 {
@@ -167,7 +168,7 @@ final class ConsumerRole: LinkRole {
         lanes[lane].status = .consuming
         // Others cannot delete an exclusive queue, so it needs no renewal. If it is also auto-delete, a renewal would delete it.
         let isOwn = topology.queues.contains { $0.exclusive && $0.name == subscription.queue }
-        lanes[lane].renewAt = isOwn || subscription.keepsOrder ? .never : .now().adding(renewInterval)
+        lanes[lane].renewAt = isOwn || subscription.keepsOrder ? .never : .now + renewInterval
         lanes[lane].prefetch = prefetch
         lanes[lane].subscribed += 1
         lanes[lane].schedule.reset()
@@ -211,7 +212,7 @@ final class ConsumerRole: LinkRole {
         let queue = lanes[lane].subscription.queue
         logger.warning("the broker cancelled a subscription", metadata: ["queue": "\(queue)"])
         onEvent?(.consumerCancelled(queue: queue))
-        lanes[lane].status = isStopping ? .idle : .cancelled(retryAt: .now().adding(lanes[lane].schedule.next()))
+        lanes[lane].status = isStopping ? .idle : .cancelled(retryAt: .now + lanes[lane].schedule.next())
     }
 
     /// Declares the topology and subscribes again, if the queue exists.
@@ -230,10 +231,10 @@ final class ConsumerRole: LinkRole {
     /// If a queue is deleted and declared again at once, RabbitMQ 3.10 does not cancel the old consumer. It counts messages as
     /// delivered to that consumer, but they never arrive, and the client cannot detect that. So a subscription without deliveries
     /// is replaced from time to time, on a new channel. Closing the old channel makes the broker deliver those messages again.
-    private func renewIfQuiet(_ link: Link, lane: Int, _ now: Instant) throws(AMQPError) {
+    private func renewIfQuiet(_ link: Link, lane: Int, _ now: MonotonicInstant) throws(AMQPError) {
         let isQuiet = lanes[lane].newest == lanes[lane].seen && lanes[lane].tracker.unsettled == 0
         lanes[lane].seen = lanes[lane].newest
-        lanes[lane].renewAt = now.adding(renewInterval)
+        lanes[lane].renewAt = now + renewInterval
         if isQuiet {
             lanes[lane].isRenewing = true
             try end(link, now, lane: lane)
@@ -248,7 +249,7 @@ final class ConsumerRole: LinkRole {
         lanes[lane].channelEnded()
     }
 
-    func work(_ link: Link, _ now: Instant) throws(AMQPError) -> Instant {
+    func work(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) -> MonotonicInstant {
         let taken = inbox.take()
         isClosing = taken.isClosing
         prefetches = taken.prefetches
@@ -294,7 +295,7 @@ final class ConsumerRole: LinkRole {
         return tag.value > lanes[lane].base ? (lane, tag.value - lanes[lane].base) : nil
     }
 
-    private func sendSettlements(_ link: Link, _ now: Instant) {
+    private func sendSettlements(_ link: Link, _ now: MonotonicInstant) {
         let force = isClosing || now >= holdUntil
         var isHolding = false
         for lane in lanes.indices {
@@ -313,11 +314,11 @@ final class ConsumerRole: LinkRole {
         if !isHolding {
             holdUntil = .never
         } else if force || holdUntil == .never {
-            holdUntil = now.adding(Self.holdTime)
+            holdUntil = now + Self.holdTime
         }
     }
 
-    private func stop(_ link: Link, _ now: Instant) throws(AMQPError) {
+    private func stop(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) {
         isStopping = true
         for lane in lanes.indices {
             switch lanes[lane].status {
@@ -328,14 +329,14 @@ final class ConsumerRole: LinkRole {
         }
     }
 
-    private func end(_ link: Link, _ now: Instant, lane: Int) throws(AMQPError) {
+    private func end(_ link: Link, _ now: MonotonicInstant, lane: Int) throws(AMQPError) {
         MethodEncoder.send(
             try .cancel(consumerTag: lanes[lane].consumerTag), channel: UInt16(lane + 1), into: link.outbound)
-        lanes[lane].status = .stopping(now.adding(configuration.stallTimeout))
+        lanes[lane].status = .stopping(now + configuration.stallTimeout)
     }
 
     /// Cancels subscriptions whose prefetch limit has changed, and subscribes again to those that were cancelled for that reason.
-    private func adjust(_ link: Link, _ now: Instant) throws(AMQPError) {
+    private func adjust(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) {
         for lane in lanes.indices {
             let wanted = wantedPrefetch(lane)
             switch lanes[lane].status {
@@ -359,7 +360,7 @@ final class ConsumerRole: LinkRole {
         inbox.stopped()
     }
 
-    func workOffline(_ now: Instant) -> Instant {
+    func workOffline(_ now: MonotonicInstant) -> MonotonicInstant {
         // Tags in the inbox belong to earlier connections, so they are dropped.
         let taken = inbox.take()
         isClosing = taken.isClosing

@@ -1,5 +1,6 @@
 import CRabbitMQ
 import Glibc
+import SystemThreads
 
 /// A connection with its input and output buffers. Only its IO thread uses it.
 final class Link {
@@ -23,7 +24,7 @@ final class Link {
     var isBlocked = false {
         didSet {
             // After the alarm, waiting data gets the full time limit again.
-            if sendingSince != nil { sendingSince = .now() }
+            if sendingSince != nil { sendingSince = .now }
         }
     }
     /// Bytes written to the socket so far.
@@ -33,9 +34,9 @@ final class Link {
     /// Whether there may be unread input that a poll of the socket does not report.
     private(set) var hasMoreInput = true
 
-    private var lastReceived = Instant.now()
-    private var lastSent = Instant.now()
-    private var sendingSince: Instant?
+    private var lastReceived = MonotonicInstant.now
+    private var lastSent = MonotonicInstant.now
+    private var sendingSince: MonotonicInstant?
 
     init(_ connection: consuming RabbitConnection, _ configuration: AMQPConfiguration, channels: Int) {
         self.connection = connection
@@ -62,7 +63,7 @@ final class Link {
     // MARK: Input
 
     func noteReadable() {
-        lastReceived = .now()
+        lastReceived = .now
         hasMoreInput = true
     }
 
@@ -130,22 +131,22 @@ final class Link {
         guard !outbound.isEmpty else { return }
         let sent = try connection.send(outbound)
         sentBytes += UInt64(sent)
-        if sent > 0 { lastSent = .now() }
+        if sent > 0 { lastSent = .now }
         if outbound.isEmpty {
             sendingSince = nil
         } else if sent > 0 || sendingSince == nil {
-            sendingSince = .now()
+            sendingSince = .now
         }
     }
 
     /// Sends everything, waiting for the socket. Do this before each call of the library, which writes to the same socket.
     func flushAll(within limit: Duration) throws(AMQPError) {
         try flush()
-        let deadline = Instant.now().adding(limit)
+        let deadline = MonotonicInstant.now + limit
         while !outbound.isEmpty {
-            let left = deadline - .now()
+            let left = deadline.millisecondsLeft
             var descriptor = pollfd(fd: connection.descriptor, events: Int16(POLLOUT), revents: 0)
-            guard left > 0, poll(&descriptor, 1, Int32(clamping: left / 1_000_000 + 1)) >= 0 || errno == EINTR else {
+            guard left > 0, poll(&descriptor, 1, left) >= 0 || errno == EINTR else {
                 throw stalled(limit)
             }
             try flush()
@@ -163,7 +164,7 @@ final class Link {
             if case .channelClosed = error.kind {} else { failure = error }
             throw error
         }
-        lastSent = .now()
+        lastSent = .now
         noteReadable()
         return answer
     }
@@ -234,31 +235,31 @@ final class Link {
     /// Sends a heartbeat if one is due.
     /// - Returns: when to call it again.
     /// - Throws: kind `timeout` if the broker sent nothing, or accepted nothing, for too long.
-    func keepAlive(_ now: Instant) throws(AMQPError) -> Instant {
-        var deadline = Instant.never
+    func keepAlive(_ now: MonotonicInstant) throws(AMQPError) -> MonotonicInstant {
+        var deadline = MonotonicInstant.never
         if connection.heartbeat > .zero {
             let silence = max(
                 connection.heartbeat, min(connection.heartbeat * Self.silentHeartbeats, configuration.stallTimeout))
-            let silentUntil = lastReceived.adding(silence)
+            let silentUntil = lastReceived + silence
             if now >= silentUntil {
                 throw AMQPError(
                     .timeout,
                     "\(connection.endpoint) sent nothing for \(silence), not even a heartbeat. Check the broker and the network."
                 )
             }
-            var next = lastSent.adding(connection.heartbeat / 2)
+            var next = lastSent + connection.heartbeat / 2
             if now >= next {
                 // Data that waits for the socket serves as a heartbeat.
                 if outbound.isEmpty {
                     MethodEncoder.heartbeat(into: outbound)
                     try flush()
                 }
-                next = now.adding(connection.heartbeat / 2)
+                next = now + connection.heartbeat / 2
             }
             deadline = min(silentUntil, next)
         }
         if let sendingSince, !isBlocked {
-            let stalledAt = sendingSince.adding(configuration.stallTimeout)
+            let stalledAt = sendingSince + configuration.stallTimeout
             if now >= stalledAt { throw stalled(configuration.stallTimeout) }
             deadline = min(deadline, stalledAt)
         }

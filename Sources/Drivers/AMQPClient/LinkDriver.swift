@@ -15,11 +15,11 @@ protocol LinkRole: AnyObject {
     func didReadInput()
     /// Takes commands and encodes the resulting frames.
     /// - Returns: the latest time for the next call.
-    func work(_ link: Link, _ now: Instant) throws(AMQPError) -> Instant
+    func work(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) -> MonotonicInstant
     /// Whether `work` has more to encode and waits for room in the outbound buffer.
     var wantsToSend: Bool { get }
     /// Takes commands while there is no connection.
-    func workOffline(_ now: Instant) -> Instant
+    func workOffline(_ now: MonotonicInstant) -> MonotonicInstant
     /// Whether everything that must be sent before closing was sent and answered.
     var isReadyToEnd: Bool { get }
     func blocked(_ isBlocked: Bool)
@@ -65,7 +65,7 @@ final class LinkDriver<Role: LinkRole> {
             guard let endpoint = round.popLast() else {
                 return AMQPError(.invalidURL, "No endpoint is configured; give at least one host.", isPermanent: true)
             }
-            let began = Instant.now()
+            let began = MonotonicInstant.now
             var link: Link?
             do throws(AMQPError) {
                 try serve(endpoint, &link)
@@ -80,7 +80,7 @@ final class LinkDriver<Role: LinkRole> {
                 // From now on all errors are retried: a user that is created again has no permissions at first.
                 if isLogin, configuration.retriesFirstLogin { waitsForLogin = true }
                 if error.isPermanent, !hasServed, !waitsForLogin { return error }
-                if began.adding(Self.stableAfter) < .now() {
+                if began + Self.stableAfter < .now {
                     schedule.reset()
                     round = []
                 }
@@ -93,9 +93,9 @@ final class LinkDriver<Role: LinkRole> {
     private func pause(_ wait: Duration, _ error: AMQPError) {
         logger.warning("cannot connect to the broker", metadata: ["error": "\(error)", "retry_after": "\(wait)"])
         onEvent?(.retrying(after: wait, error))
-        let until = Instant.now().adding(wait)
+        let until = MonotonicInstant.now + wait
         while !role.isClosing {
-            let now = Instant.now()
+            let now = MonotonicInstant.now
             let deadline = min(role.workOffline(now), until)
             if now >= until || role.isClosing { return }
             _ = Poll.wait(socket: -1, forWriting: false, wakeup: wakeup, until: deadline)
@@ -133,7 +133,7 @@ final class LinkDriver<Role: LinkRole> {
                 try link.readFrames { (action, channel) throws(AMQPError) in try self.handle(action, channel, link) }
             }
             role.didReadInput()
-            let now = Instant.now()
+            let now = MonotonicInstant.now
             var deadline = try role.work(link, now)
             try link.flush()
             if role.isClosing, role.isReadyToEnd { return }

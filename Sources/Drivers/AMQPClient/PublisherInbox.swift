@@ -9,7 +9,7 @@ final class PublishBatch: @unchecked Sendable {
     let id: UInt64
     let messages: [AMQPMessage]
     /// When the call times out.
-    let deadline: Instant
+    let deadline: MonotonicInstant
     /// Index of the first message not yet encoded.
     var nextUnsent = 0
     private var outcomes: [AMQPPublishOutcome?]
@@ -17,7 +17,7 @@ final class PublishBatch: @unchecked Sendable {
     private var continuation: CheckedContinuation<[AMQPPublishOutcome], Never>?
 
     init(
-        id: UInt64, messages: [AMQPMessage], deadline: Instant,
+        id: UInt64, messages: [AMQPMessage], deadline: MonotonicInstant,
         continuation: CheckedContinuation<[AMQPPublishOutcome], Never>
     ) {
         self.id = id

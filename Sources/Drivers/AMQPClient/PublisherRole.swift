@@ -1,6 +1,7 @@
 import CRabbitMQ
 import DequeModule
 import Logging
+import SystemThreads
 
 /// The publisher's part of a connection: window, confirms, returned messages. Only the IO thread uses it.
 final class PublisherRole: LinkRole {
@@ -34,15 +35,15 @@ final class PublisherRole: LinkRole {
     private var batchesByDeadline = Deque<PublishBatch>()
     private var isBlocked = false
     /// When the broker last confirmed something, or when the oldest unconfirmed message was sent.
-    private var lastProgress = Instant.now()
-    private var openedAt = Instant.now()
+    private var lastProgress = MonotonicInstant.now
+    private var openedAt = MonotonicInstant.now
     /// Whether the broker has refused a message since the channel was opened.
     private var hasRefused = false
     /// Whether a call timed out or was cancelled while some of its messages were unconfirmed.
     private var hasAbandoned = false
     /// Whether the channel will be reopened. Nothing is sent until all sent messages have an answer.
     private var isRenewing = false
-    private var closeDeadline = Instant.never
+    private var closeDeadline = MonotonicInstant.never
     private var isPastCloseDeadline = false
     private(set) var isClosing = false
     let channels = 2
@@ -80,7 +81,7 @@ final class PublisherRole: LinkRole {
     private func openChannel(_ link: Link) throws(AMQPError) {
         try link.openChannel(Self.channel)
         try link.call(.selectConfirms(), channel: Self.channel)
-        openedAt = .now()
+        openedAt = .now
         (hasRefused, isRenewing) = (false, false)
     }
 
@@ -98,7 +99,7 @@ final class PublisherRole: LinkRole {
         switch action {
         case .confirm(let tag, let multiple, let positive):
             let outcome: AMQPPublishOutcome = positive ? .confirmed : .refused
-            lastProgress = .now()
+            lastProgress = .now
             if !positive { hasRefused = true }
             tracker.settle(tag, multiple: multiple) { self.settle($0.batch, $0.index, outcome) }
         case .content(let content): returned(content)
@@ -167,13 +168,13 @@ final class PublisherRole: LinkRole {
 
     // MARK: Output
 
-    func work(_ link: Link, _ now: Instant) throws(AMQPError) -> Instant {
+    func work(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) -> MonotonicInstant {
         let deadline = take(now)
         if tracker.open == 0 || isBlocked || !link.outbound.isEmpty { lastProgress = now }
         try renewIfRefused(link, now)
         // A queue without a majority never confirms. Its messages must not fill the window and block other queues. If no queue
         // confirms anything, confirmDeadline replaces the connection instead.
-        if hasAbandoned, !tracker.hasRoom, now < lastProgress.adding(confirmTimeout / 2) {
+        if hasAbandoned, !tracker.hasRoom, now < lastProgress + confirmTimeout / 2 {
             hasAbandoned = false
             tracker.forget { $0.batch.isFinished }
         }
@@ -183,9 +184,9 @@ final class PublisherRole: LinkRole {
 
     /// A broker can keep the connection alive and still confirm nothing, for example when a queue has no leader after a crash. By
     /// then the callers have timed out. After a reconnect the broker may confirm again.
-    private func confirmDeadline(_ link: Link, _ now: Instant) throws(AMQPError) -> Instant {
+    private func confirmDeadline(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) -> MonotonicInstant {
         guard tracker.open > 0 else { return .never }
-        let deadline = lastProgress.adding(confirmTimeout)
+        let deadline = lastProgress + confirmTimeout
         if now >= deadline {
             throw AMQPError(
                 .timeout,
@@ -198,8 +199,8 @@ final class PublisherRole: LinkRole {
     /// When a channel first publishes to a quorum queue, RabbitMQ 3.10 remembers which node leads it. If the leader is lost at
     /// that moment, the channel refuses all messages for the queue until that node returns. A new leader does not help. A new
     /// channel fixes that. If the queue is simply full, this costs two extra calls from time to time.
-    private func renewIfRefused(_ link: Link, _ now: Instant) throws(AMQPError) {
-        guard hasRefused, !isBlocked, !isClosing, now >= openedAt.adding(refusalTimeout) else { return }
+    private func renewIfRefused(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) {
+        guard hasRefused, !isBlocked, !isClosing, now >= openedAt + refusalTimeout else { return }
         isRenewing = true
         guard tracker.open == 0 else { return }
         logger.notice("the broker refused messages; reopening the publishing channel")
@@ -209,9 +210,9 @@ final class PublisherRole: LinkRole {
         onEvent?(.channelRenewed)
     }
 
-    func workOffline(_ now: Instant) -> Instant { take(now) }
+    func workOffline(_ now: MonotonicInstant) -> MonotonicInstant { take(now) }
 
-    private func take(_ now: Instant) -> Instant {
+    private func take(_ now: MonotonicInstant) -> MonotonicInstant {
         let taken = inbox.take()
         for batch in taken.batches {
             batchesByDeadline.append(batch)
@@ -235,10 +236,10 @@ final class PublisherRole: LinkRole {
         return min(batchesByDeadline.first?.deadline ?? .never, closeDeadline)
     }
 
-    private func beginClosing(_ now: Instant) {
+    private func beginClosing(_ now: MonotonicInstant) {
         guard !isClosing else { return }
         isClosing = true
-        closeDeadline = now.adding(configuration.closeTimeout)
+        closeDeadline = now + configuration.closeTimeout
         while let batch = queue.popFirst() {
             for index in batch.nextUnsent..<max(batch.messages.count, batch.nextUnsent) {
                 if !batch.isSettled(index) { settle(batch, index, .notSent(reason: "the publisher is closed")) }
@@ -308,12 +309,12 @@ final class PublisherRole: LinkRole {
             }
         }
         for batch in rewound.reversed() where !queue.contains(where: { $0 === batch }) { queue.prepend(batch) }
-        _ = take(.now())
+        _ = take(.now)
     }
 
     /// Called when the thread ends. Answers all waiting calls.
     func abandon() {
-        _ = take(.now())
+        _ = take(.now)
         tracker.reset { ticket in
             self.settle(ticket.batch, ticket.index, .unknown(reason: "the publisher closed before its confirm"))
         }

@@ -1,5 +1,6 @@
 import CRabbitMQ
 import Glibc
+import SystemThreads
 
 /// A librabbitmq connection. Only the thread that opened it uses it. It is closed at the end of its scope.
 ///
@@ -338,12 +339,12 @@ struct RabbitConnection: ~Copyable {
     func awaitClose(within limit: Duration) {
         var bytes = [UInt8](repeating: 0, count: 64 << 10)
         var end: [UInt8] = []
-        let deadline = Instant.now().adding(limit)
+        let deadline = MonotonicInstant.now + limit
         while end != Self.connectionCloseOk {
             var descriptor = pollfd(fd: self.descriptor, events: Int16(POLLIN), revents: 0)
-            let left = min(deadline - .now(), Self.silence.nanoseconds)
+            let left = min(deadline, .now + Self.silence).millisecondsLeft
             guard left > 0 else { return }
-            let ready = poll(&descriptor, 1, Int32(clamping: left / 1_000_000 + 1))
+            let ready = poll(&descriptor, 1, left)
             if ready < 0, errno == EINTR { continue }
             guard ready > 0 else { return }
             let count = recv(self.descriptor, &bytes, bytes.count, Int32(MSG_DONTWAIT))

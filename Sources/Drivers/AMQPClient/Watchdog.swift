@@ -24,13 +24,13 @@ final class Watchdog: Sendable {
 
     private struct Watch {
         let control: SocketControl
-        let deadline: Instant
+        let deadline: MonotonicInstant
     }
     private struct State {
         var watches: [UInt64: Watch] = [:]
         var lastID: UInt64 = 0
         var isRunning = false
-        var sleepsUntil: Instant = .never
+        var sleepsUntil: MonotonicInstant = .never
     }
     private let state = Mutex(State())
     private let wakeup = Wakeup.required()
@@ -39,12 +39,12 @@ final class Watchdog: Sendable {
     func guarding<Result: ~Copyable>(
         _ control: SocketControl, for limit: Duration, _ body: () throws(AMQPError) -> Result
     ) throws(AMQPError) -> Result {
-        let id = try watch(control, until: Instant.now().adding(limit))
+        let id = try watch(control, until: MonotonicInstant.now + limit)
         defer { state.withLock { _ = $0.watches.removeValue(forKey: id) } }
         return try body()
     }
 
-    private func watch(_ control: SocketControl, until deadline: Instant) throws(AMQPError) -> UInt64 {
+    private func watch(_ control: SocketControl, until deadline: MonotonicInstant) throws(AMQPError) -> UInt64 {
         let (id, mustStart, mustWake) = state.withLock { state in
             state.lastID += 1
             state.watches[state.lastID] = Watch(control: control, deadline: deadline)
@@ -72,7 +72,7 @@ final class Watchdog: Sendable {
     private func run() {
         while true {
             let (due, next) = state.withLock { state in
-                let now = Instant.now()
+                let now = MonotonicInstant.now
                 let due = state.watches.filter { $0.value.deadline <= now }
                 for id in due.keys { state.watches[id] = nil }
                 state.sleepsUntil = state.watches.values.map(\.deadline).min() ?? .never

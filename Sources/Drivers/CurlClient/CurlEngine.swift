@@ -16,7 +16,7 @@ final class CurlEngine {
     private static let maxTimersPerTurn = 4
 
     private struct Deadline: Comparable {
-        let time: Nanoseconds
+        let time: MonotonicInstant
         let transfer: UInt64
 
         static func < (left: Deadline, right: Deadline) -> Bool { left.time < right.time }
@@ -24,7 +24,7 @@ final class CurlEngine {
 
     private let shared: Shared
     private let configuration: CurlConfiguration
-    private let idleTimeout: Nanoseconds
+    private var idleTimeout: Duration { configuration.idleConnectionTimeout }
     private let easySettings: Easy.Settings
     private let watcher: MultiWatcher
     private var multi: MultiHandle
@@ -36,7 +36,7 @@ final class CurlEngine {
     private var deadlines = Heap<Deadline>()
     private var load = RecentLoad()
     private var keptConnections = minKeptConnections
-    private var idleSince: Nanoseconds?
+    private var idleSince: MonotonicInstant?
     private var statistics = CurlStatistics()
     private var answers: [(Shared.Answer, Result<CurlResponse, CurlError>)] = []
 
@@ -44,11 +44,10 @@ final class CurlEngine {
         try CurlLibrary.start()
         self.shared = shared
         self.configuration = configuration
-        idleTimeout = configuration.idleConnectionTimeout.nanosecondsClamped
         easySettings = Easy.Settings(
             userAgent: configuration.userAgent, maxHeaderBytes: configuration.maxResponseHeaderBytes,
             addressGuard: configuration.resolveGuard,
-            idleConnectionSeconds: max(1, Int(idleTimeout / 1_000_000_000)))
+            idleConnectionSeconds: max(1, Int(configuration.idleConnectionTimeout.components.seconds)))
         watcher = try MultiWatcher()
         multi = try Self.makeMulti(watcher, configuration)
         admission = Admission(
@@ -74,9 +73,7 @@ final class CurlEngine {
     func run() {
         while true {
             var isWoken = false
-            // Rounded up, so that deadlines are due after the wait.
-            let milliseconds = sleepTime().map { Int32(clamping: ($0 + 999_999) / 1_000_000) } ?? -1
-            watcher.poller.wait(milliseconds: milliseconds) { token, events in
+            watcher.poller.wait(milliseconds: waitMilliseconds) { token, events in
                 let descriptor = Int32(truncatingIfNeeded: token)
                 if descriptor == shared.wakeupDescriptor {
                     isWoken = true
@@ -97,15 +94,15 @@ final class CurlEngine {
         resumeTasks()
     }
 
-    private func sleepTime() -> Nanoseconds? {
+    private var waitMilliseconds: Int32 {
         if !callbackEvents.received.isEmpty { return 0 }
         let wakes = [watcher.timerDue, deadlines.min?.time, idleSince.map { $0 + idleTimeout }].compactMap { $0 }
-        return wakes.min().map { max(0, $0 - monotonicNow()) }
+        return wakes.min()?.millisecondsLeft ?? -1
     }
 
     private func serveTimer() {
         for _ in 0..<Self.maxTimersPerTurn {
-            guard let due = watcher.timerDue, due <= monotonicNow() else { return }
+            guard let due = watcher.timerDue, due <= .now else { return }
             watcher.timerTaken()
             multi.timerDue()
         }
@@ -122,7 +119,7 @@ final class CurlEngine {
             deadlines.insert(Deadline(time: transfer.deadline, transfer: transfer.id))
             admission.arrive(transfer.id, host: transfer.hop.url.origin, needsLookup: transfer.hop.url.needsLookup)
         }
-        let now = monotonicNow()
+        let now = MonotonicInstant.now
         for id in messages.resumes {
             guard let transfer = transfers[id], let refusal = transfer.resumed(now) else { continue }
             end(transfer, .failure(refusal))
@@ -141,7 +138,7 @@ final class CurlEngine {
 
     private func startWaiting() {
         noteLookups()
-        let now = monotonicNow()
+        let now = MonotonicInstant.now
         while let id = admission.startNext() {
             guard let transfer = transfers[id] else { preconditionFailure("every queued id has a transfer") }
             do throws(CurlError) {
@@ -153,7 +150,7 @@ final class CurlEngine {
         load.note(admission.inFlight)
     }
 
-    private func start(_ transfer: Transfer, _ mode: Easy.Mode, _ now: Nanoseconds) throws(CurlError) {
+    private func start(_ transfer: Transfer, _ mode: Easy.Mode, _ now: MonotonicInstant) throws(CurlError) {
         // Always a new handle. libcurl 7.88 keeps a pointer to the last header of the previous response, although that memory was
         // freed. It writes there if the next response starts with a folded line. So any server could crash this process. Also, a
         // used handle refuses options after a failed lookup. Connections belong to the multi handle, so they can still be reused.
@@ -161,7 +158,7 @@ final class CurlEngine {
         let left = transfer.deadline - now
         try easy.configure(
             transfer.hop, of: transfer.request, transfer: transfer.id,
-            connectTimeout: min(left, transfer.connectTimeout), isStreamed: transfer.answer.stream != nil)
+            connectTimeout: min(left, transfer.request.connectTimeout), isStreamed: transfer.answer.stream != nil)
         try multi.add(easy)
         transfer.started(on: easy, now)
     }
@@ -204,7 +201,7 @@ final class CurlEngine {
             } else if let missing = easy.missing {
                 throw missing
             } else {
-                end(transfer, .success(transfer.response(from: easy, now: monotonicNow())))
+                end(transfer, .success(transfer.response(from: easy, now: .now)))
             }
         } catch {
             var error = error
@@ -217,8 +214,8 @@ final class CurlEngine {
     private func route(_ transfer: Transfer, _ route: AddressPolicy.Route) {
         do throws(CurlError) {
             switch route {
-            case .direct: try start(transfer, .direct, monotonicNow())
-            case .proxy(let proxy): try start(transfer, .proxy(proxy), monotonicNow())
+            case .direct: try start(transfer, .direct, .now)
+            case .proxy(let proxy): try start(transfer, .proxy(proxy), .now)
             case .refused(.proxy):
                 var error = CurlError(.addressRefused, "\(transfer.hop.url.origin): \(OutboundProxy.adviceForItself)")
                 error.isAimedAtProxy = true
@@ -260,7 +257,7 @@ final class CurlEngine {
     }
 
     private func expire() {
-        let now = monotonicNow()
+        let now = MonotonicInstant.now
         // Removing takes a pass over the whole heap, so wait until most of it is outdated.
         if deadlines.count > 2 * transfers.count { deadlines.removeAll { transfers[$0.transfer] == nil } }
         while let next = deadlines.min, next.time <= now {
@@ -327,7 +324,7 @@ final class CurlEngine {
     /// connections only when there is other work.
     private func closeIdleConnections() {
         if let failure = watcher.failure { endAll(failure) }
-        let now = monotonicNow()
+        let now = MonotonicInstant.now
         let wanted = min(
             configuration.maxConnections, max(Self.minKeptConnections, load.peak(now, window: idleTimeout)))
         if wanted != keptConnections {
@@ -365,7 +362,7 @@ final class CurlEngine {
 struct RecentLoad {
     private var current = 0
     private var previous = 0
-    private var windowEnd: Nanoseconds?
+    private var windowEnd: MonotonicInstant?
 
     /// Whether there has been any load.
     private(set) var isUsed = false
@@ -375,7 +372,7 @@ struct RecentLoad {
         if inFlight > 0 { isUsed = true }
     }
 
-    mutating func peak(_ now: Nanoseconds, window: Nanoseconds) -> Int {
+    mutating func peak(_ now: MonotonicInstant, window: Duration) -> Int {
         let end = windowEnd ?? now + window
         windowEnd = end
         if now >= end {

@@ -45,14 +45,3 @@ enum CurlLibrary {
         }
     }
 }
-
-/// Nanoseconds on the monotonic clock.
-package typealias Nanoseconds = Int64
-
-extension Duration {
-    /// Limited to `CurlRequest.maxTimeout`, so that adding it to a time cannot overflow.
-    var nanosecondsClamped: Nanoseconds {
-        let (seconds, attoseconds) = min(max(self, .zero), CurlRequest.maxTimeout).components
-        return seconds * 1_000_000_000 + attoseconds / 1_000_000_000
-    }
-}

@@ -56,7 +56,7 @@ package final class CurlMulti: Sendable {
             await withCheckedContinuation { continuation in
                 if let refusal = shared.submit(
                     .init(
-                        id: id, request: request, hop: hop, acceptedAt: monotonicNow(), answer: .whole(continuation)))
+                        id: id, request: request, hop: hop, acceptedAt: .now, answer: .whole(continuation)))
                 {
                     continuation.resume(returning: .failure(refusal))
                 }
@@ -93,7 +93,7 @@ package final class CurlMulti: Sendable {
         let stream = BodyStream(window: request.receiveWindow) { shared.resume(id) }
         return try await withTaskCancellationHandler {
             let refusal = shared.submit(
-                .init(id: id, request: request, hop: hop, acceptedAt: monotonicNow(), answer: .pieces(stream)))
+                .init(id: id, request: request, hop: hop, acceptedAt: .now, answer: .pieces(stream)))
             if let refusal { throw refusal }
             // The cancellation handler may have run before the request was submitted.
             if Task.isCancelled { shared.cancel(id) }

@@ -1,6 +1,7 @@
 internal import AddressPolicy
 internal import CCurl
 internal import Glibc
+internal import SystemThreads
 
 /// A libcurl handle for one hop, with the data that its callbacks write. Only the client's thread uses it.
 ///
@@ -50,7 +51,7 @@ final class Easy {
     private(set) var hasHeldBackData = false
     private var watchesIdleness = false
     /// When data was last received. Updated only for requests with an idle timeout.
-    private(set) var receivedAt: Nanoseconds = 0
+    private(set) var receivedAt: MonotonicInstant?
 
     init(_ mode: Mode, settings: Settings, callbackEvents: CallbackEvents) throws(CurlError) {
         handle = try EasyHandle()
@@ -71,7 +72,7 @@ final class Easy {
 
     /// Sets every option for one hop.
     func configure(
-        _ hop: Hop, of request: CurlRequest, transfer: UInt64, connectTimeout: Nanoseconds, isStreamed: Bool
+        _ hop: Hop, of request: CurlRequest, transfer: UInt64, connectTimeout: Duration, isStreamed: Bool
     ) throws(CurlError) {
         self.transfer = transfer
         watchesIdleness = request.idleTimeout != nil
@@ -92,7 +93,7 @@ final class Easy {
         try handle.set(CURLOPT_URL, hop.url.text)
         try handle.set(CURLOPT_USERAGENT, settings.userAgent)
         // At least 1 ms: 0 would mean libcurl's own default of five minutes.
-        try handle.set(CURLOPT_CONNECTTIMEOUT_MS, max(1, Int(connectTimeout / 1_000_000)))
+        try handle.set(CURLOPT_CONNECTTIMEOUT_MS, max(1, Int(connectTimeout / .milliseconds(1))))
         if hop.url.isHTTPS { try setTLS(request.tls) }
         try setMethod(hop, me)
         try setHeaders(hop, offersCodings: request.acceptEncoding)
@@ -353,7 +354,7 @@ final class Easy {
     }
 
     private func noteReceived() {
-        if watchesIdleness { receivedAt = monotonicNow() }
+        if watchesIdleness { receivedAt = .now }
         if sink.limits.handOverBytes != nil { callbackEvents.received.insert(transfer) }
     }
 

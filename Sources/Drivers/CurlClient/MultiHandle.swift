@@ -85,7 +85,7 @@ struct MultiHandle: ~Copyable {
 /// Watches the sockets and the timer for libcurl.
 final class MultiWatcher {
     let poller: Poller
-    private(set) var timerDue: Nanoseconds?
+    private(set) var timerDue: MonotonicInstant?
     /// The sockets in the poller.
     private var watched: Set<Int32> = []
     /// An error that makes the multi handle unreliable. For example, a transfer whose socket cannot be watched would never end.
@@ -121,7 +121,7 @@ final class MultiWatcher {
     }
 
     fileprivate func timerChanged(_ milliseconds: Int) {
-        timerDue = milliseconds < 0 ? nil : monotonicNow() + Nanoseconds(milliseconds) * 1_000_000
+        timerDue = milliseconds < 0 ? nil : MonotonicInstant.now + .milliseconds(milliseconds)
     }
 
     /// Call it before the timer is handled. libcurl sets the next one in that call.

@@ -9,7 +9,7 @@ final class Shared: Sendable {
         let id: UInt64
         let request: CurlRequest
         let hop: Hop
-        let acceptedAt: Nanoseconds
+        let acceptedAt: MonotonicInstant
         let answer: Answer
     }
 
@@ -229,11 +229,4 @@ final class Shared: Sendable {
         for submission in late { submission.answer.give(.failure(error)) }
         for closer in closers { closer.resume() }
     }
-}
-
-/// The current time on the monotonic clock.
-func monotonicNow() -> Nanoseconds {
-    var now = timespec()
-    clock_gettime(CLOCK_MONOTONIC, &now)
-    return Int64(now.tv_sec) * 1_000_000_000 + Int64(now.tv_nsec)
 }

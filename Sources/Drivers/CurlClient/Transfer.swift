@@ -1,4 +1,5 @@
 internal import CCurl
+internal import SystemThreads
 
 /// A request with all its hops. Only the client's thread uses it.
 final class Transfer {
@@ -12,16 +13,14 @@ final class Transfer {
     let request: CurlRequest
     let answer: Shared.Answer
     /// When to check it next: at its timeout, or when it may have been idle for too long.
-    private(set) var deadline: Nanoseconds
-    let connectTimeout: Nanoseconds
-    private let end: Nanoseconds
-    private let idleTimeout: Nanoseconds?
+    private(set) var deadline: MonotonicInstant
+    private let end: MonotonicInstant
     /// When the hop last started or continued after a pause.
-    private var lastActivityAt: Nanoseconds
+    private var lastActivityAt: MonotonicInstant
     /// Whether it is paused because its receiver is slow.
     private var isPaused = false
     private(set) var hop: Hop
-    private let acceptedAt: Nanoseconds
+    private let acceptedAt: MonotonicInstant
     private var phase = Phase.waiting
     /// Whether the receiver has the head.
     private var isHandedOver = false
@@ -32,14 +31,12 @@ final class Transfer {
         hop = submission.hop
         answer = submission.answer
         acceptedAt = submission.acceptedAt
-        end = submission.acceptedAt + submission.request.timeout.nanosecondsClamped
-        idleTimeout = submission.request.idleTimeout?.nanosecondsClamped
+        end = submission.acceptedAt + min(submission.request.timeout, CurlRequest.maxTimeout)
         lastActivityAt = submission.acceptedAt
-        deadline = min(end, idleTimeout.map { submission.acceptedAt + $0 } ?? end)
-        connectTimeout = submission.request.connectTimeout.nanosecondsClamped
+        deadline = min(end, submission.acceptedAt + (submission.request.idleTimeout ?? submission.request.timeout))
     }
 
-    func started(on easy: Easy, _ now: Nanoseconds) {
+    func started(on easy: Easy, _ now: MonotonicInstant) {
         phase = .running(easy)
         lastActivityAt = now
     }
@@ -65,7 +62,7 @@ final class Transfer {
     }
 
     /// - Returns: the error if the held-back data was refused, so the transfer must end.
-    func resumed(_ now: Nanoseconds) -> CurlError? {
+    func resumed(_ now: MonotonicInstant) -> CurlError? {
         guard isPaused, case .running(let easy) = phase else { return nil }
         isPaused = false
         lastActivityAt = now
@@ -73,16 +70,16 @@ final class Transfer {
     }
 
     /// The reason if the transfer has timed out. Otherwise sets a later deadline and returns nil.
-    func expired(_ now: Nanoseconds) -> String? {
+    func expired(_ now: MonotonicInstant) -> String? {
         if end <= now { return "timed out after \(request.timeout) \(progress)" }
-        guard let idleTimeout, let limit = request.idleTimeout else { return nil }
+        guard let idleTimeout = request.idleTimeout else { return nil }
         var moved = lastActivityAt
         switch phase {
         // Waiting for a slot or for its own receiver does not count as idle.
         case .waiting: moved = now
-        case .running(let easy): moved = isPaused ? now : max(moved, easy.receivedAt)
+        case .running(let easy): moved = isPaused ? now : max(moved, easy.receivedAt ?? moved)
         }
-        if moved + idleTimeout <= now { return "no data received for \(limit) \(progress)" }
+        if moved + idleTimeout <= now { return "no data received for \(idleTimeout) \(progress)" }
         deadline = min(end, moved + idleTimeout)
         return nil
     }
@@ -101,11 +98,11 @@ final class Transfer {
         }
     }
 
-    func response(from easy: Easy, now: Nanoseconds) -> CurlResponse {
+    func response(from easy: Easy, now: MonotonicInstant) -> CurlResponse {
         CurlResponse(
             status: easy.sink.status, headers: easy.sink.headers, body: answer.stream == nil ? easy.takeBody() : [],
             finalURL: hop.url.text,
-            duration: .nanoseconds(now - acceptedAt),
+            duration: now - acceptedAt,
             connectionReused: easy.handle.long(CURLINFO_NUM_CONNECTS) == 0,
             redirects: hop.redirects)
     }

@@ -2,6 +2,7 @@ import CPostgres
 import DequeModule
 import Glibc
 import Logging
+import SystemThreads
 
 /// One connection in pipeline mode. Only the IO thread uses it.
 ///

@@ -1,4 +1,5 @@
 import DequeModule
+import SystemThreads
 
 /// Callers that wait for a connection, with a deadline each, and at most `limit`. Clients take turns; the callers of one client
 /// are first in, first out.
@@ -140,9 +141,7 @@ struct Stopwatch {
 
     init(period: Duration, _ now: MonotonicInstant) { (self.period, periodEnd) = (period, now + period) }
 
-    func time(_ now: MonotonicInstant) -> Duration {
-        total + .nanoseconds(now.nanoseconds - (since ?? now).nanoseconds)
-    }
+    func time(_ now: MonotonicInstant) -> Duration { total + (since ?? now).duration(to: now) }
 
     mutating func set(_ isTrue: Bool, _ now: MonotonicInstant) { (total, since) = (time(now), isTrue ? now : nil) }
 

@@ -184,8 +184,7 @@ final class ConnectAttempt: Sendable {
                 pollfd(fd: socket, events: events, revents: 0),
                 pollfd(fd: stop?.descriptor ?? -1, events: Int16(POLLIN), revents: 0),
             ]
-            let left = MonotonicInstant.millisecondsUntil(deadline, from: .now)
-            let ready = poll(&waits, 2, left)
+            let ready = poll(&waits, 2, deadline.millisecondsLeft)
             if ready > 0, waits[1].revents == 0 { return nil }
             if ready == 0 {
                 return PostgresError(

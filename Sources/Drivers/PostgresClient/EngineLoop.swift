@@ -60,7 +60,7 @@ final class EngineLoop {
         while true {
             if case .ended = phase { break }
             var ready: [UInt64] = []
-            poller.wait(milliseconds: MonotonicInstant.millisecondsUntil(nextDeadline, from: .now)) { token, _ in
+            poller.wait(milliseconds: nextDeadline?.millisecondsLeft ?? -1) { token, _ in
                 // Errors and hang-ups count as ready too. Reading reports them.
                 if token != Self.inboxToken { ready.append(token) }
             }
@@ -296,7 +296,7 @@ final class EngineLoop {
             beginClosing(because: error)
         case .retry(let at):
             if !engine.plan.reconnects { return beginClosing(because: error) }
-            let wait = (at.nanoseconds - now.nanoseconds) / 1_000_000
+            let wait = Int(now.duration(to: at) / .milliseconds(1))
             logger.warning(
                 "cannot connect; retrying in \(wait) ms: \(error)", metadata: ["server": "\(configuration.target)"])
         }

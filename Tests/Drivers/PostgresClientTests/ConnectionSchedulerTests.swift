@@ -1,9 +1,10 @@
 import PostgresClient
+import SystemThreads
 import Testing
 
 @Suite("Connection scheduler, waiter queue and backoff")
 struct ConnectionSchedulerTests {
-    private let start = MonotonicInstant(nanoseconds: 1_000_000_000)
+    private let start = MonotonicInstant.now
     private let unreachable = PostgresError(kind: .unavailable, message: "nobody there")
     private let refused = PostgresError(kind: .server(sqlState: "28P01"), message: "wrong password")
 

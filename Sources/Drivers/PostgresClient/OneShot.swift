@@ -1,34 +1,4 @@
-import Glibc
 import Synchronization
-
-/// An instant on the monotonic clock, in nanoseconds.
-package struct MonotonicInstant: Comparable, Hashable, Sendable {
-    package var nanoseconds: Int64
-
-    package init(nanoseconds: Int64) { self.nanoseconds = nanoseconds }
-
-    package static var now: MonotonicInstant {
-        var time = timespec()
-        clock_gettime(CLOCK_MONOTONIC, &time)
-        return MonotonicInstant(nanoseconds: Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec))
-    }
-
-    package static func < (left: MonotonicInstant, right: MonotonicInstant) -> Bool {
-        left.nanoseconds < right.nanoseconds
-    }
-
-    package static func + (instant: MonotonicInstant, duration: Duration) -> MonotonicInstant {
-        let (sum, overflow) = instant.nanoseconds.addingReportingOverflow(duration.wholeNanoseconds)
-        return MonotonicInstant(nanoseconds: overflow ? .max : sum)
-    }
-
-    /// For `epoll_wait` and `poll`. Rounded up, so that the thread does not wake too early and spin.
-    package static func millisecondsUntil(_ deadline: MonotonicInstant?, from now: MonotonicInstant) -> Int32 {
-        guard let deadline else { return -1 }
-        let left = deadline.nanoseconds - now.nanoseconds
-        return left <= 0 ? 0 : Int32(clamping: (left + 999_999) / 1_000_000)
-    }
-}
 
 /// A value that is set once. Any number of tasks can wait for it.
 final class OneShot<Value: Sendable>: Sendable {
