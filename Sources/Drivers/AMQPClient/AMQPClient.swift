@@ -18,8 +18,7 @@
 /// - Messages cross threads in batches, never one by one.
 /// - ``LinkDriver`` connects, polls, sends heartbeats, detects stalls, and reconnects with full jitter. A ``LinkRole`` adds what
 ///   is specific to consuming or publishing.
-/// - The logic is pure and tested without a broker: ``ChannelMachine``, ``AckTracker``, ``ConfirmTracker``,
-///   ``BackoffSchedule``.
+/// - The logic is pure and tested without a broker: ``ChannelMachine``, ``AckTracker``, ``ConfirmTracker``.
 /// - librabbitmq does the login, the calls, encoding, decoding and TLS. On plain TCP the module writes the encoded frames itself, a
 ///   whole batch with one `send`. The library's own sends block, need one system call per frame, and share a timer with
 ///   receiving. With TLS the same frames go through `amqp_send_frame`, guarded by the ``Watchdog``.

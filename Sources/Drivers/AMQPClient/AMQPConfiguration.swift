@@ -1,3 +1,5 @@
+import SystemThreads
+
 /// One address of a broker.
 package struct AMQPEndpoint: Sendable, Hashable, CustomStringConvertible {
     package var host: String
@@ -15,19 +17,6 @@ package struct AMQPEndpoint: Sendable, Hashable, CustomStringConvertible {
     }
 }
 
-/// How long to wait before reconnecting: a random time between zero and a ceiling that doubles with each attempt (full jitter).
-package struct AMQPBackoff: Sendable, Hashable {
-    /// Ceiling of the first wait.
-    package var initial: Duration
-    /// Highest ceiling.
-    package var max: Duration
-
-    package init(initial: Duration = .milliseconds(100), max: Duration = .seconds(10)) {
-        self.initial = initial
-        self.max = max
-    }
-}
-
 /// TLS options of an `amqps` endpoint. The server's certificate and host name are verified unless `verifyPeer` is false.
 package struct AMQPTLSOptions: Sendable, Hashable {
     /// PEM file with the trusted certificate authorities; nil for the system's bundle.
@@ -38,7 +27,6 @@ package struct AMQPTLSOptions: Sendable, Hashable {
     package var keyFile: String?
     /// False accepts any certificate for any host. Use it only for experiments.
     package var verifyPeer = true
-
 }
 
 /// How to connect to a broker, with the time limits.
@@ -60,7 +48,7 @@ package struct AMQPConfiguration: Sendable, Hashable {
     package var closeTimeout: Duration = .seconds(5)
     /// Whether a publisher or consumer retries when its first login is refused. Set it if you have checked the login before.
     package var retriesFirstLogin = false
-    package var backoff = AMQPBackoff()
+    package var backoff = ReconnectBackoff()
     /// Largest frame size that we offer the broker, in bytes. RabbitMQ 4.1 and later need at least 8192.
     package var frameMax = 131_072
     /// In bytes. A larger delivery arrives without its body and with a flag; a larger message is not sent.

@@ -13,25 +13,3 @@ extension Duration {
         return Glibc.timeval(tv_sec: Int(seconds), tv_usec: Int(attoseconds / 1_000_000_000_000))
     }
 }
-
-/// The waiting times between connection attempts. Full jitter keeps a fleet from reconnecting all at once. Pure.
-package struct BackoffSchedule {
-    private let backoff: AMQPBackoff
-    private var ceiling: Duration
-
-    package init(_ backoff: AMQPBackoff) {
-        self.backoff = backoff
-        ceiling = backoff.initial
-    }
-
-    package mutating func reset() { ceiling = backoff.initial }
-
-    /// - Parameter fraction: a random number from 0 up to 1.
-    package mutating func next(fraction: Double) -> Duration {
-        let bounded = min(ceiling, backoff.max)
-        ceiling = min(bounded * 2, backoff.max)
-        return bounded * fraction
-    }
-
-    package mutating func next() -> Duration { next(fraction: Double.random(in: 0..<1)) }
-}

@@ -25,7 +25,7 @@ final class ConsumerRole: LinkRole {
         var subscribed = 0
         var consumerTag = ""
         var tracker = AckTracker()
-        var schedule: BackoffSchedule
+        var schedule: ReconnectBackoff
         /// Number of deliveries on earlier channels of this subscription. It is added to the broker's tags, so that ours stay
         /// unique.
         var base: UInt64 = 0
@@ -92,7 +92,7 @@ final class ConsumerRole: LinkRole {
         // Settlements in the inbox belong to earlier connections, so they are dropped.
         prefetches = inbox.take().prefetches
         inbox.generation.store(generation, ordering: .releasing)
-        lanes = subscriptions.map { Lane(subscription: $0, schedule: BackoffSchedule(configuration.backoff)) }
+        lanes = subscriptions.map { Lane(subscription: $0, schedule: configuration.backoff) }
         guard !isStopping else { return }
         var failure: AMQPError?
         for channel in 1..<setupChannel {

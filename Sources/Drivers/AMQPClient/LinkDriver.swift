@@ -57,7 +57,7 @@ final class LinkDriver<Role: LinkRole> {
 
     /// - Returns: nil after a clean close; otherwise the error. Errors are returned only before the first connection.
     func run() -> AMQPError? {
-        var schedule = BackoffSchedule(configuration.backoff)
+        var schedule = configuration.backoff
         var round: [AMQPEndpoint] = []
         var waitsForLogin = false
         while !role.isClosing {

@@ -79,15 +79,14 @@ package struct ConnectionScheduler {
 
     /// How many connections are needed now.
     package var size: Int
-    private let backoff: PostgresBackoff
+    private var backoff: ReconnectBackoff
     private let retriesFirstLogin: Bool
     package private(set) var up = 0
     package private(set) var attempts = 0
-    package private(set) var failures = 0
     package private(set) var hasEverConnected = false
     package private(set) var nextAttempt: MonotonicInstant?
 
-    package init(size: Int, backoff: PostgresBackoff, retriesFirstLogin: Bool = false) {
+    package init(size: Int, backoff: ReconnectBackoff, retriesFirstLogin: Bool = false) {
         self.retriesFirstLogin = retriesFirstLogin
         self.size = size
         self.backoff = backoff
@@ -97,7 +96,7 @@ package struct ConnectionScheduler {
     package mutating func attemptsToStart(_ now: MonotonicInstant) -> Int {
         if let nextAttempt, now < nextAttempt { return 0 }
         let wanted = size - up - attempts
-        let allowed = up == 0 || failures > 0 ? min(wanted, 1 - attempts) : wanted
+        let allowed = up == 0 || backoff.hasFailed ? min(wanted, 1 - attempts) : wanted
         guard allowed > 0 else { return 0 }
         nextAttempt = nil
         attempts += allowed
@@ -107,7 +106,7 @@ package struct ConnectionScheduler {
     package mutating func succeeded() {
         attempts -= 1
         up += 1
-        failures = 0
+        backoff.reset()
         nextAttempt = nil
         hasEverConnected = true
     }
@@ -115,9 +114,8 @@ package struct ConnectionScheduler {
     /// - Parameter random: returns a number from 0 to 1.
     package mutating func failed(_ error: PostgresError, _ now: MonotonicInstant, random: () -> Double) -> Decision {
         attempts -= 1
-        failures += 1
         if error.forbidsConnecting, !hasEverConnected, !retriesFirstLogin { return .giveUp }
-        let at = now + backoff.ceiling(failures: failures) * random()
+        let at = now + backoff.next(fraction: random())
         nextAttempt = at
         return .retry(at: at)
     }
@@ -125,7 +123,9 @@ package struct ConnectionScheduler {
     /// The last connection is replaced at once, also if the server has refused further ones.
     package mutating func lost() {
         up -= 1
-        if up == 0 { (failures, nextAttempt) = (0, nil) }
+        guard up == 0 else { return }
+        backoff.reset()
+        nextAttempt = nil
     }
 
     /// When the next attempt is due, if one is needed and delayed.

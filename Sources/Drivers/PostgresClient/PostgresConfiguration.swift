@@ -1,24 +1,6 @@
 import CPostgres
 import Glibc
-
-/// Pauses between connection attempts: a random time between zero and a ceiling that doubles with each failure ("full jitter").
-/// This keeps a fleet from reconnecting all at once.
-package struct PostgresBackoff: Sendable, Hashable {
-    package var initial: Duration
-    package var max: Duration
-
-    package init(initial: Duration = .milliseconds(100), max: Duration = .seconds(10)) {
-        self.initial = initial
-        self.max = max
-    }
-
-    /// The maximum wait after `failures` consecutive failures (from 1).
-    package func ceiling(failures: Int) -> Duration {
-        var ceiling = initial
-        for _ in 1..<Swift.max(1, failures) where ceiling < max { ceiling *= 2 }
-        return Swift.min(ceiling, max)
-    }
-}
+import SystemThreads
 
 /// Address of the database, and the time limits.
 ///
@@ -58,7 +40,7 @@ package struct PostgresConfiguration: Sendable {
     package var waitsAfterCancellation = true
     /// How long closing waits for running statements.
     package var closeTimeout: Duration = .seconds(5)
-    package var backoff = PostgresBackoff()
+    package var backoff = ReconnectBackoff()
     /// Whether a pool retries when its first login is refused. Set it if something else checks the login. A listener always retries.
     package var retriesFirstLogin = false
     /// Whether `target_session_attrs=read-write` also accepts a primary whose sessions are read-only, if no host has others. It

@@ -3,6 +3,7 @@ import FleetStack
 import Foundation
 import Logging
 import Synchronization
+import SystemThreads
 import TestSupport
 import Testing
 
@@ -60,7 +61,7 @@ enum SharedBroker {
         let port = try #require(UInt16(management.split(separator: ":").last ?? ""))
         let api = ManagementAPI(port: port, user: configuration.user, password: configuration.password)
         configuration.virtualHost = "amqp-test-\(UUID().uuidString)"
-        configuration.backoff = AMQPBackoff(initial: .milliseconds(10), max: .milliseconds(200))
+        configuration.backoff = ReconnectBackoff(initial: .milliseconds(10), max: .milliseconds(200))
         configuration.connectTimeout = testTimeout
         // A slow broker must not lose its connections, or the acknowledgements that are sent just before a close.
         (configuration.heartbeat, configuration.closeTimeout) = (.seconds(60), .seconds(60))

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetStack
 import Foundation
+import SystemThreads
 import TestSupport
 import Testing
 
@@ -35,7 +36,7 @@ struct BreakableBroker: SuiteTrait, TestScoping {
     private func configuration(_ name: String = #function, tls: Bool = false) async throws -> AMQPConfiguration {
         let url = try await broker.createVirtualHost("host-\(UUID().uuidString)")
         var configuration = try AMQPConfiguration(url: url)
-        configuration.backoff = AMQPBackoff(initial: .milliseconds(20), max: .milliseconds(300))
+        configuration.backoff = ReconnectBackoff(initial: .milliseconds(20), max: .milliseconds(300))
         configuration.heartbeat = .zero
         configuration.stallTimeout = noTimeLimit
         configuration.connectTimeout = testTimeout

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetModel
+import SystemThreads
 import Testing
 
 @Suite struct EncodingTests {
@@ -89,7 +90,7 @@ import Testing
     }
 
     @Test func `backoff uses full jitter, and its ceiling doubles up to the maximum`() {
-        var schedule = BackoffSchedule(AMQPBackoff(initial: .milliseconds(100), max: .milliseconds(350)))
+        var schedule = ReconnectBackoff(initial: .milliseconds(100), max: .milliseconds(350))
         #expect(schedule.next(fraction: 1) == .milliseconds(100))
         #expect(schedule.next(fraction: 0.5) == .milliseconds(100))
         #expect(schedule.next(fraction: 1) == .milliseconds(350))

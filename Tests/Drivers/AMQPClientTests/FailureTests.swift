@@ -1,4 +1,5 @@
 import AMQPClient
+import SystemThreads
 import TestSupport
 import Testing
 
@@ -128,7 +129,7 @@ import Testing
             AMQPEndpoint(host: "127.0.0.1", port: 1), AMQPEndpoint(host: "127.0.0.1", port: 2),
         ])
         // If close waited for the backoff instead, the time limit would fail the test.
-        configuration.backoff = AMQPBackoff(initial: .seconds(3600), max: .seconds(3600))
+        configuration.backoff = ReconnectBackoff(initial: .seconds(3600), max: .seconds(3600))
         let events = EventLog()
         let consumer = AMQPConsumer(
             configuration: configuration, subscriptions: [AMQPSubscription(queue: "q", prefetch: 1)],

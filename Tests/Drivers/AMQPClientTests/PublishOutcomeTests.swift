@@ -1,4 +1,5 @@
 import AMQPClient
+import SystemThreads
 import TestSupport
 import Testing
 
@@ -127,7 +128,7 @@ import Testing
 
     @Test func `publishing after close or without a connection ends as notSent`() async throws {
         var configuration = AMQPConfiguration(endpoints: [AMQPEndpoint(host: "127.0.0.1", port: 1)])
-        configuration.backoff = AMQPBackoff(initial: .milliseconds(10), max: .milliseconds(50))
+        configuration.backoff = ReconnectBackoff(initial: .milliseconds(10), max: .milliseconds(50))
         let events = EventLog()
         let publisher = AMQPPublisher(
             configuration: configuration, publishTimeout: .milliseconds(300), logger: testLogger, onEvent: events.record
@@ -171,7 +172,7 @@ import Testing
             var configuration = AMQPConfiguration(endpoints: [AMQPEndpoint(host: "127.0.0.1", port: broker.port)])
             configuration.heartbeat = .zero
             configuration.stallTimeout = limit * 1.5
-            configuration.backoff = AMQPBackoff(initial: .milliseconds(10), max: .milliseconds(50))
+            configuration.backoff = ReconnectBackoff(initial: .milliseconds(10), max: .milliseconds(50))
             let events = EventLog()
             return try await withPublisher(configuration, maxUnconfirmed: 2, publishTimeout: limit, events: events) {
                 publisher in

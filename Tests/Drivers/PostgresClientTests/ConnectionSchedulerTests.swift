@@ -10,7 +10,7 @@ struct ConnectionSchedulerTests {
 
     @Test("Without a connection only one attempt is made; after it succeeds the others start at once")
     func oneProbe() {
-        var scheduler = ConnectionScheduler(size: 4, backoff: PostgresBackoff())
+        var scheduler = ConnectionScheduler(size: 4, backoff: ReconnectBackoff())
         #expect(scheduler.attemptsToStart(start) == 1)
         #expect(scheduler.attemptsToStart(start) == 0)
         scheduler.succeeded()
@@ -20,9 +20,11 @@ struct ConnectionSchedulerTests {
 
     @Test("A failure delays the next attempt by at most the ceiling, which doubles up to its maximum")
     func backoff() {
-        let backoff = PostgresBackoff(initial: .milliseconds(100), max: .milliseconds(350))
+        let backoff = ReconnectBackoff(initial: .milliseconds(100), max: .milliseconds(350))
+        var doubling = backoff
+        let ceilings = (1...4).map { _ in doubling.next(fraction: 1) }
         #expect(
-            (1...4).map { backoff.ceiling(failures: $0) } == [
+            ceilings == [
                 .milliseconds(100), .milliseconds(200), .milliseconds(350), .milliseconds(350),
             ])
         var scheduler = ConnectionScheduler(size: 1, backoff: backoff)
@@ -35,11 +37,11 @@ struct ConnectionSchedulerTests {
 
     @Test("A refused password is permanent only if no connection has ever succeeded")
     func permanent() {
-        var scheduler = ConnectionScheduler(size: 1, backoff: PostgresBackoff())
+        var scheduler = ConnectionScheduler(size: 1, backoff: ReconnectBackoff())
         _ = scheduler.attemptsToStart(start)
         #expect(scheduler.failed(refused, start, random: { 0 }) == .giveUp)
 
-        var other = ConnectionScheduler(size: 1, backoff: PostgresBackoff())
+        var other = ConnectionScheduler(size: 1, backoff: ReconnectBackoff())
         _ = other.attemptsToStart(start)
         other.succeeded()
         other.lost()

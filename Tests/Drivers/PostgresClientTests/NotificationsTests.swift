@@ -1,4 +1,5 @@
 import PostgresClient
+import SystemThreads
 import TestSupport
 import Testing
 
@@ -10,7 +11,7 @@ struct NotificationsTests {
     ) async throws {
         var configuration = try patientConfiguration(url)
         configuration.maxBufferedNotifications = limit
-        configuration.backoff = PostgresBackoff(initial: .milliseconds(10), max: .milliseconds(50))
+        configuration.backoff = ReconnectBackoff(initial: .milliseconds(10), max: .milliseconds(50))
         let listener = PostgresListener(configuration: configuration, channels: channels, logger: quietLogger())
         async let running: Void = listener.run()
         let result = await Result { () async throws in try await body(listener) }

@@ -1,6 +1,7 @@
 import FleetStack
 import Foundation
 import PostgresClient
+import SystemThreads
 import TestSupport
 import Testing
 
@@ -65,7 +66,7 @@ struct OutageTests {
         try await withServer { server, url in
             try await withPool(url, size: 3) { pool in
                 var configuration = try patientConfiguration(url)
-                configuration.backoff = PostgresBackoff(initial: .milliseconds(10), max: .milliseconds(100))
+                configuration.backoff = ReconnectBackoff(initial: .milliseconds(10), max: .milliseconds(100))
                 let listener = PostgresListener(configuration: configuration, channels: ["jobs"], logger: quietLogger())
                 let dedicated = PostgresDedicated(configuration: configuration, logger: quietLogger())
                 async let listening: Void = listener.run()

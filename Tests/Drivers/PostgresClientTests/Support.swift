@@ -2,6 +2,7 @@ import Glibc
 import Logging
 import PostgresClient
 import Synchronization
+import SystemThreads
 import TestSupport
 import Testing
 
@@ -28,7 +29,7 @@ func withPool<R: Sendable>(
     var configuration = try patientConfiguration(url)
     configuration.poolSize = size
     configuration.applicationName = "test"
-    configuration.backoff = PostgresBackoff(initial: .milliseconds(10), max: .milliseconds(100))
+    configuration.backoff = ReconnectBackoff(initial: .milliseconds(10), max: .milliseconds(100))
     adjust(&configuration)
     let pool = PostgresPool(configuration: configuration, logger: quietLogger())
     async let running: Void = pool.run()
