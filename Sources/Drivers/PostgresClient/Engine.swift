@@ -66,6 +66,14 @@ final class Engine: Sendable {
         if !inbox.post(message) { refuse(message) }
     }
 
+    /// Connects, and returns when the engine has ended. Cancelling the task closes it.
+    ///
+    /// - Returns: why it ended; nil if it was closed.
+    func serve() async -> PostgresError? {
+        post(.start)
+        return await end.waitUncancelled(onCancel: { closeWithoutWaiting() })
+    }
+
     func close() async {
         post(.close)
         _ = await end.waitUncancelled()

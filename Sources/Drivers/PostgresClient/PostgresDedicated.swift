@@ -1,5 +1,6 @@
 import Logging
 import Synchronization
+import SystemThreads
 
 /// One long-lived connection outside any pool. Use it for things that end with the connection: session advisory locks, and with
 /// them liveness and leadership.

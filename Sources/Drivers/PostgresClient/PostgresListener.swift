@@ -43,12 +43,7 @@ package final class PostgresListener: Sendable {
     ///
     /// - Throws: if its thread cannot be started.
     package func run() async throws(PostgresError) {
-        engine.post(.start)
-        let end = await withTaskCancellationHandler {
-            await engine.end.waitUncancelled()
-        } onCancel: {
-            engine.closeWithoutWaiting()
-        }
+        let end = await engine.serve()
         notifications.buffer.finish()
         if let end, end != .pooled { throw end }
     }

@@ -58,13 +58,7 @@ package final class PostgresPool: Sendable {
     ///   If the server is unreachable, or with ``PostgresConfiguration/retriesFirstLogin``, it keeps trying.
     package func run() async throws(PostgresError) {
         guard isOwner else { return }
-        engine.post(.start)
-        let end = await withTaskCancellationHandler {
-            await engine.end.waitUncancelled()
-        } onCancel: {
-            engine.closeWithoutWaiting()
-        }
-        if let end { throw end }
+        if let end = await engine.serve() { throw end }
     }
 
     /// Waits for running statements, at most ``PostgresConfiguration/closeTimeout``, and disconnects. Waiting callers get an

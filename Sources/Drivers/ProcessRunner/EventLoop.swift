@@ -34,7 +34,6 @@ final class EventLoop {
     /// The earliest deadline of all runs.
     private var nextDeadline: ContinuousClock.Instant?
     private var isClosing = false
-    private var closers: [CheckedContinuation<Void, Never>] = []
 
     /// How soon a request is sent again.
     private static let sendRetry: Duration = .milliseconds(1)
@@ -63,7 +62,6 @@ final class EventLoop {
         }
         stopServer()
         for message in inbox.close() { message.refuse() }
-        for closer in closers { closer.resume() }
     }
 
     // MARK: Messages
@@ -71,11 +69,7 @@ final class EventLoop {
     private func handle(_ message: Message) {
         switch message {
         case .start(let ticket, let command, let promise):
-            if isClosing {
-                promise.fulfil(.failure(ProcessError(.closed, "the worker is stopping and starts no more programs")))
-            } else {
-                start(ticket, command, promise)
-            }
+            if isClosing { message.refuse() } else { start(ticket, command, promise) }
         case .stop(let ticket, let cause): stop(ticket, cause, isGraceful: true)
         case .pull(let ticket, let pipe, let continuation):
             guard let run = runs[ticket] else { return continuation.resume(returning: nil) }
@@ -86,9 +80,8 @@ final class EventLoop {
             run.reader(pipe).discard(buffer)
             updateWatch(run.reader(pipe), ticket, pipe)
         case .identify(let continuation): continuation.resume(returning: server?.process)
-        case .close(let continuation):
+        case .close:
             isClosing = true
-            if let continuation { closers.append(continuation) }
             for ticket in runs.keys { stop(ticket, .cancelled, isGraceful: false) }
         }
     }
@@ -96,7 +89,7 @@ final class EventLoop {
     private func start(_ ticket: UInt64, _ command: ProcessCommand, _ promise: Promise) {
         guard let request = LaunchRequest(ticket, command, watch: watch) else {
             let reason = errorText(errno)
-            return promise.fulfil(
+            return promise.set(
                 .failure(
                     ProcessError(
                         .exhausted, "cannot create pipes for the program: \(reason); raise the limit of open files")))
@@ -190,14 +183,14 @@ final class EventLoop {
         finish(ticket, run.result(report, .now))
     }
 
-    private func finish(_ ticket: UInt64, _ result: Promise.Value) {
+    private func finish(_ ticket: UInt64, _ result: Result<ProcessEnd, ProcessError>) {
         guard let run = runs.removeValue(forKey: ticket) else { return }
         run.output.close()
         run.error.close()
         // When the socket closes, the supervisor kills what is left.
         close(run.control)
         waiting.removeAll { $0.ticket == ticket }
-        run.promise.fulfil(result)
+        run.promise.set(result)
     }
 
     // MARK: The fork server

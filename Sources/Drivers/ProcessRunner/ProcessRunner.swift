@@ -16,20 +16,24 @@ import SystemThreads
 ///
 /// `ForkServer.h` explains how the supervisor finds every process that a program starts.
 package final class ProcessRunner: Sendable {
-    private let inbox: Inbox<Message>
+    private let inbox = Inbox<Message>()
+    private let ended = OneShot<Void>()
     private let tickets = Atomic<UInt64>(0)
 
     /// - Parameter watch: the longest interval between checks of a run's memory and number of processes. Young runs are checked
     ///   more often.
     package init(watch: Duration = .milliseconds(100)) {
-        let inbox = Inbox<Message>()
-        self.inbox = inbox
-        do { try SystemThread.start("gaia-processes") { EventLoop(inbox, watch: watch).run() } } catch {
+        do {
+            try SystemThread.start("gaia-processes") { [inbox, ended] in
+                EventLoop(inbox, watch: watch).run()
+                ended.set(())
+            }
+        } catch {
             preconditionFailure("cannot run programs: \(error)")
         }
     }
 
-    deinit { inbox.post(.close(nil)) }
+    deinit { inbox.post(.close) }
 
     /// Runs a program and waits until it and everything that it started have ended. If the task is cancelled, all processes get
     /// SIGTERM, and SIGKILL after the grace period; the run then returns with ``ProcessEnd/Cause/cancelled``.
@@ -42,7 +46,7 @@ package final class ProcessRunner: Sendable {
         return try await withTaskCancellationHandler {
             async let output = pump(command.output, ticket, .output)
             async let error = pump(command.error, ticket, .error)
-            let result = await end.value
+            let result = await end.waitUncancelled()
             let errors = await (output, error)
             if let error = errors.0 ?? errors.1 { throw error }
             return try result.get()
@@ -53,7 +57,8 @@ package final class ProcessRunner: Sendable {
 
     /// Kills all runs, and returns when the fork server and its thread have ended. Later runs fail.
     package func close() async {
-        await withCheckedContinuation { send(.close($0)) }
+        send(.close)
+        await ended.waitUncancelled()
     }
 
     /// The process id of the fork server; nil if there is none. For tests.
@@ -95,58 +100,22 @@ enum Message: Sendable {
     case pull(UInt64, OutputPipe, CheckedContinuation<[UInt8]?, Never>)
     case discard(UInt64, OutputPipe)
     case identify(CheckedContinuation<Int32?, Never>)
-    case close(CheckedContinuation<Void, Never>?)
+    case close
 
     /// Answers a message after the event loop has ended.
     func refuse() {
         switch self {
         case .start(_, _, let end):
-            end.fulfil(.failure(ProcessError(.closed, "the worker is stopping and starts no more programs")))
+            end.set(.failure(ProcessError(.closed, "the worker is stopping and starts no more programs")))
         case .pull(_, _, let continuation): continuation.resume(returning: nil)
         case .identify(let continuation): continuation.resume(returning: nil)
-        case .close(let continuation): continuation?.resume()
-        case .stop, .discard: break
+        case .stop, .discard, .close: break
         }
     }
 }
 
-/// A result that is set once, and one task that waits for it.
-final class Promise: Sendable {
-    typealias Value = Result<ProcessEnd, ProcessError>
-
-    private enum State {
-        case open
-        case awaited(CheckedContinuation<Value, Never>)
-        case fulfilled(Value)
-    }
-
-    private let state = Mutex(State.open)
-
-    var value: Value {
-        get async {
-            await withCheckedContinuation { continuation in
-                let value = state.withLock { state -> Value? in
-                    if case .fulfilled(let value) = state { return value }
-                    state = .awaited(continuation)
-                    return nil
-                }
-                if let value { continuation.resume(returning: value) }
-            }
-        }
-    }
-
-    func fulfil(_ value: Value) {
-        let waiter = state.withLock { state -> CheckedContinuation<Value, Never>? in
-            guard case .awaited(let waiter) = state else {
-                state = .fulfilled(value)
-                return nil
-            }
-            state = .fulfilled(value)
-            return waiter
-        }
-        waiter?.resume(returning: value)
-    }
-}
+/// The result of a run, for the task that waits for it.
+typealias Promise = OneShot<Result<ProcessEnd, ProcessError>>
 
 /// The system's message for an errno.
 func errorText(_ code: Int32) -> String {

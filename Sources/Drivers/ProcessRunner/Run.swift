@@ -36,7 +36,7 @@ final class Run {
     }
 
     /// The result of the run, from the supervisor's report.
-    func result(_ report: gaia_job_report, _ end: ContinuousClock.Instant) -> Promise.Value {
+    func result(_ report: gaia_job_report, _ end: ContinuousClock.Instant) -> Result<ProcessEnd, ProcessError> {
         guard report.step == Int32(GAIA_SPAWN_STEP_NONE.rawValue) else { return .failure(Self.failure(report)) }
         let cause: ProcessEnd.Cause? =
             switch gaia_job_limit(rawValue: report.limit) {

@@ -36,7 +36,6 @@ package final class FileThreads: Sendable {
         /// Threads that were started and have not ended.
         var running = 0
         var isClosed = false
-        var closers: [CheckedContinuation<Void, Never>] = []
     }
 
     /// The state that the threads share. They have no reference to the ``FileThreads`` itself, so they do not keep it alive.
@@ -44,6 +43,8 @@ package final class FileThreads: Sendable {
         let state = Mutex(State())
         /// Signalled once for each queued work item, and once for each thread when it must end.
         let signal = DispatchSemaphore(value: 0)
+        /// Set when the last thread ends.
+        let ended = OneShot<Void>()
     }
 
     private let shared = Shared()
@@ -110,13 +111,7 @@ package final class FileThreads: Sendable {
     /// Finishes all queued work, and returns when the threads have ended. Later work is rejected as busy.
     package func close() async {
         end()
-        await withCheckedContinuation { continuation in
-            let isOver = shared.state.withLock { state in
-                if state.running > 0 { state.closers.append(continuation) }
-                return state.running == 0
-            }
-            if isOver { continuation.resume() }
-        }
+        if load.running > 0 { await shared.ended.waitUncancelled() }
     }
 
     private func end() {
@@ -167,13 +162,11 @@ package final class FileThreads: Sendable {
             }
             if isAgain { shared.signal.signal() }
         }
-        let closers = shared.state.withLock { state -> [CheckedContinuation<Void, Never>] in
+        let isLast = shared.state.withLock { state in
             state.running -= 1
-            if state.running > 0 { return [] }
-            defer { state.closers = [] }
-            return state.closers
+            return state.running == 0
         }
-        for closer in closers { closer.resume() }
+        if isLast { shared.ended.set(()) }
     }
 }
 

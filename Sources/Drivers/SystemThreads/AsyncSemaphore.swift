@@ -9,8 +9,8 @@ package final class AsyncSemaphore: Sendable {
 
     private struct State {
         var free: Int
-        var queue: [(id: UInt64, continuation: CheckedContinuation<Bool, Never>)] = []
-        var lastID: UInt64 = 0
+        /// A waiting task gets true with the permit, or false.
+        var queue: [OneShot<Bool>] = []
     }
 
     package let permits: Int
@@ -43,67 +43,50 @@ package final class AsyncSemaphore: Sendable {
     }
 
     private func acquire(within limit: Duration) async throws {
-        let id = state.withLock { state in
-            state.lastID += 1
-            return state.lastID
-        }
-        if acquireImmediately() { return }
-        var timer: Task<Void, Never>?
-        defer { timer?.cancel() }
-        let isWithin = await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                let answer = state.withLock { state -> Bool? in
-                    if Task.isCancelled { return false }
-                    if state.free > 0 {
-                        state.free -= 1
-                        return true
-                    }
-                    if state.queue.count >= waitingMax { return false }
-                    state.queue.append((id, continuation))
-                    return nil
-                }
-                if let answer { return continuation.resume(returning: answer) }
-                // Start the timer only now, when the waiter is in the queue: it fires only once.
-                timer = Task {
-                    // It also ends here when it is cancelled, because nobody waits any more.
-                    do { try await Task.sleep(for: limit) } catch { return }
-                    reject(id)
-                }
+        let waiter = OneShot<Bool>()
+        let answer = state.withLock { state -> Bool? in
+            if state.free > 0 {
+                state.free -= 1
+                return true
             }
-        } onCancel: {
-            reject(id)
+            if Task.isCancelled || state.queue.count >= waitingMax { return false }
+            state.queue.append(waiter)
+            return nil
         }
-        if isWithin { return }
+        if answer == true { return }
+        if answer == nil, await wait(as: waiter, atMost: limit) { return }
         if Task.isCancelled { throw CancellationError() }
         throw Overloaded(
             description: "too many operations: \(permits) are running, and others are waiting; try again later")
     }
 
-    /// The usual case, which needs no timer.
-    private func acquireImmediately() -> Bool {
-        state.withLock { state in
-            guard state.free > 0 else { return false }
-            state.free -= 1
-            return true
+    /// Call it when the waiter is in the queue, because the timer fires only once.
+    private func wait(as waiter: OneShot<Bool>, atMost limit: Duration) async -> Bool {
+        let timer = Task {
+            // It also ends here when it is cancelled, because nobody waits any more.
+            do { try await Task.sleep(for: limit) } catch { return }
+            reject(waiter)
         }
+        defer { timer.cancel() }
+        return await waiter.waitUncancelled(onCancel: { reject(waiter) })
     }
 
-    private func reject(_ id: UInt64) {
-        let waiter = state.withLock { state in
-            state.queue.firstIndex { $0.id == id }.map { state.queue.remove(at: $0).continuation }
+    private func reject(_ waiter: OneShot<Bool>) {
+        let removed = state.withLock { state in
+            state.queue.firstIndex { $0 === waiter }.map { state.queue.remove(at: $0) }
         }
-        waiter?.resume(returning: false)
+        removed?.set(false)
     }
 
     /// Passes the permit to the first waiting task, so that nobody overtakes it.
     private func release() {
-        let next = state.withLock { state in
+        let next = state.withLock { state -> OneShot<Bool>? in
             if state.queue.isEmpty {
                 state.free += 1
-                return CheckedContinuation<Bool, Never>?.none
+                return nil
             }
-            return state.queue.removeFirst().continuation
+            return state.queue.removeFirst()
         }
-        next?.resume(returning: true)
+        next?.set(true)
     }
 }

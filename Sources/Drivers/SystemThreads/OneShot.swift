@@ -1,7 +1,7 @@
 import Synchronization
 
 /// A value that is set once. Any number of tasks can wait for it.
-final class OneShot<Value: Sendable>: Sendable {
+package final class OneShot<Value: Sendable>: Sendable {
     private struct State {
         var value: Value?
         var waiters: [UInt64: CheckedContinuation<Value?, Never>] = [:]
@@ -10,9 +10,11 @@ final class OneShot<Value: Sendable>: Sendable {
 
     private let state = Mutex(State())
 
-    var value: Value? { state.withLock { $0.value } }
+    package init() {}
 
-    func set(_ value: Value) {
+    package var value: Value? { state.withLock { $0.value } }
+
+    package func set(_ value: Value) {
         let waiters = state.withLock { state -> [CheckedContinuation<Value?, Never>] in
             guard state.value == nil else { return [] }
             state.value = value
@@ -23,7 +25,7 @@ final class OneShot<Value: Sendable>: Sendable {
     }
 
     /// - Returns: nil if the waiting task was cancelled first.
-    func wait() async -> Value? {
+    package func wait() async -> Value? {
         let number = state.withLock { state in
             state.nextWaiter += 1
             return state.nextWaiter
@@ -46,7 +48,7 @@ final class OneShot<Value: Sendable>: Sendable {
     }
 
     /// Keeps waiting even if the task is cancelled.
-    func waitUncancelled() async -> Value {
+    package func waitUncancelled() async -> Value {
         await withCheckedContinuation { (continuation: CheckedContinuation<Value?, Never>) in
             let value = state.withLock { state -> Value? in
                 if let value = state.value { return value }
@@ -56,5 +58,10 @@ final class OneShot<Value: Sendable>: Sendable {
             }
             if let value { continuation.resume(returning: value) }
         }!  // Only cancellation resumes with nil, and no cancellation handler has this number.
+    }
+
+    /// If the task is cancelled, this calls `onCancel` and keeps waiting. `onCancel` must lead to a value soon.
+    package func waitUncancelled(onCancel: @Sendable () -> Void) async -> Value {
+        await withTaskCancellationHandler(operation: { await waitUncancelled() }, onCancel: onCancel)
     }
 }
