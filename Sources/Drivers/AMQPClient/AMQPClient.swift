@@ -6,7 +6,7 @@
 /// ```
 ///  task                     shared, under a short lock            IO thread: the only owner of the connection
 ///  ----                     --------------------------            --------------------------------------------
-///  deliveries.next() <───── DeliveryBuffer  <──── batches ─────── ChannelMachine <── FrameReader <── librabbitmq <── socket
+///  deliveries.next() <───── AsyncQueue      <──── batches ─────── ChannelMachine <── FrameReader <── librabbitmq <── socket
 ///  acknowledge(tags) ─────> ConsumerInbox   ──── batches ───────> AckTracker ─────> MethodEncoder ─> Outbound ─────> socket
 ///
 ///  publish(messages) ─────> PublisherInbox  ──── batches ───────> ConfirmTracker ─> MethodEncoder ─> Outbound ─────> socket

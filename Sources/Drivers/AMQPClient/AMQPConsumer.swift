@@ -1,5 +1,6 @@
 import Logging
 import Synchronization
+import SystemThreads
 
 /// Consumes from queues over its own connection, with one channel per subscription, and reconnects automatically.
 ///
@@ -25,7 +26,7 @@ package final class AMQPConsumer: Sendable {
     private let logger: Logger
     private let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
     private let inbox = ConsumerInbox()
-    private let buffer: DeliveryBuffer
+    private let maxBatch: Int
     private let lifecycle = LinkLifecycle()
 
     /// - Parameters:
@@ -37,12 +38,13 @@ package final class AMQPConsumer: Sendable {
         maxBatch: Int = AMQPConsumer.defaultMaxBatch, logger: Logger,
         onEvent: (@Sendable (AMQPLinkEvent) -> Void)? = nil
     ) {
+        precondition(maxBatch > 0, "maxBatch must be at least 1")
         self.configuration = configuration
         self.subscriptions = subscriptions
         self.topology = topology
         self.logger = logger
         self.onEvent = onEvent
-        buffer = DeliveryBuffer(maxBatch: maxBatch)
+        self.maxBatch = maxBatch
     }
 
     /// Connects, and reconnects whenever the connection is lost, until ``close()`` is called or the task is cancelled. Both close
@@ -55,14 +57,15 @@ package final class AMQPConsumer: Sendable {
         guard lifecycle.begin() else { return }
         defer {
             // However it ended, nobody must be left waiting.
-            buffer.finish()
+            deliveries.finish()
             inbox.stopped()
             lifecycle.end()
         }
         try await withTaskCancellation(onCancel: { [inbox] in inbox.close() }) { () async throws(AMQPError) in
             try await LinkLifecycle.onThread(named: "amqp-consume") { [self] in
                 let role = ConsumerRole(
-                    configuration, subscriptions, topology, inbox: inbox, buffer: buffer, logger: logger,
+                    configuration, subscriptions, topology, inbox: inbox, buffer: deliveries, maxBatch: maxBatch,
+                    logger: logger,
                     onEvent: onEvent)
                 return LinkDriver(configuration, role: role, wakeup: inbox.wakeup, logger: logger, onEvent: onEvent)
                     .run()
@@ -70,8 +73,11 @@ package final class AMQPConsumer: Sendable {
         }
     }
 
-    /// All deliveries, in batches. Only one reader is allowed.
-    package var deliveries: AMQPDeliveries { AMQPDeliveries(buffer: buffer) }
+    /// All deliveries, for one reader. Each element contains what arrived since the last one. The prefetch limits bound the buffer.
+    ///
+    /// It ends when the consumer has closed or stopped and the buffer is empty. If the connection is lost, unread deliveries are
+    /// dropped, because the broker delivers them again.
+    package let deliveries = AsyncQueue<[AMQPDelivery]>()
 
     /// Acknowledges deliveries. Callable from any thread; never blocks. Acknowledgements are combined into few frames. Tags of an
     /// older generation are ignored, because their messages are delivered again. So are tags that are already settled.
@@ -99,7 +105,7 @@ package final class AMQPConsumer: Sendable {
     /// empty. Returns when the broker has confirmed that no more will come, or when the connection is lost.
     package func stopConsuming() async {
         if lifecycle.endIfNotStarted() {
-            buffer.finish()
+            deliveries.finish()
             inbox.stopped()
         }
         await inbox.stop()
@@ -109,7 +115,7 @@ package final class AMQPConsumer: Sendable {
     package func close() async {
         inbox.close()
         if lifecycle.endIfNotStarted() {
-            buffer.finish()
+            deliveries.finish()
             inbox.stopped()
         }
         await lifecycle.waitUntilEnded()

@@ -47,7 +47,8 @@ final class ConsumerRole: LinkRole {
     private let configuration: AMQPConfiguration
     private var topology: RequiredTopology
     private let inbox: ConsumerInbox
-    private let buffer: DeliveryBuffer
+    private let buffer: AsyncQueue<[AMQPDelivery]>
+    private let maxBatch: Int
     /// How often the channel of a quiet subscription is replaced.
     private let renewInterval: Duration
     private let logger: Logger
@@ -67,13 +68,15 @@ final class ConsumerRole: LinkRole {
 
     init(
         _ configuration: AMQPConfiguration, _ subscriptions: [AMQPSubscription], _ topology: AMQPTopology,
-        inbox: ConsumerInbox, buffer: DeliveryBuffer, logger: Logger, onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
+        inbox: ConsumerInbox, buffer: AsyncQueue<[AMQPDelivery]>, maxBatch: Int, logger: Logger,
+        onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
     ) {
         self.configuration = configuration
         self.subscriptions = subscriptions
         self.topology = RequiredTopology(topology)
         self.inbox = inbox
         self.buffer = buffer
+        self.maxBatch = maxBatch
         renewInterval = configuration.stallTimeout * 1.5
         self.logger = logger
         self.onEvent = onEvent
@@ -199,12 +202,18 @@ final class ConsumerRole: LinkRole {
                 queue: lanes[lane].subscription.queue, exchange: content.start.exchange,
                 routingKey: content.start.routingKey, redelivered: redelivered, properties: content.header.properties,
                 body: content.body, bodyBytes: content.header.bodyBytes, flaws: content.header.flaws))
-        if arrived.count == buffer.maxBatch { didReadInput() }
+        if arrived.count == maxBatch { didReadInput() }
     }
 
     func didReadInput() {
         guard !arrived.isEmpty else { return }
-        buffer.append(arrived)
+        buffer.send(arrived) { batches in
+            if let last = batches.indices.last, batches[last].count + arrived.count <= maxBatch {
+                batches[last] += arrived
+            } else {
+                batches.append(arrived)
+            }
+        }
         arrived = []
     }
 

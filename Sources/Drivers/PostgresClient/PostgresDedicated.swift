@@ -14,12 +14,11 @@ package final class PostgresDedicated: Sendable {
     private let logger: Logger
     private let current = Mutex<Engine?>(nil)
     /// The notifications of all its sessions, for one reader: see ``listen(to:on:)``. Only a cancellation ends the sequence.
-    package let notifications: PostgresNotifications
+    package let notifications = PostgresNotifications()
 
     package init(configuration: PostgresConfiguration, logger: Logger) {
         self.configuration = configuration
         self.logger = logger
-        notifications = PostgresNotifications(buffer: NotificationBuffer(limit: configuration.maxBufferedNotifications))
     }
 
     deinit { current.withLock { $0 }?.closeWithoutWaiting() }
@@ -46,7 +45,8 @@ package final class PostgresDedicated: Sendable {
     ///   ``PostgresError/Kind/invalidConfiguration`` if it is already connected.
     package func connect() async throws(PostgresError) -> PostgresSession {
         var plan = Engine.Plan(size: 1, needsSession: true, reconnects: false)
-        plan.hooks.onNotification = { [notifications] in notifications.buffer.append(.message(channel: $0, payload: $1))
+        plan.hooks.onNotification = { [notifications, limit = configuration.maxBufferedNotifications] in
+            notifications.send(.message(channel: $0, payload: $1), limit: limit)
         }
         plan.probeInterval = configuration.probeInterval
         let engine = Engine(configuration: configuration, plan: plan, logger: logger)
@@ -70,7 +70,7 @@ package final class PostgresDedicated: Sendable {
     /// Listens until the session ends, and reports ``PostgresNotification/reconnected``.
     package func listen(to channels: [String], on session: PostgresSession) async throws(PostgresError) {
         try await session.script(channels.map { "LISTEN \(quotedIdentifier($0));" }.joined())
-        notifications.buffer.append(.reconnected)
+        notifications.send(.reconnected, limit: configuration.maxBufferedNotifications)
     }
 
     /// Waits until the connection is closed.

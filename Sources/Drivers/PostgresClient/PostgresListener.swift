@@ -1,6 +1,5 @@
-import DequeModule
 import Logging
-import Synchronization
+import SystemThreads
 
 /// An event of a listener.
 package enum PostgresNotification: Sendable, Hashable {
@@ -18,17 +17,18 @@ package enum PostgresNotification: Sendable, Hashable {
 package final class PostgresListener: Sendable {
     private let engine: Engine
     /// Only one reader is allowed. The sequence ends when the listener is closed.
-    package let notifications: PostgresNotifications
+    package let notifications = PostgresNotifications()
 
     /// - Parameter channels: names as written between double quotes in NOTIFY, at most 63 bytes each.
     package init(configuration: PostgresConfiguration, channels: [String], logger: Logger) {
-        let buffer = NotificationBuffer(limit: configuration.maxBufferedNotifications)
-        notifications = PostgresNotifications(buffer: buffer)
+        let limit = configuration.maxBufferedNotifications
         var plan = Engine.Plan(size: 1, needsSession: true)
         plan.initialStatements = channels.map { "LISTEN \(quotedIdentifier($0))" }
         plan.probeInterval = configuration.probeInterval
-        plan.hooks.onUp = { buffer.append(.reconnected) }
-        plan.hooks.onNotification = { buffer.append(.message(channel: $0, payload: $1)) }
+        plan.hooks.onUp = { [notifications] in notifications.send(.reconnected, limit: limit) }
+        plan.hooks.onNotification = { [notifications] in
+            notifications.send(.message(channel: $0, payload: $1), limit: limit)
+        }
         var configuration = configuration
         configuration.retriesFirstLogin = true
         engine = Engine(configuration: configuration, plan: plan, logger: logger)
@@ -44,90 +44,24 @@ package final class PostgresListener: Sendable {
     /// - Throws: if its thread cannot be started.
     package func run() async throws(PostgresError) {
         let end = await engine.serve()
-        notifications.buffer.finish()
+        notifications.finish()
         if let end, end != .pooled { throw end }
     }
 
     package func close() async {
         await engine.close()
-        notifications.buffer.finish()
+        notifications.finish()
     }
 }
 
-/// The notifications of one ``PostgresListener``, for one reader at a time.
-package struct PostgresNotifications: AsyncSequence, Sendable {
-    package typealias Element = PostgresNotification
-    let buffer: NotificationBuffer
+package typealias PostgresNotifications = AsyncQueue<PostgresNotification>
 
-    package struct AsyncIterator: AsyncIteratorProtocol {
-        let buffer: NotificationBuffer
-
-        /// - Returns: nil if the listener is closed or the task is cancelled.
-        package mutating func next() async -> PostgresNotification? { await buffer.next() }
-    }
-
-    package func makeAsyncIterator() -> AsyncIterator { AsyncIterator(buffer: buffer) }
-}
-
-/// Buffers notifications between the IO thread, which never waits, and a slow reader.
-final class NotificationBuffer: Sendable {
-    private struct State {
-        var waiting = Deque<PostgresNotification>()
-        var reader: CheckedContinuation<PostgresNotification?, Never>?
-        var isFinished = false
-    }
-
-    private let limit: Int
-    private let state = Mutex(State())
-
-    init(limit: Int) { self.limit = max(1, limit) }
-
-    func append(_ notification: PostgresNotification) {
-        let reader = state.withLock { state -> CheckedContinuation<PostgresNotification?, Never>? in
-            guard !state.isFinished else { return nil }
-            if let reader = state.reader {
-                state.reader = nil
-                return reader
-            }
-            if state.waiting.count >= limit {
-                state.waiting.removeAll()
-                // `lagged` replaces all lost notifications, including the new one.
-                state.waiting.append(.lagged)
-            } else {
-                state.waiting.append(notification)
-            }
-            return nil
-        }
-        reader?.resume(returning: notification)
-    }
-
-    func finish() {
-        let reader = state.withLock { state in
-            state.isFinished = true
-            defer { state.reader = nil }
-            return state.reader
-        }
-        reader?.resume(returning: nil)
-    }
-
-    func next() async -> PostgresNotification? {
-        await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                let now: PostgresNotification?? = state.withLock { state in
-                    if let first = state.waiting.popFirst() { return .some(first) }
-                    if state.isFinished || Task.isCancelled { return .some(nil) }
-                    precondition(state.reader == nil, "notifications have one reader at a time")
-                    state.reader = continuation
-                    return nil
-                }
-                if let now { continuation.resume(returning: now) }
-            }
-        } onCancel: {
-            let reader = state.withLock { state in
-                defer { state.reader = nil }
-                return state.reader
-            }
-            reader?.resume(returning: nil)
+extension AsyncQueue where Element == PostgresNotification {
+    /// - Parameter limit: how many to buffer for a slow reader.
+    func send(_ notification: PostgresNotification, limit: Int) {
+        send(notification) { buffer in
+            // `lagged` replaces all lost notifications, including the new one.
+            if buffer.count >= Swift.max(1, limit) { buffer = [.lagged] } else { buffer.append(notification) }
         }
     }
 }
