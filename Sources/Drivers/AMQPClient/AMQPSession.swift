@@ -29,20 +29,8 @@ package final class AMQPSession: Sendable {
         }
 
         func call(_ call: Call) throws(AMQPError) {
-            try trackingClosure { () throws(AMQPError) in
-                try open()
-                try link.call(call, channel: AMQPSession.channel)
-            }
-        }
-
-        /// Runs `body`. If the broker closes the channel, the next call opens it again.
-        func trackingClosure<Result>(_ body: () throws(AMQPError) -> Result) throws(AMQPError) -> Result {
-            do throws(AMQPError) {
-                return try body()
-            } catch {
-                if case .channelClosed = error.kind { link.forgetChannel(AMQPSession.channel) }
-                throw error
-            }
+            try open()
+            try link.call(call, channel: AMQPSession.channel)
         }
     }
 
@@ -129,11 +117,9 @@ package final class AMQPSession: Sendable {
     private func askStatus(_ name: String) async throws(AMQPError) -> AMQPQueueStatus? {
         try await perform { (channel) throws(AMQPError) in
             do throws(AMQPError) {
-                return try channel.trackingClosure { () throws(AMQPError) in
-                    try channel.open()
-                    let call = try Call.declare(AMQPQueue(name: name), passive: true)
-                    return try channel.link.queueStatus(call, channel: Self.channel)
-                }
+                try channel.open()
+                let call = try Call.declare(AMQPQueue(name: name), passive: true)
+                return try channel.link.queueStatus(call, channel: Self.channel)
             } catch {
                 if case .channelClosed(code: ReplyCode.notFound, _) = error.kind { return nil }
                 throw error
@@ -169,19 +155,17 @@ package final class AMQPSession: Sendable {
 
     /// Gets one message. Settle it with ``acknowledge(_:)`` or ``reject(_:requeue:)``. Returns nil if the queue is empty.
     package func get(_ queue: String) async throws(AMQPError) -> AMQPDelivery? {
-        try await perform { (channel) throws(AMQPError) in
-            try channel.trackingClosure { () throws(AMQPError) in
-                try channel.open()
-                let call = try Call.get(queue: queue)
-                guard let content = try channel.link.get(call, channel: Self.channel),
-                    case .got(let tag, let redelivered) = content.start.origin
-                else { return nil }
-                return AMQPDelivery(
-                    tag: AMQPDeliveryTag(generation: channel.generation, channel: Self.channel, value: tag),
-                    queue: queue, exchange: content.start.exchange, routingKey: content.start.routingKey,
-                    redelivered: redelivered, properties: content.header.properties, body: content.body,
-                    bodyBytes: content.header.bodyBytes, flaws: content.header.flaws)
-            }
+        try await perform { (channel) throws(AMQPError) -> AMQPDelivery? in
+            try channel.open()
+            let call = try Call.get(queue: queue)
+            guard let content = try channel.link.get(call, channel: Self.channel),
+                case .got(let tag, let redelivered) = content.start.origin
+            else { return nil }
+            return AMQPDelivery(
+                tag: AMQPDeliveryTag(generation: channel.generation, channel: Self.channel, value: tag),
+                queue: queue, exchange: content.start.exchange, routingKey: content.start.routingKey,
+                redelivered: redelivered, properties: content.header.properties, body: content.body,
+                bodyBytes: content.header.bodyBytes, flaws: content.header.flaws)
         }
     }
 

@@ -162,10 +162,7 @@ final class ConsumerRole: LinkRole {
                     ?? ""
             }
         } catch {
-            if case .channelClosed = error.kind {
-                link.forgetChannel(channel)
-                if lanes[lane].tracker.unsettled == 0 { lanes[lane].channelEnded() }
-            }
+            if case .channelClosed = error.kind, lanes[lane].tracker.unsettled == 0 { lanes[lane].channelEnded() }
             throw error.duringSetup
         }
         lanes[lane].status = .consuming

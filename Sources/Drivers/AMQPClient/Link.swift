@@ -55,9 +55,6 @@ final class Link {
         try call(.closeChannel(), channel: channel)
     }
 
-    /// Call it when the broker has closed the channel.
-    func forgetChannel(_ channel: UInt16) { openChannels.remove(channel) }
-
     func isOpen(_ channel: UInt16) -> Bool { openChannels.contains(channel) }
 
     // MARK: Input
@@ -153,7 +150,7 @@ final class Link {
         }
     }
 
-    /// Calls the broker while the connection is in use.
+    /// Calls the broker while the connection is in use. If the broker refuses the call, it closes the channel.
     func call<Answer>(
         _ call: Call, channel: UInt16, _ read: (amqp_method_t) -> Answer
     ) throws(AMQPError) -> Answer {
@@ -161,7 +158,7 @@ final class Link {
         try flushAll(within: configuration.stallTimeout)
         let answer: Answer
         do throws(AMQPError) { answer = try connection.call(call, channel: channel, read) } catch {
-            if case .channelClosed = error.kind {} else { failure = error }
+            if case .channelClosed = error.kind { openChannels.remove(channel) } else { failure = error }
             throw error
         }
         lastSent = .now

@@ -146,7 +146,6 @@ final class PublisherRole: LinkRole {
                 isCulprit
                     ? .returned(code: closure.code, reason: error.message) : .unknown(reason: error.message))
         }
-        link.forgetChannel(Self.channel)
         MethodEncoder.channelCloseOk(channel: Self.channel, into: link.outbound)
         // The exchange may have been deleted, so declare it again if the user may.
         if culprit != nil { try provideTopology(link) }

@@ -1,26 +1,19 @@
 extension Link {
     /// Checks that a queue exists. Throws kind `channelClosed` with code 404 if it does not.
-    @discardableResult
-    func check(queue: String, channel: UInt16) throws(AMQPError) -> AMQPQueueStatus? {
+    func check(queue: String, channel: UInt16) throws(AMQPError) {
         try openChannel(channel)
-        let passiveDeclaration = try Call.declare(AMQPQueue(name: queue), passive: true)
         do throws(AMQPError) {
-            let status = try queueStatus(passiveDeclaration, channel: channel)
+            try call(.declare(AMQPQueue(name: queue), passive: true), channel: channel)
             try closeChannel(channel)
-            return status
         } catch {
-            forgetChannel(channel)
             throw error.duringSetup
         }
     }
 
-    /// Opens the channel if necessary. Forgets it if this call makes the broker close it.
+    /// Opens the channel if necessary.
     func call(_ call: Call, onOpen channel: UInt16) throws(AMQPError) {
         if !isOpen(channel) { try openChannel(channel) }
-        do throws(AMQPError) { try self.call(call, channel: channel) } catch {
-            if case .channelClosed = error.kind { forgetChannel(channel) }
-            throw error
-        }
+        try self.call(call, channel: channel)
     }
 }
 
