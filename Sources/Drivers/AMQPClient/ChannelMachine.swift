@@ -48,15 +48,8 @@ package enum InboundFrame {
     case content(ContentStart)
     case header(ContentHeader)
     case body(UnsafeRawBufferPointer)
-    case confirm(tag: UInt64, multiple: Bool, positive: Bool)
-    case cancelledByBroker(consumerTag: String)
-    case cancelOk
-    case channelClose(ChannelClosure)
-    case connectionClose(code: Int, reason: String)
-    case blocked(reason: String)
-    case unblocked
-    /// A method that we do not handle, such as a late answer.
-    case other(UInt32)
+    /// A method without content. The action is `none` if we do not handle it, such as a late answer.
+    case method(ChannelAction)
 }
 
 /// A message with all its body frames.
@@ -102,29 +95,23 @@ package enum ChannelMachine {
 
     package mutating func receive(_ frame: InboundFrame, maxBodyBytes: Int) -> ChannelAction {
         switch frame {
-        case .channelClose(let closure):
-            self = .closed
-            return .channelClosed(closure)
-        case .connectionClose(let code, let reason):
-            self = .closed
-            return .connectionClosed(code: code, reason: reason)
+        case .method(let action): return pass(action)
         case _ where isClosed: return .none
-        case .blocked(let reason): return .blocked(reason: reason)
-        case .unblocked: return .unblocked
         case .content(let start): return begin(start)
         case .header(let header): return take(header, maxBodyBytes: maxBodyBytes)
         case .body(let bytes): return append(bytes)
-        // No other method may come between the frames of a message.
-        case .confirm, .cancelledByBroker, .cancelOk, .other:
-            guard case .idle = self else { return .violation("a method came in the middle of a message") }
-            switch frame {
-            case .confirm(let tag, let multiple, let positive):
-                return .confirm(tag: tag, multiple: multiple, positive: positive)
-            case .cancelledByBroker(let tag): return .cancelledByBroker(consumerTag: tag)
-            case .cancelOk: return .cancelOk
-            default: return .none
-            }
         }
+    }
+
+    private mutating func pass(_ action: ChannelAction) -> ChannelAction {
+        switch action {
+        case .channelClosed, .connectionClosed: self = .closed
+        case _ where isClosed: return .none
+        case .blocked, .unblocked: break
+        // No other method may come between the frames of a message.
+        default: guard case .idle = self else { return .violation("a method came in the middle of a message") }
+        }
+        return action
     }
 
     private var isClosed: Bool {

@@ -10,7 +10,7 @@ struct FrameReader {
 
     mutating func read(_ frame: borrowing amqp_frame_t) throws(AMQPError) -> InboundFrame {
         switch Int32(frame.frame_type) {
-        case AMQP_FRAME_METHOD: return try method(frame.payload.method)
+        case AMQP_FRAME_METHOD: return read(method: frame.payload.method)
         case AMQP_FRAME_HEADER:
             guard let decoded = frame.payload.properties.decoded,
                 frame.payload.properties.class_id == MethodEncoder.contentClass
@@ -20,12 +20,12 @@ struct FrameReader {
                     decoded.assumingMemoryBound(to: amqp_basic_properties_t.self).pointee,
                     bodyBytes: frame.payload.properties.body_size))
         case AMQP_FRAME_BODY: return .body(frame.payload.body_fragment.raw)
-        default: return .other(0)
+        default: return .method(.none)
         }
     }
 
-    private mutating func method(_ method: amqp_method_t) throws(AMQPError) -> InboundFrame {
-        guard let decoded = method.decoded else { return .other(method.id) }
+    mutating func read(method: amqp_method_t) -> InboundFrame {
+        guard let decoded = method.decoded else { return .method(.none) }
         func body<Body>(_ type: Body.Type) -> UnsafeMutablePointer<Body> { decoded.assumingMemoryBound(to: type) }
         switch method.id {
         case AMQP_BASIC_DELIVER_METHOD:
@@ -49,21 +49,23 @@ struct FrameReader {
                     exchange: texts.text(returned.exchange), routingKey: texts.text(returned.routing_key)))
         case AMQP_BASIC_ACK_METHOD:
             let ack = body(amqp_basic_ack_t.self).pointee
-            return .confirm(tag: ack.delivery_tag, multiple: ack.multiple != 0, positive: true)
+            return .method(.confirm(tag: ack.delivery_tag, multiple: ack.multiple != 0, positive: true))
         case AMQP_BASIC_NACK_METHOD:
             let nack = body(amqp_basic_nack_t.self).pointee
-            return .confirm(tag: nack.delivery_tag, multiple: nack.multiple != 0, positive: false)
+            return .method(.confirm(tag: nack.delivery_tag, multiple: nack.multiple != 0, positive: false))
         case AMQP_BASIC_CANCEL_METHOD:
-            return .cancelledByBroker(consumerTag: body(amqp_basic_cancel_t.self).pointee.consumer_tag.repairedText)
-        case AMQP_BASIC_CANCEL_OK_METHOD: return .cancelOk
-        case AMQP_CHANNEL_CLOSE_METHOD: return .channelClose(Self.closure(body(amqp_channel_close_t.self).pointee))
+            return .method(
+                .cancelledByBroker(consumerTag: body(amqp_basic_cancel_t.self).pointee.consumer_tag.repairedText))
+        case AMQP_BASIC_CANCEL_OK_METHOD: return .method(.cancelOk)
+        case AMQP_CHANNEL_CLOSE_METHOD:
+            return .method(.channelClosed(Self.closure(body(amqp_channel_close_t.self).pointee)))
         case AMQP_CONNECTION_CLOSE_METHOD:
             let close = body(amqp_connection_close_t.self).pointee
-            return .connectionClose(code: Int(close.reply_code), reason: close.reply_text.repairedText)
+            return .method(.connectionClosed(code: Int(close.reply_code), reason: close.reply_text.repairedText))
         case AMQP_CONNECTION_BLOCKED_METHOD:
-            return .blocked(reason: body(amqp_connection_blocked_t.self).pointee.reason.repairedText)
-        case AMQP_CONNECTION_UNBLOCKED_METHOD: return .unblocked
-        default: return .other(method.id)
+            return .method(.blocked(reason: body(amqp_connection_blocked_t.self).pointee.reason.repairedText))
+        case AMQP_CONNECTION_UNBLOCKED_METHOD: return .method(.unblocked)
+        default: return .method(.none)
         }
     }
 

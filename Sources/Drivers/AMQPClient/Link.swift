@@ -95,7 +95,6 @@ final class Link {
     private func nextFrame(within limit: Duration? = nil) throws(AMQPError) -> Bool {
         if let failure { throw failure }
         do throws(AMQPError) {
-            guard let limit else { return try connection.nextFrame(&frame) }
             return try connection.nextFrame(&frame, within: limit)
         } catch {
             failure = error
@@ -181,14 +180,8 @@ final class Link {
 
     /// - Returns: nil if the queue is empty.
     func get(_ call: Call, channel: UInt16) throws(AMQPError) -> AssembledContent? {
-        var read: Result<InboundFrame, AMQPError> = .success(.other(0))
-        try self.call(call, channel: channel) { answer in
-            self.frame.frame_type = UInt8(AMQP_FRAME_METHOD)
-            self.frame.payload.method = answer
-            do throws(AMQPError) { read = .success(try self.reader.read(self.frame)) } catch { read = .failure(error) }
-        }
-        var inbound = try read.get()
-        if case .other = inbound { return nil }
+        var inbound = try self.call(call, channel: channel) { self.reader.read(method: $0) }
+        guard case .content = inbound else { return nil }
         while true {
             switch machines[Int(channel)].receive(inbound, maxBodyBytes: configuration.maxBodyBytes) {
             case .content(let content):
@@ -214,12 +207,10 @@ final class Link {
         try flushAll(within: configuration.stallTimeout)
         while try nextFrame(within: configuration.stallTimeout) {
             switch (try reader.read(frame), frame.channel) {
-            case (.blocked(let reason), _):
+            case (.method(.blocked(let reason)), _):
                 isBlocked = true
                 return reason
-            case (.connectionClose(let code, let reason), _):
-                throw AMQPError(
-                    .closedByBroker(code: code), "\(connection.endpoint) closed the connection: \(code) \(reason).")
+            case (.method(.connectionClosed(let code, let reason)), _): throw connection.closed(code, reason)
             case (_, probe): return nil
             default: continue
             }

@@ -165,8 +165,7 @@ final class LinkDriver<Role: LinkRole> {
             onEvent?(.unblocked)
         case .connectionClosed(let code, let reason):
             link.connection.answerConnectionClose()
-            throw AMQPError(
-                .closedByBroker(code: code), "\(link.connection.endpoint) closed the connection: \(code) \(reason).")
+            throw link.connection.closed(code, reason)
         case .violation(let what):
             throw AMQPError(.protocolViolation, "\(link.connection.endpoint) violated the protocol: \(what).")
         case .content, .confirm, .cancelledByBroker, .cancelOk, .channelClosed:

@@ -214,19 +214,10 @@ struct RabbitConnection: ~Copyable {
     /// Whether the library has buffered frames or bytes, which a poll of the socket does not report.
     var hasBufferedInput: Bool { amqp_frames_enqueued(state) != 0 || amqp_data_in_buffer(state) != 0 }
 
-    /// Reads the next frame without waiting.
+    /// Reads the next frame. Waits at most `limit`; without a limit it does not wait.
     /// - Returns: false if there is none, and the socket and TLS have no more input.
-    func nextFrame(_ frame: inout amqp_frame_t) throws(AMQPError) -> Bool {
-        try nextFrame(&frame, timeval(tv_sec: 0, tv_usec: 0))
-    }
-
-    /// Reads the next frame, waiting at most `limit`.
-    func nextFrame(_ frame: inout amqp_frame_t, within limit: Duration) throws(AMQPError) -> Bool {
-        try nextFrame(&frame, limit.timeval)
-    }
-
-    private func nextFrame(_ frame: inout amqp_frame_t, _ limit: timeval) throws(AMQPError) -> Bool {
-        var limit = limit
+    func nextFrame(_ frame: inout amqp_frame_t, within limit: Duration?) throws(AMQPError) -> Bool {
+        var limit = limit?.timeval ?? timeval(tv_sec: 0, tv_usec: 0)
         let status = amqp_simple_wait_frame_noblock(state, &frame, &limit)
         switch status {
         case 0: return true
@@ -247,6 +238,11 @@ struct RabbitConnection: ~Copyable {
     func lost(_ status: Int32) -> AMQPError {
         AMQPError(
             .connectionLost, "The connection to \(endpoint) was lost: \(String(cString: amqp_error_string2(status))).")
+    }
+
+    /// The error after the broker has closed the connection.
+    func closed(_ code: Int, _ reason: String) -> AMQPError {
+        AMQPError(.closedByBroker(code: code), "\(endpoint) closed the connection: \(code) \(reason).")
     }
 
     // MARK: Calls
@@ -293,9 +289,7 @@ struct RabbitConnection: ~Copyable {
             return closure.error(endpoint)
         }
         let close = decoded.assumingMemoryBound(to: amqp_connection_close_t.self).pointee
-        let error = AMQPError(
-            .closedByBroker(code: Int(close.reply_code)),
-            "\(endpoint) closed the connection: \(close.reply_code) \(close.reply_text.repairedText).")
+        let error = closed(Int(close.reply_code), close.reply_text.repairedText)
         answerConnectionClose()
         return error
     }

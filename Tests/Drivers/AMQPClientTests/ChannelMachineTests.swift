@@ -54,32 +54,30 @@ import Testing
         #expect(receive(&machine, body: [1]).isViolation)
         _ = receive(&machine, .content(start))
         #expect(receive(&machine, .content(start)).isViolation)
-        #expect(receive(&machine, .confirm(tag: 1, multiple: false, positive: true)).isViolation)
+        #expect(receive(&machine, .method(.confirm(tag: 1, multiple: false, positive: true))).isViolation)
         _ = receive(&machine, .header(header(1)))
         #expect(receive(&machine, body: [1, 2]).isViolation)
     }
 
     @Test func `methods between messages are passed on`() {
         var machine = ChannelMachine.idle
-        #expect(
-            receive(&machine, .confirm(tag: 3, multiple: true, positive: false))
-                == .confirm(tag: 3, multiple: true, positive: false))
-        #expect(receive(&machine, .cancelledByBroker(consumerTag: "t")) == .cancelledByBroker(consumerTag: "t"))
-        #expect(receive(&machine, .cancelOk) == .cancelOk)
-        #expect(receive(&machine, .blocked(reason: "disk")) == .blocked(reason: "disk"))
-        #expect(receive(&machine, .unblocked) == .unblocked)
-        #expect(receive(&machine, .other(1)) == .none)
+        let actions: [ChannelAction] = [
+            .confirm(tag: 3, multiple: true, positive: false), .cancelledByBroker(consumerTag: "t"), .cancelOk,
+            .blocked(reason: "disk"), .unblocked, .none,
+        ]
+        for action in actions { #expect(receive(&machine, .method(action)) == action) }
     }
 
     @Test func `a closed channel ignores further frames`() {
         var machine = ChannelMachine.idle
         _ = receive(&machine, .content(start))
         let closure = ChannelClosure(code: 404, reason: "NOT_FOUND", method: 0)
-        #expect(receive(&machine, .channelClose(closure)) == .channelClosed(closure))
+        #expect(receive(&machine, .method(.channelClosed(closure))) == .channelClosed(closure))
         #expect(receive(&machine, .header(header(1))) == .none)
         #expect(receive(&machine, body: [1]) == .none)
         #expect(
-            receive(&machine, .connectionClose(code: 320, reason: "r")) == .connectionClosed(code: 320, reason: "r"))
+            receive(&machine, .method(.connectionClosed(code: 320, reason: "r")))
+                == .connectionClosed(code: 320, reason: "r"))
     }
 }
 
