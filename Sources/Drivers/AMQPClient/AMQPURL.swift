@@ -8,7 +8,7 @@ extension AMQPConfiguration {
     ///
     /// - Throws: kind ``AMQPError/Kind/invalidURL``. The message does not repeat the user or password.
     package init(url: String) throws(AMQPError) {
-        guard let schemeEnd = url.firstRange(ofText: "://") else {
+        guard let schemeEnd = url.firstRange(of: "://") else {
             throw Self.invalid("it must start with amqp:// or amqps://")
         }
         let tls: Bool
@@ -136,28 +136,11 @@ extension AMQPConfiguration {
     }
 
     private static func hexDigit(_ byte: UInt8) -> UInt8? {
-        switch byte {
-        case UInt8(ascii: "0")...UInt8(ascii: "9"): byte - UInt8(ascii: "0")
-        case UInt8(ascii: "a")...UInt8(ascii: "f"): byte - UInt8(ascii: "a") + 10
-        case UInt8(ascii: "A")...UInt8(ascii: "F"): byte - UInt8(ascii: "A") + 10
-        default: nil
-        }
+        Character(Unicode.Scalar(byte)).hexDigitValue.map { UInt8($0) }
     }
 
     private static func invalid(_ why: String) -> AMQPError {
         AMQPError(
             .invalidURL, "The AMQP URL is invalid: \(why). Write amqp://user:password@host:port/vhost.")
-    }
-}
-
-extension String {
-    /// Like Foundation's `range(of:)`, without Foundation.
-    fileprivate func firstRange(ofText text: String) -> Range<String.Index>? {
-        var start = startIndex
-        while start < endIndex {
-            if self[start...].hasPrefix(text) { return start..<index(start, offsetBy: text.count) }
-            start = index(after: start)
-        }
-        return nil
     }
 }

@@ -249,9 +249,8 @@ final class Connection {
     }
 
     private func deallocate(_ old: Prepared) {
-        let name = old.wireName.split(separator: "\"", omittingEmptySubsequences: false).joined(separator: "\"\"")
-        queued.append(
-            Queued(unit: WorkUnit(.calls([.init(sql: "DEALLOCATE \"\(name)\"")]), context: .housekeeping) { _ in }))
+        let sql = "DEALLOCATE \(quotedIdentifier(old.wireName))"
+        queued.append(Queued(unit: WorkUnit(.calls([.init(sql: sql)]), context: .housekeeping) { _ in }))
     }
 
     private func prepare(_ fresh: Prepared) -> Bool {

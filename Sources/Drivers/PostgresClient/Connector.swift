@@ -200,10 +200,10 @@ final class ConnectAttempt: Sendable {
         let lines = ResultFields.trimmed(String(cString: PQerrorMessage(raw))).split(separator: "\n")
         let text = lines.filter { !$0.hasPrefix("LOCATION:") }.map { $0.drop(while: \.isWhitespace) }
             .joined(separator: "; ")
-        if let range = Self.stateRange(text) {
-            let state = String(text[range])
+        if let match = text.firstMatch(of: #/:  ([0-9A-Z]{5}): /#) {
+            let state = String(match.output.1)
             var message = text
-            message.removeSubrange(range.lowerBound..<text.index(range.upperBound, offsetBy: 2))
+            message.removeSubrange(match.output.1.startIndex..<match.range.upperBound)
             let kind = state == "08P01" ? Self.poolerRefusals.first { message.contains($0.key) }?.value : nil
             return PostgresError(kind: kind ?? .server(sqlState: state), message: message, severity: "FATAL")
         }
@@ -219,20 +219,6 @@ final class ConnectAttempt: Sendable {
         "authentication failed": .server(sqlState: "28P01"), "no such user": .server(sqlState: "28000"),
         "no such database": .server(sqlState: "3D000"), "unsupported startup parameter": .invalidConfiguration,
     ]
-
-    static func stateRange(_ text: String) -> Range<String.Index>? {
-        let bytes = Array(text.utf8)
-        guard bytes.count >= 10 else { return nil }
-        for start in 3..<(bytes.count - 6) {
-            guard bytes[start - 3] == UInt8(ascii: ":"), bytes[start - 2] == 32, bytes[start - 1] == 32,
-                bytes[start + 5] == UInt8(ascii: ":"), bytes[start + 6] == 32,
-                bytes[start..<start + 5].allSatisfy({ (48...57).contains($0) || (65...90).contains($0) })
-            else { continue }
-            return text.utf8.index(
-                text.startIndex, offsetBy: start)..<text.utf8.index(text.startIndex, offsetBy: start + 5)
-        }
-        return nil
-    }
 }
 
 /// Asks the server to cancel what a connection runs. `PQcancel` opens its own connection and blocks, so it runs on its own
