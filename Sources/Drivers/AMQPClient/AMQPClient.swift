@@ -7,9 +7,9 @@
 ///  task                     shared, under a short lock            IO thread: the only owner of the connection
 ///  ----                     --------------------------            --------------------------------------------
 ///  deliveries.next() <───── AsyncQueue      <──── batches ─────── ChannelMachine <── FrameReader <── librabbitmq <── socket
-///  acknowledge(tags) ─────> ConsumerInbox   ──── batches ───────> AckTracker ─────> MethodEncoder ─> Outbound ─────> socket
+///  acknowledge(tags) ─────> Inbox           ──── batches ───────> AckTracker ─────> MethodEncoder ─> Outbound ─────> socket
 ///
-///  publish(messages) ─────> PublisherInbox  ──── batches ───────> ConfirmTracker ─> MethodEncoder ─> Outbound ─────> socket
+///  publish(messages) ─────> Inbox           ──── batches ───────> ConfirmTracker ─> MethodEncoder ─> Outbound ─────> socket
 ///       <── one continuation per batch ────────────────────────── ConfirmTracker <── ChannelMachine <── librabbitmq <─ socket
 ///                               │
 ///                            Wakeup (eventfd): one write per batch, polled with the socket

@@ -20,14 +20,25 @@ package final class AMQPConsumer: Sendable {
     /// Default limit for the number of deliveries in one batch.
     package static let defaultMaxBatch = 1000
 
-    private let configuration: AMQPConfiguration
-    private let subscriptions: [AMQPSubscription]
-    private let topology: AMQPTopology
-    private let logger: Logger
-    private let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
-    private let inbox = ConsumerInbox()
-    private let maxBatch: Int
-    private let lifecycle = LinkLifecycle()
+    /// A command from another thread to the IO thread.
+    enum Command: Sendable {
+        case acknowledge([AMQPDeliveryTag])
+        case reject([AMQPDeliveryTag], requeue: Bool)
+        case limit(queue: String, prefetch: UInt16)
+        case stop
+        case close
+    }
+
+    let context: LinkContext
+    let subscriptions: [AMQPSubscription]
+    let maxBatch: Int
+    let inbox = Inbox<Command>()
+    let generation = Atomic<UInt32>(0)
+    /// Set when no more deliveries can arrive.
+    private let stopped = OneShot<Void>()
+    private let ended = OneShot<Void>()
+    /// False once it runs, or was stopped or closed before that.
+    private let canStart = Atomic(true)
 
     /// - Parameters:
     ///   - topology: declared after every connect, before consuming. If the user may not declare it, it is only checked.
@@ -39,11 +50,8 @@ package final class AMQPConsumer: Sendable {
         onEvent: (@Sendable (AMQPLinkEvent) -> Void)? = nil
     ) {
         precondition(maxBatch > 0, "maxBatch must be at least 1")
-        self.configuration = configuration
+        context = LinkContext(configuration: configuration, topology: topology, logger: logger, onEvent: onEvent)
         self.subscriptions = subscriptions
-        self.topology = topology
-        self.logger = logger
-        self.onEvent = onEvent
         self.maxBatch = maxBatch
     }
 
@@ -54,22 +62,12 @@ package final class AMQPConsumer: Sendable {
     ///   throws only before the first connection is up. If the broker is down, it keeps trying. After the first connection it
     ///   retries after every error.
     package func run() async throws(AMQPError) {
-        guard lifecycle.begin() else { return }
-        defer {
-            // However it ended, nobody must be left waiting.
-            deliveries.finish()
-            inbox.stopped()
-            lifecycle.end()
-        }
-        try await withTaskCancellation(onCancel: { [inbox] in inbox.close() }) { () async throws(AMQPError) in
-            try await LinkLifecycle.onThread(named: "amqp-consume") { [self] in
-                let role = ConsumerRole(
-                    configuration, subscriptions, topology, inbox: inbox, buffer: deliveries, maxBatch: maxBatch,
-                    logger: logger,
-                    onEvent: onEvent)
-                return LinkDriver(configuration, role: role, wakeup: inbox.wakeup, logger: logger, onEvent: onEvent)
-                    .run()
-            }
+        guard canStart.exchange(false, ordering: .relaxed) else { return }
+        defer { end() }
+        try await IOThread.run(name: "amqp-consume") { [self] in
+            LinkDriver(context, role: ConsumerRole(self), wakeup: inbox.wakeup).run()
+        } onCancel: {
+            inbox.post(.close)
         }
     }
 
@@ -82,12 +80,12 @@ package final class AMQPConsumer: Sendable {
     /// Acknowledges deliveries. Callable from any thread; never blocks. Acknowledgements are combined into few frames. Tags of an
     /// older generation are ignored, because their messages are delivered again. So are tags that are already settled.
     package func acknowledge(_ tags: [AMQPDeliveryTag]) {
-        if !tags.isEmpty { inbox.acknowledge(tags) }
+        if !tags.isEmpty { inbox.post(.acknowledge(tags)) }
     }
 
     /// Rejects deliveries. With `requeue` the broker delivers them again; otherwise it drops or dead-letters them.
     package func reject(_ tags: [AMQPDeliveryTag], requeue: Bool) {
-        if !tags.isEmpty { inbox.reject(tags, requeue: requeue) }
+        if !tags.isEmpty { inbox.post(.reject(tags, requeue: requeue)) }
     }
 
     /// Changes the prefetch limit of a queue: how many unacknowledged deliveries it may have. 0 stops consuming from it until you
@@ -98,41 +96,36 @@ package final class AMQPConsumer: Sendable {
     /// for every job.
     package func limit(queue: String, prefetch: UInt16) {
         precondition(subscriptions.contains { $0.queue == queue }, "there is no subscription to \(queue)")
-        inbox.limit(queue: queue, prefetch: prefetch)
+        inbox.post(.limit(queue: queue, prefetch: prefetch))
     }
 
     /// Stops taking new messages. Deliveries that have arrived can still be acknowledged; ``deliveries`` ends once its buffer is
     /// empty. Returns when the broker has confirmed that no more will come, or when the connection is lost.
     package func stopConsuming() async {
-        if lifecycle.endIfNotStarted() {
-            deliveries.finish()
-            inbox.stopped()
-        }
-        await inbox.stop()
+        inbox.post(.stop)
+        if canStart.exchange(false, ordering: .relaxed) { end() }
+        await stopped.waitUncancelled()
     }
 
     /// Sends all pending acknowledgements and closes the connection cleanly. Returns just before ``run()`` does.
     package func close() async {
-        inbox.close()
-        if lifecycle.endIfNotStarted() {
-            deliveries.finish()
-            inbox.stopped()
-        }
-        await lifecycle.waitUntilEnded()
+        inbox.post(.close)
+        if canStart.exchange(false, ordering: .relaxed) { end() }
+        await ended.waitUncancelled()
     }
 
     /// Number of the current or latest connection, starting at 1; 0 before the first.
-    package var currentGeneration: UInt32 { inbox.generation.load(ordering: .acquiring) }
-}
+    package var currentGeneration: UInt32 { generation.load(ordering: .acquiring) }
 
-/// `withTaskCancellationHandler` with a typed error.
-func withTaskCancellation<Result: Sendable>(
-    onCancel: @escaping @Sendable () -> Void, _ body: @Sendable () async throws(AMQPError) -> Result
-) async throws(AMQPError) -> Result {
-    let result: Swift.Result<Result, AMQPError> = await withTaskCancellationHandler {
-        do throws(AMQPError) { return .success(try await body()) } catch { return .failure(error) }
-    } onCancel: {
-        onCancel()
+    func endDeliveries() {
+        deliveries.finish()
+        stopped.set(())
     }
-    return try result.get()
+
+    /// However it ended, nobody must be left waiting.
+    private func end() {
+        _ = inbox.close()
+        endDeliveries()
+        ended.set(())
+    }
 }

@@ -13,16 +13,39 @@ package final class AMQPPublisher: Sendable {
     /// Default limit for the number of waiting messages.
     package static let defaultMaxPending = 200_000
 
-    private let configuration: AMQPConfiguration
-    private let topology: AMQPTopology
-    private let maxUnconfirmed: Int
-    private let publishTimeout: Duration
-    private let refusalTimeout: Duration
-    private let logger: Logger
-    private let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
-    private let inbox: PublisherInbox
-    private let lifecycle = LinkLifecycle()
-    private let counted = Mutex(AMQPPublishCounts())
+    /// A command from another thread to the IO thread.
+    enum Command: Sendable {
+        case publish(PublishBatch)
+        case cancel(PublishBatch)
+        case close
+    }
+
+    private struct State {
+        var isClosing = false
+        /// Messages of the calls that have not returned yet.
+        var pending = 0
+        var counts = AMQPPublishCounts()
+    }
+
+    /// What the IO thread reports about its connection.
+    struct LinkState {
+        var isConnected = false
+        var isBlocked = false
+        /// The size agreed for the latest connection; nil before the first one.
+        var frameMax: Int?
+    }
+
+    let context: LinkContext
+    let maxUnconfirmed: Int
+    let publishTimeout: Duration
+    let refusalTimeout: Duration
+    let inbox = Inbox<Command>()
+    let linkState = Mutex(LinkState())
+    private let maxPending: Int
+    private let state = Mutex(State())
+    private let ended = OneShot<Void>()
+    /// False once it runs, or was closed before that.
+    private let canStart = Atomic(true)
 
     /// - Parameters:
     ///   - topology: declared after every connect. If the user may not declare it, it is only checked.
@@ -37,14 +60,11 @@ package final class AMQPPublisher: Sendable {
         publishTimeout: Duration = .seconds(30), maxPending: Int = AMQPPublisher.defaultMaxPending,
         refusalTimeout: Duration = .seconds(5), logger: Logger, onEvent: (@Sendable (AMQPLinkEvent) -> Void)? = nil
     ) {
-        self.configuration = configuration
-        self.topology = topology
+        context = LinkContext(configuration: configuration, topology: topology, logger: logger, onEvent: onEvent)
         self.maxUnconfirmed = maxUnconfirmed
         self.publishTimeout = publishTimeout
         self.refusalTimeout = refusalTimeout
-        self.logger = logger
-        self.onEvent = onEvent
-        inbox = PublisherInbox(maxPending: maxPending, frameMax: configuration.frameMax)
+        self.maxPending = maxPending
     }
 
     /// Connects, and reconnects whenever the connection is lost, until ``close()`` is called or the task is cancelled. Both close
@@ -54,21 +74,14 @@ package final class AMQPPublisher: Sendable {
     ///   throws only before the first connection is up. If the broker is down, it keeps trying. After the first connection it
     ///   retries after every error.
     package func run() async throws(AMQPError) {
-        guard lifecycle.begin() else { return }
-        defer {
-            abandon()
-            lifecycle.end()
-        }
-        inbox.markRunning()
-        try await withTaskCancellation(onCancel: { [inbox] in inbox.close() }) { () async throws(AMQPError) in
-            try await LinkLifecycle.onThread(named: "amqp-publish") { [self] in
-                let role = PublisherRole(
-                    configuration, topology, inbox: inbox, maxUnconfirmed: maxUnconfirmed,
-                    publishTimeout: publishTimeout, refusalTimeout: refusalTimeout, logger: logger, onEvent: onEvent)
-                defer { role.abandon() }
-                return LinkDriver(configuration, role: role, wakeup: inbox.wakeup, logger: logger, onEvent: onEvent)
-                    .run()
-            }
+        guard canStart.exchange(false, ordering: .relaxed) else { return }
+        defer { end() }
+        try await IOThread.run(name: "amqp-publish") { [self] in
+            let role = PublisherRole(self)
+            defer { role.abandon() }
+            return LinkDriver(context, role: role, wakeup: inbox.wakeup).run()
+        } onCancel: {
+            beginClosing()
         }
     }
 
@@ -82,51 +95,67 @@ package final class AMQPPublisher: Sendable {
     /// - Returns: one outcome per message, in the same order. Errors are reported as outcomes; it never throws.
     package func publish(_ messages: [AMQPMessage]) async -> [AMQPPublishOutcome] {
         guard !messages.isEmpty else { return [] }
-        let id = inbox.nextID()
-        let deadline = MonotonicInstant.now + publishTimeout
-        let outcomes = await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                let batch = PublishBatch(id: id, messages: messages, deadline: deadline, continuation: continuation)
-                if let refusal = inbox.post(batch) {
-                    batch.giveUp(unsent: .notSent(reason: refusal), sent: .notSent(reason: refusal))
-                } else if Task.isCancelled {
-                    // The cancellation handler may have run before the batch was posted.
-                    inbox.cancel(id)
-                }
-            }
-        } onCancel: {
-            inbox.cancel(id)
+        let batch = PublishBatch(messages: messages, deadline: .now + publishTimeout)
+        let refusal = admit(messages.count)
+        if let refusal {
+            batch.giveUp(unsent: refusal)
+        } else if !inbox.post(.publish(batch)) {
+            batch.giveUp(unsent: "the publisher is closed")
         }
-        counted.withLock { counts in
-            for outcome in outcomes { counts.count(outcome) }
+        let outcomes = await batch.answer.waitUncancelled(onCancel: { cancel(batch) })
+        state.withLock { state in
+            if refusal == nil { state.pending -= messages.count }
+            for outcome in outcomes { state.counts.count(outcome) }
         }
         return outcomes
     }
 
+    /// - Returns: nil if these messages now count as pending, otherwise the reason.
+    private func admit(_ count: Int) -> String? {
+        state.withLock { state -> String? in
+            if state.isClosing { return "the publisher is closed" }
+            if state.pending > 0, state.pending + count > maxPending {
+                return "\(state.pending) messages are waiting and the limit is \(maxPending); publish more slowly"
+            }
+            state.pending += count
+            return nil
+        }
+    }
+
+    private func cancel(_ batch: PublishBatch) {
+        let isWithdrawn = inbox.withdraw { if case .publish(let other) = $0 { other === batch } else { false } }
+        if isWithdrawn { batch.giveUp(unsent: "cancelled") } else { inbox.post(.cancel(batch)) }
+    }
+
     /// Number of messages by outcome since the start.
-    package var counts: AMQPPublishCounts { counted.withLock { $0 } }
+    package var counts: AMQPPublishCounts { state.withLock { $0.counts } }
 
     /// Takes no more messages, waits a few seconds for outstanding confirms, and closes the connection cleanly. Messages that
     /// were not sent become `notSent`.
     package func close() async {
-        inbox.close()
-        if lifecycle.endIfNotStarted() { abandon() }
-        await lifecycle.waitUntilEnded()
+        beginClosing()
+        if canStart.exchange(false, ordering: .relaxed) { end() }
+        await ended.waitUncancelled()
     }
 
     /// Whether the publisher is connected.
-    package var isConnected: Bool { inbox.isConnected.load(ordering: .acquiring) }
+    package var isConnected: Bool { linkState.withLock { $0.isConnected } }
     /// The largest frame that can be sent, in bytes. The properties of a message must fit into one.
-    package var frameMax: Int { inbox.frameMax.load(ordering: .acquiring) }
+    package var frameMax: Int { linkState.withLock { $0.frameMax } ?? context.configuration.frameMax }
     /// Whether a broker alarm blocks publishing.
-    package var isBlocked: Bool { inbox.isBlocked.load(ordering: .acquiring) }
+    package var isBlocked: Bool { linkState.withLock { $0.isBlocked } }
     /// Whether the publisher is connected and the broker accepts messages.
     package var isOpen: Bool { isConnected && !isBlocked }
 
-    private func abandon() {
-        for batch in inbox.end() {
-            batch.giveUp(
-                unsent: .notSent(reason: "the publisher is closed"), sent: .notSent(reason: "the publisher is closed"))
-        }
+    private func beginClosing() {
+        state.withLock { $0.isClosing = true }
+        inbox.post(.close)
+    }
+
+    /// However it ended, nobody must be left waiting.
+    private func end() {
+        linkState.withLock { $0 = LinkState(frameMax: $0.frameMax) }
+        for case .publish(let batch) in inbox.close() { batch.giveUp(unsent: "the publisher is closed") }
+        ended.set(())
     }
 }

@@ -1,4 +1,3 @@
-import Synchronization
 import SystemThreads
 
 /// A short-lived connection for administration, commands and tests. Its blocking calls run on their own thread.
@@ -12,7 +11,10 @@ package final class AMQPSession: Sendable {
     private static let channels = 2
     private static let closeLimit: Duration = .seconds(5)
 
-    private typealias Job = @Sendable (Channel) -> Void
+    private enum Command: Sendable {
+        case run(@Sendable (Channel) -> Void)
+        case close
+    }
 
     /// The session's channel. Only its thread uses it.
     private final class Channel {
@@ -34,13 +36,8 @@ package final class AMQPSession: Sendable {
         }
     }
 
-    private struct State {
-        var jobs: [Job] = []
-        var isClosing = false
-    }
-    private let state = Mutex(State())
-    private let wakeup = Wakeup.required()
-    private let lifecycle = LinkLifecycle()
+    private let inbox = Inbox<Command>()
+    private let ended = OneShot<Void>()
 
     private init() {}
 
@@ -223,49 +220,28 @@ package final class AMQPSession: Sendable {
     private func perform<Result: Sendable>(
         _ work: @escaping @Sendable (Channel) throws(AMQPError) -> Result
     ) async throws(AMQPError) -> Result {
-        let result: Swift.Result<Result, AMQPError> = await withCheckedContinuation { continuation in
-            let isAccepted = state.withLock { state in
-                if state.isClosing { return false }
-                state.jobs.append { channel in
-                    do throws(AMQPError) {
-                        continuation.resume(returning: .success(try work(channel)))
-                    } catch {
-                        continuation.resume(returning: .failure(error))
-                    }
-                }
-                return true
-            }
-            if isAccepted {
-                wakeup.signal()
-            } else {
-                continuation.resume(
-                    returning: .failure(AMQPError(.closed, "The session is closed; use it only inside withConnection."))
-                )
-            }
+        let answer = OneShot<Swift.Result<Result, AMQPError>>()
+        let command = Command.run { channel in
+            do throws(AMQPError) { answer.set(.success(try work(channel))) } catch { answer.set(.failure(error)) }
         }
-        return try result.get()
+        guard inbox.post(command) else {
+            throw AMQPError(.closed, "The session is closed; use it only inside withConnection.")
+        }
+        return try await answer.waitUncancelled().get()
     }
 
     private func start(_ configuration: AMQPConfiguration) async throws(AMQPError) {
-        _ = lifecycle.begin()
-        let failure: AMQPError? = await withCheckedContinuation { continuation in
-            do throws(AMQPError) {
-                try IOThread.start(name: "amqp-session") { [self] in
-                    serve(configuration) { continuation.resume(returning: $0) }
-                    lifecycle.end()
-                }
-            } catch {
-                lifecycle.end()
-                continuation.resume(returning: error)
-            }
+        let connected = OneShot<AMQPError?>()
+        try IOThread.start(name: "amqp-session") { [self] in
+            serve(configuration) { connected.set($0) }
+            ended.set(())
         }
-        if let failure { throw failure }
+        if let failure = await connected.waitUncancelled() { throw failure }
     }
 
     private func close() async {
-        state.withLock { $0.isClosing = true }
-        wakeup.signal()
-        await lifecycle.waitUntilEnded()
+        inbox.post(.close)
+        await ended.waitUncancelled()
     }
 
     private func serve(_ configuration: AMQPConfiguration, _ connected: (AMQPError?) -> Void) {
@@ -276,15 +252,14 @@ package final class AMQPSession: Sendable {
             return connected(error)
         }
         connected(nil)
-        while true {
-            let (jobs, isClosing) = state.withLock { state in
-                defer { state.jobs = [] }
-                return (state.jobs, state.isClosing)
+        var isClosing = false
+        while !isClosing {
+            _ = Poll.wait(socket: -1, forWriting: false, wakeup: inbox.wakeup, until: .never)
+            for command in inbox.takeAll() {
+                if case .run(let job) = command { job(channel) } else { isClosing = true }
             }
-            for job in jobs { job(channel) }
-            if isClosing { break }
-            if jobs.isEmpty { _ = Poll.wait(socket: -1, forWriting: false, wakeup: wakeup, until: .never) }
         }
+        for case .run(let job) in inbox.close() { job(channel) }
         // All calls have been answered, so an error here is harmless. A blocked broker does not read and would not answer.
         if !channel.link.isBlocked { try? channel.link.call(.closeConnection(), channel: 0) }
     }

@@ -9,8 +9,6 @@ package struct AMQPTopology: Sendable, Hashable {
         self.queues = queues
         self.bindings = bindings
     }
-
-    var isEmpty: Bool { exchanges.isEmpty && queues.isEmpty && bindings.isEmpty }
 }
 
 /// A durable exchange.

@@ -1,5 +1,6 @@
 import CRabbitMQ
 import Logging
+import Synchronization
 import SystemThreads
 
 /// The consumer's part of a connection: subscriptions, deliveries, acknowledgements. Only the IO thread uses it.
@@ -44,46 +45,32 @@ final class ConsumerRole: LinkRole {
         }
     }
 
-    private let configuration: AMQPConfiguration
+    private let consumer: AMQPConsumer
+    private var context: LinkContext { consumer.context }
     private var topology: RequiredTopology
-    private let inbox: ConsumerInbox
-    private let buffer: AsyncQueue<[AMQPDelivery]>
-    private let maxBatch: Int
     /// How often the channel of a quiet subscription is replaced.
-    private let renewInterval: Duration
-    private let logger: Logger
-    private let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
+    private var renewInterval: Duration { context.configuration.stallTimeout * 1.5 }
     /// Indexed by channel number minus one.
     private var lanes: [Lane] = []
-    private let subscriptions: [AMQPSubscription]
+    /// By queue, if it differs from the subscription's own.
     private var prefetches: [String: UInt16] = [:]
     private var generation: UInt32 = 0
     private var arrived: [AMQPDelivery] = []
     private var commands: [AckCommand] = []
     private var holdUntil = MonotonicInstant.never
+    private var mustStop = false
     private var isStopping = false
     private(set) var isClosing = false
     /// Whether the subscriptions have been made once.
     private var hasServed = false
 
-    init(
-        _ configuration: AMQPConfiguration, _ subscriptions: [AMQPSubscription], _ topology: AMQPTopology,
-        inbox: ConsumerInbox, buffer: AsyncQueue<[AMQPDelivery]>, maxBatch: Int, logger: Logger,
-        onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
-    ) {
-        self.configuration = configuration
-        self.subscriptions = subscriptions
-        self.topology = RequiredTopology(topology)
-        self.inbox = inbox
-        self.buffer = buffer
-        self.maxBatch = maxBatch
-        renewInterval = configuration.stallTimeout * 1.5
-        self.logger = logger
-        self.onEvent = onEvent
+    init(_ consumer: AMQPConsumer) {
+        self.consumer = consumer
+        topology = RequiredTopology(consumer.context.topology)
     }
 
     /// One channel per subscription, and one for setup.
-    var channels: Int { subscriptions.count + 1 }
+    var channels: Int { consumer.subscriptions.count + 1 }
     private var setupChannel: UInt16 { UInt16(channels) }
     let wantsToSend = false
     let isReadyToEnd = true
@@ -93,9 +80,9 @@ final class ConsumerRole: LinkRole {
         try provideTopology(link)
         self.generation = generation
         // Settlements in the inbox belong to earlier connections, so they are dropped.
-        prefetches = inbox.take().prefetches
-        inbox.generation.store(generation, ordering: .releasing)
-        lanes = subscriptions.map { Lane(subscription: $0, schedule: configuration.backoff) }
+        _ = takeCommands()
+        consumer.generation.store(generation, ordering: .releasing)
+        lanes = consumer.subscriptions.map { Lane(subscription: $0, schedule: context.configuration.backoff) }
         guard !isStopping else { return }
         var failure: AMQPError?
         for channel in 1..<setupChannel {
@@ -106,7 +93,7 @@ final class ConsumerRole: LinkRole {
                 try subscribe(link, channel: channel)
             } catch {
                 failure = failure ?? error
-                if error.isMissingResource { onEvent?(.consumerCancelled(queue: queue)) }
+                if error.isMissingResource { context.onEvent?(.consumerCancelled(queue: queue)) }
                 try postpone(link, lane: Int(channel) - 1, error)
             }
         }
@@ -117,7 +104,7 @@ final class ConsumerRole: LinkRole {
     }
 
     private func provideTopology(_ link: Link) throws(AMQPError) {
-        for flaw in try topology.provide(link, channel: setupChannel) { logger.warning("\(flaw)") }
+        for flaw in try topology.provide(link, channel: setupChannel) { context.logger.warning("\(flaw)") }
     }
 
     /// Schedules a retry of a subscription if only its queue is the problem.
@@ -128,9 +115,9 @@ final class ConsumerRole: LinkRole {
         else { throw error }
         let queue = lanes[lane].subscription.queue
         let wait = lanes[lane].schedule.next()
-        logger.warning(
+        context.logger.warning(
             "cannot subscribe", metadata: ["queue": "\(queue)", "error": "\(error)", "retry_after": "\(wait)"])
-        onEvent?(.consumerRefused(queue: queue, error))
+        context.onEvent?(.consumerRefused(queue: queue, error))
         lanes[lane].status = .cancelled(retryAt: .now + wait)
     }
 
@@ -199,13 +186,13 @@ final class ConsumerRole: LinkRole {
                 queue: lanes[lane].subscription.queue, exchange: content.start.exchange,
                 routingKey: content.start.routingKey, redelivered: redelivered, properties: content.header.properties,
                 body: content.body, bodyBytes: content.header.bodyBytes, flaws: content.header.flaws))
-        if arrived.count == maxBatch { didReadInput() }
+        if arrived.count == consumer.maxBatch { didReadInput() }
     }
 
     func didReadInput() {
         guard !arrived.isEmpty else { return }
-        buffer.send(arrived) { batches in
-            if let last = batches.indices.last, batches[last].count + arrived.count <= maxBatch {
+        consumer.deliveries.send(arrived) { batches in
+            if let last = batches.indices.last, batches[last].count + arrived.count <= consumer.maxBatch {
                 batches[last] += arrived
             } else {
                 batches.append(arrived)
@@ -216,8 +203,8 @@ final class ConsumerRole: LinkRole {
 
     private func cancelled(lane: Int) {
         let queue = lanes[lane].subscription.queue
-        logger.warning("the broker cancelled a subscription", metadata: ["queue": "\(queue)"])
-        onEvent?(.consumerCancelled(queue: queue))
+        context.logger.warning("the broker cancelled a subscription", metadata: ["queue": "\(queue)"])
+        context.onEvent?(.consumerCancelled(queue: queue))
         lanes[lane].status = isStopping ? .idle : .cancelled(retryAt: .now + lanes[lane].schedule.next())
     }
 
@@ -228,7 +215,7 @@ final class ConsumerRole: LinkRole {
             // Consuming from a missing queue would close the channel and make all its tags invalid.
             try link.check(queue: lanes[lane].subscription.queue, channel: setupChannel)
             try subscribe(link, channel: UInt16(lane + 1))
-            onEvent?(.consumerRestored(queue: lanes[lane].subscription.queue))
+            context.onEvent?(.consumerRestored(queue: lanes[lane].subscription.queue))
         } catch {
             try postpone(link, lane: lane, error)
         }
@@ -255,12 +242,24 @@ final class ConsumerRole: LinkRole {
         lanes[lane].channelEnded()
     }
 
+    /// Notes the commands that stay in effect. Returns all, for ``settle(_:)``.
+    private func takeCommands() -> [AMQPConsumer.Command] {
+        let taken = consumer.inbox.takeAll()
+        for command in taken {
+            switch command {
+            case .limit(let queue, let prefetch): prefetches[queue] = prefetch
+            case .stop: mustStop = true
+            case .close: isClosing = true
+            case .acknowledge, .reject: break
+            }
+        }
+        return taken
+    }
+
     func work(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) -> MonotonicInstant {
-        let taken = inbox.take()
-        isClosing = taken.isClosing
-        prefetches = taken.prefetches
+        let taken = takeCommands()
         // Do this before rejecting messages, or the broker would deliver them here again.
-        if taken.mustStop, !isStopping { try stop(link, now) }
+        if mustStop, !isStopping { try stop(link, now) }
         if !isStopping { try adjust(link, now) }
         settle(taken)
         sendSettlements(link, now)
@@ -285,12 +284,16 @@ final class ConsumerRole: LinkRole {
         return deadline
     }
 
-    private func settle(_ taken: ConsumerInbox.Commands) {
-        for tag in taken.acknowledged {
-            if let (lane, value) = locate(of: tag) { _ = lanes[lane].tracker.acknowledge(value) }
+    private func settle(_ taken: [AMQPConsumer.Command]) {
+        for case .acknowledge(let tags) in taken {
+            for tag in tags {
+                if let (lane, value) = locate(of: tag) { _ = lanes[lane].tracker.acknowledge(value) }
+            }
         }
-        for (tag, requeue) in taken.rejected {
-            if let (lane, value) = locate(of: tag) { _ = lanes[lane].tracker.reject(value, requeue: requeue) }
+        for case .reject(let tags, let requeue) in taken {
+            for tag in tags {
+                if let (lane, value) = locate(of: tag) { _ = lanes[lane].tracker.reject(value, requeue: requeue) }
+            }
         }
     }
 
@@ -338,7 +341,7 @@ final class ConsumerRole: LinkRole {
     private func end(_ link: Link, _ now: MonotonicInstant, lane: Int) throws(AMQPError) {
         MethodEncoder.send(
             try .cancel(consumerTag: lanes[lane].consumerTag), channel: UInt16(lane + 1), into: link.outbound)
-        lanes[lane].status = .stopping(now + configuration.stallTimeout)
+        lanes[lane].status = .stopping(now + context.configuration.stallTimeout)
     }
 
     /// Cancels subscriptions whose prefetch limit has changed, and subscribes again to those that were cancelled for that reason.
@@ -352,7 +355,9 @@ final class ConsumerRole: LinkRole {
                 if lanes[lane].isRenewing { try renewChannel(link, lane: lane) }
                 do throws(AMQPError) { try subscribe(link, channel: UInt16(lane + 1)) } catch {
                     // The queue was deleted while there was no subscription that the broker could cancel.
-                    if error.isMissingResource { onEvent?(.consumerCancelled(queue: lanes[lane].subscription.queue)) }
+                    if error.isMissingResource {
+                        context.onEvent?(.consumerCancelled(queue: lanes[lane].subscription.queue))
+                    }
                     try postpone(link, lane: lane, error)
                 }
             default: break
@@ -362,16 +367,13 @@ final class ConsumerRole: LinkRole {
 
     private func finishStopping() {
         for lane in lanes { if case .stopping = lane.status { return } }
-        buffer.finish()
-        inbox.stopped()
+        consumer.endDeliveries()
     }
 
     func workOffline(_ now: MonotonicInstant) -> MonotonicInstant {
         // Tags in the inbox belong to earlier connections, so they are dropped.
-        let taken = inbox.take()
-        isClosing = taken.isClosing
-        prefetches = taken.prefetches
-        if taken.mustStop {
+        _ = takeCommands()
+        if mustStop {
             isStopping = true
             lanes = []
             finishStopping()
@@ -383,8 +385,8 @@ final class ConsumerRole: LinkRole {
         arrived = []
         holdUntil = .never
         lanes = []
-        buffer.removeAll()
+        consumer.deliveries.removeAll()
         if isStopping { finishStopping() }
-        isClosing = isClosing || inbox.take().isClosing
+        _ = takeCommands()
     }
 }

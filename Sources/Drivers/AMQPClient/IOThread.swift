@@ -1,4 +1,3 @@
-import CRabbitMQ
 import Glibc
 import SystemThreads
 
@@ -13,6 +12,15 @@ enum IOThread {
         do { try SystemThread.start(name, stackBytes: stackBytes, body) } catch {
             throw AMQPError(.unreachable, "Cannot connect to the broker: \(error)")
         }
+    }
+
+    /// Runs `body` on its own thread, waits until it returns, and throws its error. `onCancel` must make it return.
+    static func run(
+        name: String, _ body: @escaping @Sendable () -> AMQPError?, onCancel: @Sendable () -> Void
+    ) async throws(AMQPError) {
+        let end = OneShot<AMQPError?>()
+        try start(name: name) { end.set(body()) }
+        if let failure = await end.waitUncancelled(onCancel: onCancel) { throw failure }
     }
 }
 

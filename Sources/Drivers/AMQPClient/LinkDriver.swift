@@ -1,6 +1,14 @@
 import Logging
 import SystemThreads
 
+/// What the owner of a consumer or publisher gives to its connections.
+struct LinkContext: Sendable {
+    let configuration: AMQPConfiguration
+    let topology: AMQPTopology
+    let logger: Logger
+    let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
+}
+
 /// The part of a connection that differs between consuming and publishing. Only the IO thread uses it.
 protocol LinkRole: AnyObject {
     /// Maximum number of channels, numbered from 1.
@@ -33,26 +41,20 @@ final class LinkDriver<Role: LinkRole> {
     /// A connection that lasted this long was good, so the backoff restarts.
     private static var stableAfter: Duration { .seconds(5) }
 
-    private let configuration: AMQPConfiguration
+    private let context: LinkContext
+    private var configuration: AMQPConfiguration { context.configuration }
     private let role: Role
     private let wakeup: Wakeup
-    private let logger: Logger
-    private let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
     private let control = SocketControl()
     private var generation: UInt32 = 0
     /// Whether a connection was fully set up once. Later refusals may be temporary, for example while a password is changed or
     /// the broker's user database is restored. So they are retried.
     private var hasServed = false
 
-    init(
-        _ configuration: AMQPConfiguration, role: Role, wakeup: Wakeup, logger: Logger,
-        onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
-    ) {
-        self.configuration = configuration
+    init(_ context: LinkContext, role: Role, wakeup: Wakeup) {
+        self.context = context
         self.role = role
         self.wakeup = wakeup
-        self.logger = logger
-        self.onEvent = onEvent
     }
 
     /// - Returns: nil after a clean close; otherwise the error. Errors are returned only before the first connection.
@@ -91,8 +93,9 @@ final class LinkDriver<Role: LinkRole> {
     }
 
     private func pause(_ wait: Duration, _ error: AMQPError) {
-        logger.warning("cannot connect to the broker", metadata: ["error": "\(error)", "retry_after": "\(wait)"])
-        onEvent?(.retrying(after: wait, error))
+        context.logger.warning(
+            "cannot connect to the broker", metadata: ["error": "\(error)", "retry_after": "\(wait)"])
+        context.onEvent?(.retrying(after: wait, error))
         let until = MonotonicInstant.now + wait
         while !role.isClosing {
             let now = MonotonicInstant.now
@@ -112,16 +115,16 @@ final class LinkDriver<Role: LinkRole> {
         try role.open(opened, generation: generation)
         hasServed = true
         // A process has many connections. Only a new one after a loss is news.
-        logger.log(
+        context.logger.log(
             level: generation == 1 ? .debug : .info, "connected to the broker",
             metadata: ["endpoint": "\(endpoint)", "generation": "\(generation)"])
-        onEvent?(.connected(generation: generation, endpoint: endpoint))
+        context.onEvent?(.connected(generation: generation, endpoint: endpoint))
         do throws(AMQPError) {
             try stream(opened)
         } catch {
-            logger.warning(
+            context.logger.warning(
                 "lost the connection to the broker", metadata: ["endpoint": "\(endpoint)", "error": "\(error)"])
-            onEvent?(.disconnected(error))
+            context.onEvent?(.disconnected(error))
             throw error
         }
         end(opened)
@@ -156,13 +159,13 @@ final class LinkDriver<Role: LinkRole> {
         case .blocked(let reason):
             link.isBlocked = true
             role.blocked(true)
-            logger.warning("an alarm of the broker blocks publishing", metadata: ["reason": "\(reason)"])
-            onEvent?(.blocked(reason: reason))
+            context.logger.warning("an alarm of the broker blocks publishing", metadata: ["reason": "\(reason)"])
+            context.onEvent?(.blocked(reason: reason))
         case .unblocked:
             link.isBlocked = false
             role.blocked(false)
-            logger.info("the broker accepts messages again")
-            onEvent?(.unblocked)
+            context.logger.info("the broker accepts messages again")
+            context.onEvent?(.unblocked)
         case .connectionClosed(let code, let reason):
             link.connection.answerConnectionClose()
             throw link.connection.closed(code, reason)
@@ -185,7 +188,7 @@ final class LinkDriver<Role: LinkRole> {
             }
             try link.connection.call(.closeConnection(), channel: 0, within: configuration.closeTimeout)
         } catch {
-            logger.notice("the connection was not closed cleanly", metadata: ["error": "\(error)"])
+            context.logger.notice("the connection was not closed cleanly", metadata: ["error": "\(error)"])
         }
     }
 }

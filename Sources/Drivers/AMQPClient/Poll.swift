@@ -1,7 +1,7 @@
 import Glibc
 import SystemThreads
 
-/// Waits for a socket and a wakeup.
+/// Waits for a socket and a wakeup. The caller must clear the wakeup, or take the messages of its inbox.
 enum Poll {
     /// - Parameters:
     ///   - socket: negative to wait only for the wakeup.
@@ -17,7 +17,6 @@ enum Poll {
         }
         // Interrupted or timed out: the caller checks its deadlines and calls again.
         guard ready > 0 else { return false }
-        if descriptors.0.revents != 0 { wakeup.clear() }
         // Errors and hang-ups count as readable; the read reports them.
         return Int32(descriptors.1.revents) & ~POLLOUT != 0
     }

@@ -1,6 +1,7 @@
 import CRabbitMQ
 import DequeModule
 import Logging
+import Synchronization
 import SystemThreads
 
 /// The publisher's part of a connection: window, confirms, returned messages. Only the IO thread uses it.
@@ -20,14 +21,12 @@ final class PublisherRole: LinkRole {
         let end: UInt64
     }
 
+    private let publisher: AMQPPublisher
+    private var context: LinkContext { publisher.context }
     private let configuration: AMQPConfiguration
     private var topology: RequiredTopology
-    private let inbox: PublisherInbox
-    private let logger: Logger
     /// How long the broker may confirm nothing before the connection is replaced. Not shorter than the publish timeout.
     private let confirmTimeout: Duration
-    private let refusalTimeout: Duration
-    private let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
     private var tracker: ConfirmTracker<Ticket>
     /// Batches with unsent messages, each only once.
     private var queue = Deque<PublishBatch>()
@@ -48,19 +47,12 @@ final class PublisherRole: LinkRole {
     private(set) var isClosing = false
     let channels = 2
 
-    init(
-        _ configuration: AMQPConfiguration, _ topology: AMQPTopology, inbox: PublisherInbox, maxUnconfirmed: Int,
-        publishTimeout: Duration, refusalTimeout: Duration, logger: Logger,
-        onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
-    ) {
-        self.configuration = configuration
-        self.topology = RequiredTopology(topology)
-        self.inbox = inbox
-        self.logger = logger
-        self.refusalTimeout = refusalTimeout
-        self.onEvent = onEvent
-        confirmTimeout = max(configuration.stallTimeout, publishTimeout)
-        tracker = ConfirmTracker(window: maxUnconfirmed)
+    init(_ publisher: AMQPPublisher) {
+        self.publisher = publisher
+        configuration = publisher.context.configuration
+        topology = RequiredTopology(publisher.context.topology)
+        confirmTimeout = max(publisher.context.configuration.stallTimeout, publisher.publishTimeout)
+        tracker = ConfirmTracker(window: publisher.maxUnconfirmed)
     }
 
     var wantsToSend: Bool { !queue.isEmpty && !isBlocked && !isRenewing && tracker.hasRoom }
@@ -70,12 +62,12 @@ final class PublisherRole: LinkRole {
     func open(_ link: Link, generation: UInt32) throws(AMQPError) {
         try provideTopology(link)
         try openChannel(link)
-        inbox.frameMax.store(link.connection.frameMax, ordering: .releasing)
-        inbox.isConnected.store(true, ordering: .releasing)
+        let state = AMQPPublisher.LinkState(isConnected: true, frameMax: link.connection.frameMax)
+        publisher.linkState.withLock { $0 = state }
     }
 
     private func provideTopology(_ link: Link) throws(AMQPError) {
-        for flaw in try topology.provide(link, channel: Self.setupChannel) { logger.warning("\(flaw)") }
+        for flaw in try topology.provide(link, channel: Self.setupChannel) { context.logger.warning("\(flaw)") }
     }
 
     private func openChannel(_ link: Link) throws(AMQPError) {
@@ -87,7 +79,7 @@ final class PublisherRole: LinkRole {
 
     func blocked(_ isBlocked: Bool) {
         self.isBlocked = isBlocked
-        inbox.isBlocked.store(isBlocked, ordering: .releasing)
+        publisher.linkState.withLock { $0.isBlocked = isBlocked }
     }
 
     func didReadInput() {}
@@ -101,7 +93,7 @@ final class PublisherRole: LinkRole {
             let outcome: AMQPPublishOutcome = positive ? .confirmed : .refused
             lastProgress = .now
             if !positive { hasRefused = true }
-            tracker.settle(tag, multiple: multiple) { self.settle($0.batch, $0.index, outcome) }
+            tracker.settle(tag, multiple: multiple) { $0.batch.settle($0.index, outcome) }
         case .content(let content): returned(content)
         case .channelClosed(let closure): try reopen(link, closure)
         default: break
@@ -132,7 +124,7 @@ final class PublisherRole: LinkRole {
     /// exchange. Messages for that exchange did not arrive; other unconfirmed messages may have.
     private func reopen(_ link: Link, _ closure: ChannelClosure) throws(AMQPError) {
         let error = closure.error(link.connection.endpoint)
-        logger.warning("the broker closed the publishing channel", metadata: ["error": "\(error)"])
+        context.logger.warning("the broker closed the publishing channel", metadata: ["error": "\(error)"])
         let parts = closure.reason.split(separator: "'", omittingEmptySubsequences: false)
         let isRefusal = closure.code == ReplyCode.notFound || closure.code == ReplyCode.accessRefused
         var culprit =
@@ -141,8 +133,8 @@ final class PublisherRole: LinkRole {
         if culprit == "amq.default" { culprit = "" }
         tracker.reset { ticket in
             let isCulprit = ticket.batch.messages[ticket.index].exchange == culprit
-            self.settle(
-                ticket.batch, ticket.index,
+            ticket.batch.settle(
+                ticket.index,
                 isCulprit
                     ? .returned(code: closure.code, reason: error.message) : .unknown(reason: error.message))
         }
@@ -152,17 +144,10 @@ final class PublisherRole: LinkRole {
         try openChannel(link)
     }
 
-    private func settle(_ batch: PublishBatch, _ index: Int, _ outcome: AMQPPublishOutcome) {
-        let wasFinished = batch.isFinished
-        batch.settle(index, outcome)
-        if batch.isFinished, !wasFinished { inbox.settled(batch.messages.count) }
-    }
-
     private func giveUp(_ batch: PublishBatch, unsent: String, sent: String) {
         guard !batch.isFinished else { return }
         hasAbandoned = true
-        batch.giveUp(unsent: .notSent(reason: unsent), sent: .unknown(reason: sent))
-        inbox.settled(batch.messages.count)
+        batch.giveUp(unsent: unsent, sent: sent)
     }
 
     // MARK: Output
@@ -199,30 +184,29 @@ final class PublisherRole: LinkRole {
     /// that moment, the channel refuses all messages for the queue until that node returns. A new leader does not help. A new
     /// channel fixes that. If the queue is simply full, this costs two extra calls from time to time.
     private func renewIfRefused(_ link: Link, _ now: MonotonicInstant) throws(AMQPError) {
-        guard hasRefused, !isBlocked, !isClosing, now >= openedAt + refusalTimeout else { return }
+        guard hasRefused, !isBlocked, !isClosing, now >= openedAt + publisher.refusalTimeout else { return }
         isRenewing = true
         guard tracker.open == 0 else { return }
-        logger.notice("the broker refused messages; reopening the publishing channel")
+        context.logger.notice("the broker refused messages; reopening the publishing channel")
         try link.closeChannel(Self.channel)
         tracker.reset { _ in }
         try openChannel(link)
-        onEvent?(.channelRenewed)
+        context.onEvent?(.channelRenewed)
     }
 
     func workOffline(_ now: MonotonicInstant) -> MonotonicInstant { take(now) }
 
     private func take(_ now: MonotonicInstant) -> MonotonicInstant {
-        let taken = inbox.take()
-        for batch in taken.batches {
-            batchesByDeadline.append(batch)
-            queue.append(batch)
-        }
-        for id in taken.cancelled {
-            batchesByDeadline.first { $0.id == id }.map {
-                giveUp($0, unsent: "cancelled", sent: "cancelled before its confirm")
+        for command in publisher.inbox.takeAll() {
+            switch command {
+            case .publish(let batch) where isClosing: batch.giveUp(unsent: "the publisher is closed")
+            case .publish(let batch):
+                batchesByDeadline.append(batch)
+                queue.append(batch)
+            case .cancel(let batch): giveUp(batch, unsent: "cancelled", sent: "cancelled before its confirm")
+            case .close: beginClosing(now)
             }
         }
-        if taken.isClosing { beginClosing(now) }
         let cause = isBlocked ? ", because a broker alarm blocks publishing" : ""
         while let batch = batchesByDeadline.first, batch.isFinished || batch.deadline <= now {
             giveUp(
@@ -241,7 +225,7 @@ final class PublisherRole: LinkRole {
         closeDeadline = now + configuration.closeTimeout
         while let batch = queue.popFirst() {
             for index in batch.nextUnsent..<max(batch.messages.count, batch.nextUnsent) {
-                if !batch.isSettled(index) { settle(batch, index, .notSent(reason: "the publisher is closed")) }
+                if !batch.isSettled(index) { batch.settle(index, .notSent(reason: "the publisher is closed")) }
             }
             batch.nextUnsent = batch.messages.count
         }
@@ -271,8 +255,8 @@ final class PublisherRole: LinkRole {
         guard !batch.isSettled(index) else { return }
         let message = batch.messages[index]
         guard message.body.count <= configuration.maxBodyBytes else {
-            return settle(
-                batch, index,
+            return batch.settle(
+                index,
                 .unsendable(
                     reason: "its body of \(message.body.count) bytes is larger than \(configuration.maxBodyBytes)")
             )
@@ -284,20 +268,20 @@ final class PublisherRole: LinkRole {
             tracker.sent(Ticket(batch: batch, index: index, end: link.outboundPosition))
         } catch {
             link.outbound.truncate(toCount: mark)
-            settle(batch, index, .unsendable(reason: error.reason))
+            batch.settle(index, .unsendable(reason: error.reason))
         }
     }
 
     // MARK: Disconnecting
 
     func lost(_ link: Link?, _ error: AMQPError) {
-        inbox.isConnected.store(false, ordering: .releasing)
+        publisher.linkState.withLock { $0.isConnected = false }
         blocked(false)
         let sentBytes = link?.sentBytes ?? 0
         var rewound: [PublishBatch] = []
         tracker.reset { ticket in
             if ticket.end <= sentBytes {
-                self.settle(ticket.batch, ticket.index, .unknown(reason: error.message))
+                ticket.batch.settle(ticket.index, .unknown(reason: error.message))
             } else if !ticket.batch.isFinished {
                 // It was not sent completely, so send it again over the next connection. Tickets come in order, so the first one
                 // counts.
@@ -315,7 +299,7 @@ final class PublisherRole: LinkRole {
     func abandon() {
         _ = take(.now)
         tracker.reset { ticket in
-            self.settle(ticket.batch, ticket.index, .unknown(reason: "the publisher closed before its confirm"))
+            ticket.batch.settle(ticket.index, .unknown(reason: "the publisher closed before its confirm"))
         }
         while let batch = batchesByDeadline.popFirst() {
             giveUp(batch, unsent: "the publisher is closed", sent: "the publisher closed before its confirm")

@@ -80,6 +80,7 @@ final class Watchdog: Sendable {
             }
             for control in due { control.abort() }
             _ = Poll.wait(socket: -1, forWriting: false, wakeup: wakeup, until: next)
+            wakeup.clear()
         }
     }
 }

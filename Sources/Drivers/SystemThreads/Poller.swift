@@ -145,6 +145,16 @@ package final class Inbox<Message: Sendable>: Sendable {
 
     package func takeAll() -> [Message] { state.withLock { take(&$0) } }
 
+    /// Takes a message back.
+    /// - Returns: false if it is not here, for example because the thread has taken it.
+    package func withdraw(where matches: (Message) -> Bool) -> Bool {
+        state.withLock { state in
+            guard let index = state.messages.firstIndex(where: matches) else { return false }
+            state.messages.remove(at: index)
+            return true
+        }
+    }
+
     /// - Returns: the messages that nobody took.
     package func close() -> [Message] {
         state.withLock { state in
