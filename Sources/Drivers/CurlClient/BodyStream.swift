@@ -108,4 +108,11 @@ final class BodyStream: Sendable {
             if let step { continuation.resume(returning: step) }
         }
     }
+
+    /// Waits for the end, and drops the pieces before it.
+    func result() async -> Result<CurlResponse, CurlError> {
+        while true {
+            if case .end(let result) = await next() { return result }
+        }
+    }
 }

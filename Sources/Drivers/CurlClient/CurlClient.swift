@@ -15,7 +15,7 @@
 ///                                          open socket: the guard checks the resolved address
 ///                                          header, write: bytes counted after decoding
 ///                                        Redirect    status 3xx: the next hop is checked like the first, and queued again
-///    ◀── continuation resumed ─────────  result, straight from the thread
+///    ◀── BodyStream ends ──────────────  result, straight from the thread
 ///  perform(request, receiving:)
 ///    ◀── BodyStream ──────────────────  head and body as they arrive, with a limited buffer
 ///        receiver behind ────────────▶  the transfer pauses until the receiver has caught up

@@ -23,6 +23,7 @@ final class CurlEngine {
     }
 
     private let shared: Shared
+    private let inbox: Inbox<Shared.Message>
     private let configuration: CurlConfiguration
     private var idleTimeout: Duration { configuration.idleConnectionTimeout }
     private let easySettings: Easy.Settings
@@ -38,11 +39,12 @@ final class CurlEngine {
     private var keptConnections = minKeptConnections
     private var idleSince: MonotonicInstant?
     private var statistics = CurlStatistics()
-    private var answers: [(Shared.Answer, Result<CurlResponse, CurlError>)] = []
+    private var answers: [(BodyStream, Result<CurlResponse, CurlError>)] = []
 
-    init(_ shared: Shared, _ configuration: CurlConfiguration) throws(CurlError) {
+    init(_ shared: Shared, _ inbox: Inbox<Shared.Message>, _ configuration: CurlConfiguration) throws(CurlError) {
         try CurlLibrary.start()
         self.shared = shared
+        self.inbox = inbox
         self.configuration = configuration
         easySettings = Easy.Settings(
             userAgent: configuration.userAgent, maxHeaderBytes: configuration.maxResponseHeaderBytes,
@@ -54,7 +56,7 @@ final class CurlEngine {
             limits: .init(
                 inFlight: min(configuration.maxInFlight, configuration.maxConnections),
                 perHost: configuration.maxConnectionsPerHost))
-        guard watcher.poller.watch(shared.wakeupDescriptor, for: .read, token: UInt64(shared.wakeupDescriptor)) else {
+        guard watcher.poller.watch(inbox.wakeup.descriptor, for: .read, token: UInt64(inbox.wakeup.descriptor)) else {
             throw CurlError(.system, "epoll_ctl: \(String(cString: strerror(errno)))")
         }
         try multi.keep(connections: keptConnections)
@@ -75,7 +77,7 @@ final class CurlEngine {
             var isWoken = false
             watcher.poller.wait(milliseconds: waitMilliseconds) { token, events in
                 let descriptor = Int32(truncatingIfNeeded: token)
-                if descriptor == shared.wakeupDescriptor {
+                if descriptor == inbox.wakeup.descriptor {
                     isWoken = true
                 } else {
                     multi.socketReady(descriptor, events)
@@ -112,28 +114,23 @@ final class CurlEngine {
 
     /// - Returns: whether the client must be closed.
     private func takeMessages() -> Bool {
-        let messages = shared.takeMessages()
-        for submission in messages.submissions {
-            let transfer = Transfer(submission)
-            transfers[transfer.id] = transfer
-            deadlines.insert(Deadline(time: transfer.deadline, transfer: transfer.id))
-            admission.arrive(transfer.id, host: transfer.hop.url.origin, needsLookup: transfer.hop.url.needsLookup)
+        var mustClose = false
+        for message in inbox.takeAll() {
+            switch message {
+            case .submit(let submission):
+                let transfer = Transfer(submission)
+                transfers[transfer.id] = transfer
+                deadlines.insert(Deadline(time: transfer.deadline, transfer: transfer.id))
+                admission.arrive(transfer.id, host: transfer.hop.url.origin, needsLookup: transfer.hop.url.needsLookup)
+            case .resume(let id):
+                if let transfer = transfers[id], let refusal = transfer.resumed(.now) { fail(transfer, refusal) }
+            case .cancel(let id):
+                guard let transfer = transfers[id] else { continue }
+                fail(transfer, CurlError(.cancelled, "\(transfer.hop.url.origin): the task was cancelled"))
+            case .close: mustClose = true
+            }
         }
-        let now = MonotonicInstant.now
-        for id in messages.resumes {
-            guard let transfer = transfers[id], let refusal = transfer.resumed(now) else { continue }
-            end(transfer, .failure(refusal))
-        }
-        for id in messages.cancels {
-            guard let transfer = transfers[id] else { continue }
-            end(
-                transfer,
-                .failure(
-                    CurlError(
-                        .cancelled, mayHaveBeenSent: transfer.mayHaveBeenSent,
-                        "\(transfer.hop.url.origin): the task was cancelled")))
-        }
-        return messages.mustClose
+        return mustClose
     }
 
     private func startWaiting() {
@@ -158,7 +155,7 @@ final class CurlEngine {
         let left = transfer.deadline - now
         try easy.configure(
             transfer.hop, of: transfer.request, transfer: transfer.id,
-            connectTimeout: min(left, transfer.request.connectTimeout), isStreamed: transfer.answer.stream != nil)
+            connectTimeout: min(left, transfer.request.connectTimeout), isStreamed: transfer.isStreamed)
         try multi.add(easy)
         transfer.started(on: easy, now)
     }
@@ -187,10 +184,7 @@ final class CurlEngine {
             multi.remove(easy)
             return route(transfer, router(transfer.hop.url, easy.addresses))
         }
-        if var error = easy.error(code) {
-            error.mayHaveBeenSent = error.mayHaveBeenSent || transfer.mayHaveBeenSent
-            return end(transfer, .failure(error))
-        }
+        if let error = easy.error(code) { return fail(transfer, error) }
         do throws(CurlError) {
             if let next = try RedirectRules.next(
                 after: transfer.hop, status: easy.sink.status, location: easy.sink.location)
@@ -204,9 +198,7 @@ final class CurlEngine {
                 end(transfer, .success(transfer.response(from: easy, now: .now)))
             }
         } catch {
-            var error = error
-            error.mayHaveBeenSent = true
-            end(transfer, .failure(error))
+            fail(transfer, error, wasSent: true)
         }
     }
 
@@ -226,9 +218,7 @@ final class CurlEngine {
                     "\(transfer.hop.url.origin): connections to this host are not allowed (\(kind.rawValue) address)")
             }
         } catch {
-            var error = error
-            error.mayHaveBeenSent = transfer.mayHaveBeenSent
-            end(transfer, .failure(error))
+            fail(transfer, error)
         }
     }
 
@@ -238,20 +228,16 @@ final class CurlEngine {
         callbackEvents.received.removeAll(keepingCapacity: true)
         for id in received {
             // A transfer that has ended has already delivered everything.
-            guard let transfer = transfers[id], let stream = transfer.answer.stream, let easy = transfer.easy else {
-                continue
-            }
+            guard let transfer = transfers[id], let easy = transfer.easy else { continue }
             do throws(CurlError) {
-                if try transfer.handOver(easy, to: stream) {
+                if try transfer.handOver() {
                     transfer.pause()
                 } else if easy.hasHeldBackData {
                     // libcurl delivers the held-back data at once. It is handled in the next turn.
                     if let refusal = easy.unpause() { throw refusal }
                 }
             } catch {
-                var error = error
-                error.mayHaveBeenSent = true
-                end(transfer, .failure(error))
+                fail(transfer, error, wasSent: true)
             }
         }
     }
@@ -266,24 +252,24 @@ final class CurlEngine {
                 deadlines.insert(Deadline(time: transfer.deadline, transfer: transfer.id))
                 continue
             }
-            end(
-                transfer,
-                .failure(
-                    CurlError(
-                        .timeout, mayHaveBeenSent: transfer.mayHaveBeenSent,
-                        "\(transfer.hop.url.origin): \(reason)")))
+            fail(transfer, CurlError(.timeout, "\(transfer.hop.url.origin): \(reason)"))
         }
     }
 
-    /// Ends a transfer. Only this method removes it from `transfers`, so each continuation is resumed once.
+    /// Ends a transfer with an error, which also says whether a server may have received the request.
+    private func fail(_ transfer: Transfer, _ error: CurlError, wasSent: Bool = false) {
+        var error = error
+        if wasSent || transfer.mayHaveBeenSent { error.mayHaveBeenSent = true }
+        end(transfer, .failure(error))
+    }
+
+    /// Ends a transfer. Only this method removes it from `transfers`, so each stream ends once.
     private func end(_ transfer: Transfer, _ result: Result<CurlResponse, CurlError>) {
         guard transfers.removeValue(forKey: transfer.id) != nil else { preconditionFailure("a transfer ends once") }
-        if let stream = transfer.answer.stream, let easy = transfer.easy {
-            // The transfer has ended, so pausing it or an error no longer matters.
-            do throws(CurlError) { _ = try transfer.handOver(easy, to: stream) } catch {}
-        }
+        // The transfer has ended, so pausing it or an error no longer matters.
+        do throws(CurlError) { _ = try transfer.handOver() } catch {}
         leave(transfer)
-        answers.append((transfer.answer, result))
+        answers.append((transfer.stream, result))
     }
 
     /// Stops the current hop and frees its slot.
@@ -306,16 +292,12 @@ final class CurlEngine {
     private func resumeTasks() {
         guard !answers.isEmpty else { return }
         shared.answered(answers.count, statistics)
-        for (answer, result) in answers { answer.give(result) }
+        for (stream, result) in answers { stream.end(result) }
         answers.removeAll(keepingCapacity: answers.count <= 1024)
     }
 
     private func endAll(_ error: CurlError) {
-        for transfer in Array(transfers.values) {
-            var error = error
-            error.mayHaveBeenSent = transfer.mayHaveBeenSent
-            end(transfer, .failure(error))
-        }
+        for transfer in Array(transfers.values) { fail(transfer, error) }
     }
 
     // MARK: Idle connections

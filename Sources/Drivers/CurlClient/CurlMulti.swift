@@ -32,8 +32,7 @@ package final class CurlMulti: Sendable {
         let (maxOutstanding, isTooMany) = min(configuration.maxInFlight, configuration.maxConnections)
             .addingReportingOverflow(configuration.maxWaiting)
         precondition(!isTooMany, "the limits are too large")
-        shared = Shared(maxOutstanding: maxOutstanding)
-        shared.startThread(configuration)
+        shared = Shared(configuration, maxOutstanding: maxOutstanding)
     }
 
     deinit {
@@ -46,25 +45,11 @@ package final class CurlMulti: Sendable {
     /// If the maximum number of transfers is running, the request waits. It takes at most `request.timeout`. If the task is
     /// cancelled, the request ends at once and its connection is closed, so the server notices it too.
     package func perform(_ request: CurlRequest) async throws(CurlError) -> CurlResponse {
-        let hop = try Hop(request)
-        guard !Task.isCancelled else {
-            throw CurlError(.cancelled, "\(hop.url.origin): the task was cancelled before the request")
-        }
-        let id = shared.nextID()
-        let shared = self.shared
-        let result: Result<CurlResponse, CurlError> = await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                if let refusal = shared.submit(
-                    .init(
-                        id: id, request: request, hop: hop, acceptedAt: .now, answer: .whole(continuation)))
-                {
-                    continuation.resume(returning: .failure(refusal))
-                }
-                // The cancellation handler may have run before the request was submitted.
-                if Task.isCancelled { shared.cancel(id) }
-            }
+        let submission = try shared.submit(request, isStreamed: false)
+        let result = await withTaskCancellationHandler {
+            await submission.stream.result()
         } onCancel: {
-            shared.cancel(id)
+            shared.cancel(submission)
         }
         return try result.get()
     }
@@ -84,32 +69,21 @@ package final class CurlMulti: Sendable {
     package func perform(
         _ request: CurlRequest, receiving: @Sendable (CurlPiece) async throws -> Void
     ) async throws -> CurlResponse {
-        let hop = try Hop(request)
-        guard !Task.isCancelled else {
-            throw CurlError(.cancelled, "\(hop.url.origin): the task was cancelled before the request")
-        }
-        let id = shared.nextID()
-        let shared = self.shared
-        let stream = BodyStream(window: request.receiveWindow) { shared.resume(id) }
+        let submission = try shared.submit(request, isStreamed: true)
         return try await withTaskCancellationHandler {
-            let refusal = shared.submit(
-                .init(id: id, request: request, hop: hop, acceptedAt: .now, answer: .pieces(stream)))
-            if let refusal { throw refusal }
-            // The cancellation handler may have run before the request was submitted.
-            if Task.isCancelled { shared.cancel(id) }
             while true {
-                switch await stream.next() {
+                switch await submission.stream.next() {
                 case .end(let result): return try result.get()
                 case .piece(let piece):
                     do { try await receiving(piece) } catch {
-                        shared.cancel(id)
-                        while case .piece = await stream.next() {}
+                        shared.cancel(submission)
+                        _ = await submission.stream.result()
                         throw error
                     }
                 }
             }
         } onCancel: {
-            shared.cancel(id)
+            shared.cancel(submission)
         }
     }
 
@@ -120,7 +94,7 @@ package final class CurlMulti: Sendable {
     }
 
     /// Number of requests without an answer, including waiting ones.
-    package var outstanding: Int { shared.outstanding }
+    package var outstanding: Int { statistics.outstanding }
 
     /// The totals of this client, as of its last answer.
     package var statistics: CurlStatistics { shared.statistics }

@@ -1,4 +1,3 @@
-internal import CCurl
 internal import Glibc
 internal import Synchronization
 internal import SystemThreads
@@ -10,223 +9,144 @@ final class Shared: Sendable {
         let request: CurlRequest
         let hop: Hop
         let acceptedAt: MonotonicInstant
-        let answer: Answer
+        /// Whether the task reads the body piece by piece. Otherwise its stream has only an end.
+        let isStreamed: Bool
+        let stream: BodyStream
     }
 
-    /// How to deliver a result.
-    enum Answer: Sendable {
-        /// To a task that waits for the complete response.
-        case whole(CheckedContinuation<Result<CurlResponse, CurlError>, Never>)
-        /// To a task that reads the body piece by piece.
-        case pieces(BodyStream)
-
-        func give(_ result: Result<CurlResponse, CurlError>) {
-            switch self {
-            case .whole(let continuation): continuation.resume(returning: result)
-            case .pieces(let stream): stream.end(result)
-            }
-        }
-
-        var stream: BodyStream? {
-            guard case .pieces(let stream) = self else { return nil }
-            return stream
-        }
+    enum Message: Sendable {
+        case submit(Submission)
+        /// The task of a paused transfer has caught up.
+        case resume(UInt64)
+        case cancel(UInt64)
+        case close
     }
 
-    /// The messages that the thread takes at once.
-    struct Messages {
-        var submissions: [Submission] = []
-        var cancels: [UInt64] = []
-        /// Paused transfers whose task has caught up.
-        var resumes: [UInt64] = []
-        var mustClose = false
-    }
-
-    private enum State {
-        case open
-        /// The thread is ending.
-        case closing
-        case closed
-        /// The thread could not be started.
-        case failed(CurlError)
-    }
-
-    private struct Inbox {
-        var state = State.open
-        var submissions: [Submission] = []
-        var cancels: [UInt64] = []
-        var resumes: [UInt64] = []
-        /// Whether the thread was already woken for the messages in the inbox.
-        var isWoken = false
-        var outstanding = 0
+    private struct State {
+        /// Why no more requests are taken: the client is closing, or its thread could not be started.
+        var refusal: CurlError?
         var statistics = CurlStatistics()
         var thread: pthread_t?
-        var closers: [CheckedContinuation<Void, Never>] = []
     }
 
-    private let inbox = Mutex(Inbox())
+    private static let closed = CurlError(.closed, "the client was closed before the request")
+
+    /// `nil` if there was no free file descriptor.
+    private let inbox: Inbox<Message>? = Wakeup().map { Inbox($0) }
+    private let state = Mutex(State())
+    private let ended = OneShot<Void>()
     private let ids = Atomic<UInt64>(0)
     private let maxOutstanding: Int
-    /// `nil` if it could not be created; the state is then `failed`.
-    private let wakeup = Wakeup()
 
-    init(maxOutstanding: Int) {
+    /// Starts the thread.
+    init(_ configuration: CurlConfiguration, maxOutstanding: Int) {
         self.maxOutstanding = maxOutstanding
-        if wakeup == nil {
-            let error = CurlError(.system, "eventfd: \(String(cString: strerror(errno)))")
-            inbox.withLock { $0.state = .failed(error) }
+        guard let inbox else {
+            end(CurlError(.system, "eventfd: \(String(cString: strerror(errno)))"))
+            return
+        }
+        do {
+            let thread = try SystemThread.startJoinable("curl-multi") { [self] in runThread(configuration, inbox) }
+            state.withLock { $0.thread = thread }
+        } catch {
+            end(CurlError(.system, "\(error)"))
         }
     }
 
-    var outstanding: Int { inbox.withLock { $0.outstanding } }
-    var statistics: CurlStatistics {
-        inbox.withLock { inbox in
-            var statistics = inbox.statistics
-            statistics.outstanding = inbox.outstanding
-            return statistics
-        }
-    }
-
-    func nextID() -> UInt64 { ids.wrappingAdd(1, ordering: .relaxed).newValue }
+    var statistics: CurlStatistics { state.withLock { $0.statistics } }
 
     // MARK: For tasks
 
-    /// - Returns: the error if the request was refused; `nil` if the thread will answer it.
-    func submit(_ submission: Submission) -> CurlError? {
-        let (refusal, mustWake): (CurlError?, Bool) = inbox.withLock { inbox in
-            switch inbox.state {
-            case .open: break
-            case .closing, .closed: return (CurlError(.closed, "the client was closed before the request"), false)
-            case .failed(let error): return (error, false)
-            }
-            guard inbox.outstanding < maxOutstanding else {
-                return (CurlError(.overloaded, "\(inbox.outstanding) requests are already running or waiting"), false)
-            }
-            inbox.outstanding += 1
-            inbox.submissions.append(submission)
-            defer { inbox.isWoken = true }
-            return (nil, !inbox.isWoken)
+    /// Checks a request and passes it to the thread. Unless this throws, the stream of the submission will end.
+    func submit(_ request: CurlRequest, isStreamed: Bool) throws(CurlError) -> Submission {
+        let hop = try Hop(request)
+        guard !Task.isCancelled else {
+            throw CurlError(.cancelled, "\(hop.url.origin): the task was cancelled before the request")
         }
-        if mustWake { wakeup?.signal() }
-        return refusal
+        if let refusal = admit() { throw refusal }
+        let id = ids.wrappingAdd(1, ordering: .relaxed).newValue
+        let stream = BodyStream(window: request.receiveWindow) { [inbox] in _ = inbox?.post(.resume(id)) }
+        let submission = Submission(
+            id: id, request: request, hop: hop, acceptedAt: .now, isStreamed: isStreamed, stream: stream)
+        if inbox?.post(.submit(submission)) != true { refuse(submission) }
+        return submission
     }
 
-    func cancel(_ id: UInt64) { write { $0.cancels.append(id) } }
-
-    /// Continues a paused transfer.
-    func resume(_ id: UInt64) { write { $0.resumes.append(id) } }
-
-    /// Posts a message, unless the thread is ending.
-    private func write(_ change: (inout Inbox) -> Void) {
-        let mustWake = inbox.withLock { inbox in
-            guard case .open = inbox.state else { return false }
-            change(&inbox)
-            defer { inbox.isWoken = true }
-            return !inbox.isWoken
+    /// - Returns: nil if another request now counts as outstanding, otherwise the reason.
+    private func admit() -> CurlError? {
+        state.withLock { state -> CurlError? in
+            if let refusal = state.refusal { return refusal }
+            guard state.statistics.outstanding < maxOutstanding else {
+                return CurlError(.overloaded, "\(state.statistics.outstanding) requests are already running or waiting")
+            }
+            state.statistics.outstanding += 1
+            return nil
         }
-        if mustWake { wakeup?.signal() }
     }
+
+    /// Answers a request that came too late for the thread.
+    private func refuse(_ submission: Submission) {
+        let refusal = state.withLock { state -> CurlError? in
+            state.statistics.outstanding -= 1
+            return state.refusal
+        }
+        submission.stream.end(.failure(refusal ?? Self.closed))
+    }
+
+    func cancel(_ submission: Submission) { _ = inbox?.post(.cancel(submission.id)) }
 
     func close() async {
-        await withCheckedContinuation { (done: CheckedContinuation<Void, Never>) in
-            let isDone = inbox.withLock { inbox in
-                switch inbox.state {
-                case .open:
-                    inbox.state = .closing
-                    inbox.closers.append(done)
-                    return false
-                case .closing:
-                    inbox.closers.append(done)
-                    return false
-                case .closed, .failed: return true
-                }
-            }
-            if isDone { done.resume() } else { wakeup?.signal() }
-        }
+        _ = beginClosing()
+        await ended.waitUncancelled()
         // The first caller joins the thread. That takes no time, because resuming the callers is the last thing that the thread
         // does.
-        let thread = inbox.withLock { inbox in
-            defer { inbox.thread = nil }
-            return inbox.thread
-        }
-        if let thread { pthread_join(thread, nil) }
+        if let thread = state.withLock({ $0.thread.take() }) { pthread_join(thread, nil) }
     }
 
     /// Closes a client that was deallocated. Returns whether it was still open.
     func abandon() -> Bool {
-        let (wasOpen, thread): (Bool, pthread_t?) = inbox.withLock { inbox in
-            defer { inbox.thread = nil }
-            guard case .open = inbox.state else { return (false, inbox.thread) }
-            inbox.state = .closing
-            return (true, inbox.thread)
-        }
         // Nobody can join it any more.
-        if let thread { pthread_detach(thread) }
-        if wasOpen { wakeup?.signal() }
+        if let thread = state.withLock({ $0.thread.take() }) { pthread_detach(thread) }
+        return beginClosing()
+    }
+
+    /// - Returns: whether it was still open.
+    private func beginClosing() -> Bool {
+        let wasOpen = state.withLock { state -> Bool in
+            guard state.refusal == nil else { return false }
+            state.refusal = Self.closed
+            return true
+        }
+        if wasOpen { _ = inbox?.post(.close) }
         return wasOpen
     }
 
     // MARK: For the thread
 
-    func startThread(_ configuration: CurlConfiguration) {
-        guard wakeup != nil else { return }
-        do {
-            let thread = try SystemThread.startJoinable("curl-multi") { [self] in runThread(configuration) }
-            inbox.withLock { $0.thread = thread }
-        } catch {
-            inbox.withLock { $0.state = .failed(CurlError(.system, "\(error)")) }
-        }
-    }
-
     /// Runs with all signals blocked. That matters for SIGPIPE: a TLS library may write to a closed socket, and with
     /// CURLOPT_NOSIGNAL libcurl does not handle the signal.
-    private func runThread(_ configuration: CurlConfiguration) {
+    private func runThread(_ configuration: CurlConfiguration, _ inbox: Inbox<Message>) {
         do throws(CurlError) {
-            let engine = try CurlEngine(self, configuration)
+            let engine = try CurlEngine(self, inbox, configuration)
             engine.run()
-            ended(.closed, CurlError(.closed, "the client was closed before the request"))
+            end(Self.closed)
         } catch {
-            ended(.failed(error), error)
-        }
-    }
-
-    /// Readable when there are new messages.
-    var wakeupDescriptor: Int32 { wakeup?.descriptor ?? -1 }
-
-    func takeMessages() -> Messages {
-        wakeup?.clear()
-        return inbox.withLock { inbox in
-            inbox.isWoken = false
-            var messages = Messages()
-            swap(&messages.submissions, &inbox.submissions)
-            swap(&messages.cancels, &inbox.cancels)
-            swap(&messages.resumes, &inbox.resumes)
-            if case .closing = inbox.state { messages.mustClose = true }
-            return messages
+            end(error)
         }
     }
 
     /// Records answered requests and the new totals.
-    func answered(_ count: Int, _ statistics: CurlStatistics) {
-        inbox.withLock { inbox in
-            inbox.outstanding -= count
-            inbox.statistics = statistics
+    func answered(_ count: Int, _ totals: CurlStatistics) {
+        state.withLock { state in
+            let outstanding = state.statistics.outstanding - count
+            state.statistics = totals
+            state.statistics.outstanding = outstanding
         }
     }
 
-    private func ended(_ state: State, _ error: CurlError) {
-        let (late, closers): ([Submission], [CheckedContinuation<Void, Never>]) = inbox.withLock { inbox in
-            inbox.state = state
-            inbox.outstanding -= inbox.submissions.count
-            defer {
-                inbox.submissions = []
-                inbox.cancels = []
-                inbox.resumes = []
-                inbox.closers = []
-            }
-            return (inbox.submissions, inbox.closers)
-        }
-        for submission in late { submission.answer.give(.failure(error)) }
-        for closer in closers { closer.resume() }
+    private func end(_ refusal: CurlError) {
+        state.withLock { $0.refusal = refusal }
+        for case .submit(let submission) in inbox?.close() ?? [] { refuse(submission) }
+        ended.set(())
     }
 }

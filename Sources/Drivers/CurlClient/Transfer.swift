@@ -3,15 +3,10 @@ internal import SystemThreads
 
 /// A request with all its hops. Only the client's thread uses it.
 final class Transfer {
-    /// waiting ⇄ running. Each redirect leads back to waiting.
-    private enum Phase {
-        case waiting
-        case running(Easy)
-    }
-
     let id: UInt64
     let request: CurlRequest
-    let answer: Shared.Answer
+    let isStreamed: Bool
+    let stream: BodyStream
     /// When to check it next: at its timeout, or when it may have been idle for too long.
     private(set) var deadline: MonotonicInstant
     private let end: MonotonicInstant
@@ -21,7 +16,8 @@ final class Transfer {
     private var isPaused = false
     private(set) var hop: Hop
     private let acceptedAt: MonotonicInstant
-    private var phase = Phase.waiting
+    /// The handle of the running hop; nil while it waits for a slot. Each redirect leads back to waiting.
+    private(set) var easy: Easy?
     /// Whether the receiver has the head.
     private var isHandedOver = false
 
@@ -29,7 +25,8 @@ final class Transfer {
         id = submission.id
         request = submission.request
         hop = submission.hop
-        answer = submission.answer
+        isStreamed = submission.isStreamed
+        stream = submission.stream
         acceptedAt = submission.acceptedAt
         end = submission.acceptedAt + min(submission.request.timeout, CurlRequest.maxTimeout)
         lastActivityAt = submission.acceptedAt
@@ -37,33 +34,23 @@ final class Transfer {
     }
 
     func started(on easy: Easy, _ now: MonotonicInstant) {
-        phase = .running(easy)
+        self.easy = easy
         lastActivityAt = now
     }
 
     /// Stops the current hop. Returns its handle, if it was running.
-    func stopped() -> Easy? {
-        guard case .running(let easy) = phase else { return nil }
-        phase = .waiting
-        return easy
-    }
+    func stopped() -> Easy? { easy.take() }
 
     func redirected(to next: Hop) { hop = next }
 
-    /// The handle of the running hop.
-    var easy: Easy? {
-        guard case .running(let easy) = phase else { return nil }
-        return easy
-    }
-
     func pause() {
-        guard case .running(let easy) = phase, easy.pause() else { return }
+        guard let easy, easy.pause() else { return }
         isPaused = true
     }
 
     /// - Returns: the error if the held-back data was refused, so the transfer must end.
     func resumed(_ now: MonotonicInstant) -> CurlError? {
-        guard isPaused, case .running(let easy) = phase else { return nil }
+        guard isPaused, let easy else { return nil }
         isPaused = false
         lastActivityAt = now
         return easy.unpause()
@@ -73,34 +60,22 @@ final class Transfer {
     func expired(_ now: MonotonicInstant) -> String? {
         if end <= now { return "timed out after \(request.timeout) \(progress)" }
         guard let idleTimeout = request.idleTimeout else { return nil }
-        var moved = lastActivityAt
-        switch phase {
+        var moved = now
         // Waiting for a slot or for its own receiver does not count as idle.
-        case .waiting: moved = now
-        case .running(let easy): moved = isPaused ? now : max(moved, easy.receivedAt ?? moved)
-        }
+        if let easy, !isPaused { moved = max(lastActivityAt, easy.receivedAt ?? lastActivityAt) }
         if moved + idleTimeout <= now { return "no data received for \(idleTimeout) \(progress)" }
         deadline = min(end, moved + idleTimeout)
         return nil
     }
 
-    var mayHaveBeenSent: Bool {
-        if hop.redirects > 0 { return true }
-        if case .running(let easy) = phase { return easy.mayHaveBeenSent }
-        return false
-    }
+    var mayHaveBeenSent: Bool { hop.redirects > 0 || easy?.mayHaveBeenSent == true }
 
     /// For the message of a timeout.
-    var progress: String {
-        switch phase {
-        case .waiting: "while waiting to start"
-        case .running(let easy): easy.progress
-        }
-    }
+    var progress: String { easy?.progress ?? "while waiting to start" }
 
     func response(from easy: Easy, now: MonotonicInstant) -> CurlResponse {
         CurlResponse(
-            status: easy.sink.status, headers: easy.sink.headers, body: answer.stream == nil ? easy.takeBody() : [],
+            status: easy.sink.status, headers: easy.sink.headers, body: isStreamed ? [] : easy.takeBody(),
             finalURL: hop.url.text,
             duration: now - acceptedAt,
             connectionReused: easy.handle.long(CURLINFO_NUM_CONNECTS) == 0,
@@ -110,8 +85,8 @@ final class Transfer {
     /// Passes received data of the last hop to the receiver. The body of a redirect is dropped.
     ///
     /// - Returns: whether the receiver is slow, so that the transfer must pause.
-    func handOver(_ easy: Easy, to stream: BodyStream) throws(CurlError) -> Bool {
-        guard easy.sink.isInBody else { return false }
+    func handOver() throws(CurlError) -> Bool {
+        guard isStreamed, let easy, easy.sink.isInBody else { return false }
         if !isHandedOver {
             guard isLastHop(easy) else {
                 _ = easy.takeBody()

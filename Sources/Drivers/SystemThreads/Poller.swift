@@ -123,10 +123,10 @@ package final class Inbox<Message: Sendable>: Sendable {
     }
 
     /// Readable while there are messages.
-    package let wakeup = Wakeup.required()
+    package let wakeup: Wakeup
     private let state = Mutex(State())
 
-    package init() {}
+    package init(_ wakeup: Wakeup = .required()) { self.wakeup = wakeup }
 
     /// - Returns: false if it is closed; then the caller must answer the message.
     @discardableResult
