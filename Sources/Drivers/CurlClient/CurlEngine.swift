@@ -26,7 +26,6 @@ final class CurlEngine {
     private let inbox: Inbox<Shared.Message>
     private let configuration: CurlConfiguration
     private var idleTimeout: Duration { configuration.idleConnectionTimeout }
-    private let easySettings: Easy.Settings
     private let watcher: MultiWatcher
     private var multi: MultiHandle
     private let callbackEvents = CallbackEvents()
@@ -46,10 +45,6 @@ final class CurlEngine {
         self.shared = shared
         self.inbox = inbox
         self.configuration = configuration
-        easySettings = Easy.Settings(
-            userAgent: configuration.userAgent, maxHeaderBytes: configuration.maxResponseHeaderBytes,
-            addressGuard: configuration.resolveGuard,
-            idleConnectionSeconds: max(1, Int(configuration.idleConnectionTimeout.components.seconds)))
         watcher = try MultiWatcher()
         multi = try Self.makeMulti(watcher, configuration)
         admission = Admission(
@@ -151,11 +146,9 @@ final class CurlEngine {
         // Always a new handle. libcurl 7.88 keeps a pointer to the last header of the previous response, although that memory was
         // freed. It writes there if the next response starts with a folded line. So any server could crash this process. Also, a
         // used handle refuses options after a failed lookup. Connections belong to the multi handle, so they can still be reused.
-        let easy = try Easy(mode, settings: easySettings, callbackEvents: callbackEvents)
-        let left = transfer.deadline - now
+        let easy = try Easy(mode, for: transfer, configuration, callbackEvents: callbackEvents)
         try easy.configure(
-            transfer.hop, of: transfer.request, transfer: transfer.id,
-            connectTimeout: min(left, transfer.request.connectTimeout), isStreamed: transfer.isStreamed)
+            transfer.request, connectTimeout: min(transfer.deadline - now, transfer.request.connectTimeout))
         try multi.add(easy)
         transfer.started(on: easy, now)
     }

@@ -7,13 +7,6 @@ internal import SystemThreads
 ///
 /// After `configure` libcurl has an unretained pointer to it. The running transfer keeps it alive.
 final class Easy {
-    struct Settings {
-        var userAgent: String
-        var maxHeaderBytes: Int
-        var addressGuard: (@Sendable (CurlAddress) -> Bool)?
-        var idleConnectionSeconds: Int
-    }
-
     enum Mode: Equatable {
         case direct
         /// Only collects the host's `addresses`, and then fails. It opens no connection.
@@ -29,9 +22,10 @@ final class Easy {
     let handle: EasyHandle
     let mode: Mode
     private(set) var addresses: [IPAddress] = []
-    private let settings: Settings
-    private(set) var transfer: UInt64 = 0
-    private(set) var sink = ResponseSink(limits: .init(bodyBytes: 0, headerBytes: 0, decodes: false))
+    private let configuration: CurlConfiguration
+    let transfer: UInt64
+    private let hop: Hop
+    private(set) var sink: ResponseSink
     /// Filled by callbacks and emptied by the engine.
     private let callbackEvents: CallbackEvents
     private let errorText: UnsafeMutablePointer<CChar>
@@ -42,22 +36,33 @@ final class Easy {
     private var uploaded = 0
     private var opened = 0
     private var socketFailure: SocketFailure?
-    private var origin = ""
-    private var host = ""
-    private var isHTTPS = false
+    private var origin: String { hop.url.origin }
+    private var isHTTPS: Bool { hop.url.isHTTPS }
     /// Set if the response is an error page of the proxy.
     private var proxyFailure: ProxyFailure?
     /// Whether libcurl holds back received data because we were not ready for it.
     private(set) var hasHeldBackData = false
-    private var watchesIdleness = false
+    private let watchesIdleness: Bool
     /// When data was last received. Updated only for requests with an idle timeout.
     private(set) var receivedAt: MonotonicInstant?
 
-    init(_ mode: Mode, settings: Settings, callbackEvents: CallbackEvents) throws(CurlError) {
+    init(
+        _ mode: Mode, for transfer: Transfer, _ configuration: CurlConfiguration, callbackEvents: CallbackEvents
+    ) throws(CurlError) {
         handle = try EasyHandle()
         self.mode = mode
-        self.settings = settings
+        self.transfer = transfer.id
+        hop = transfer.hop
+        self.configuration = configuration
         self.callbackEvents = callbackEvents
+        let request = transfer.request
+        watchesIdleness = request.idleTimeout != nil
+        sink = ResponseSink(
+            limits: .init(
+                bodyBytes: request.maxResponseBytes, headerBytes: configuration.maxResponseHeaderBytes,
+                // A caller that sets Accept-Encoding gets the body undecoded.
+                decodes: request.acceptEncoding && !Easy.namesCodings(transfer.hop),
+                handOverBytes: transfer.isStreamed ? min(request.receiveWindow, Easy.handOverBytesMax) : nil))
         errorText = .allocate(capacity: Int(CURL_ERROR_SIZE))
         errorText.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
     }
@@ -71,32 +76,19 @@ final class Easy {
     }
 
     /// Sets every option for one hop.
-    func configure(
-        _ hop: Hop, of request: CurlRequest, transfer: UInt64, connectTimeout: Duration, isStreamed: Bool
-    ) throws(CurlError) {
-        self.transfer = transfer
-        watchesIdleness = request.idleTimeout != nil
-        origin = hop.url.origin
-        host = hop.url.host
-        isHTTPS = hop.url.isHTTPS
-        sink = ResponseSink(
-            limits: .init(
-                bodyBytes: request.maxResponseBytes, headerBytes: settings.maxHeaderBytes,
-                // A caller that sets Accept-Encoding gets the body undecoded.
-                decodes: request.acceptEncoding && !Self.namesCodings(hop),
-                handOverBytes: isStreamed ? min(request.receiveWindow, Self.handOverBytesMax) : nil))
+    func configure(_ request: CurlRequest, connectTimeout: Duration) throws(CurlError) {
         let me = Unmanaged.passUnretained(self).toOpaque()
         try handle.set(CURLOPT_PRIVATE, pointer: me)
         try handle.set(CURLOPT_ERRORBUFFER, pointer: errorText)
-        try setRules(hop)
+        try setRules()
         try setCallbacks(me)
         try handle.set(CURLOPT_URL, hop.url.text)
-        try handle.set(CURLOPT_USERAGENT, settings.userAgent)
+        try handle.set(CURLOPT_USERAGENT, configuration.userAgent)
         // At least 1 ms: 0 would mean libcurl's own default of five minutes.
         try handle.set(CURLOPT_CONNECTTIMEOUT_MS, max(1, Int(connectTimeout / .milliseconds(1))))
         if hop.url.isHTTPS { try setTLS(request.tls) }
-        try setMethod(hop, me)
-        try setHeaders(hop, offersCodings: request.acceptEncoding)
+        try setMethod(me)
+        try setHeaders()
         switch mode {
         case .direct: break
         case .lookup:
@@ -121,7 +113,7 @@ final class Easy {
         try handle.check(CURLOPT_PROXYHEADER, ccurl_easy_set_list(handle.raw, CURLOPT_PROXYHEADER, proxyHeaderList))
     }
 
-    private func setRules(_ hop: Hop) throws(CurlError) {
+    private func setRules() throws(CurlError) {
         // libcurl must not use signals. They are blocked on this thread.
         try handle.set(CURLOPT_NOSIGNAL, 1)
         try handle.set(CURLOPT_PROTOCOLS_STR, hop.url.isHTTPS ? "https" : "http")
@@ -134,7 +126,7 @@ final class Easy {
         // A removed transfer must not wait for its resolver thread, which cannot be interrupted.
         try handle.set(CURLOPT_QUICK_EXIT, 1)
         try handle.set(CURLOPT_TCP_KEEPALIVE, 1)
-        try handle.set(CURLOPT_MAXAGE_CONN, settings.idleConnectionSeconds)
+        try handle.set(CURLOPT_MAXAGE_CONN, max(1, Int(configuration.idleConnectionTimeout.components.seconds)))
     }
 
     private func setTLS(_ tls: CurlTLSOptions) throws(CurlError) {
@@ -147,12 +139,12 @@ final class Easy {
         try handle.set(CURLOPT_CAPATH, nil)
     }
 
-    private func setMethod(_ hop: Hop, _ me: UnsafeMutableRawPointer) throws(CurlError) {
+    private func setMethod(_ me: UnsafeMutableRawPointer) throws(CurlError) {
         let hasBody = !(hop.body ?? []).isEmpty || hop.method == "POST" || hop.method == "PUT" || hop.method == "PATCH"
         if hop.method == "HEAD" {
             try handle.set(CURLOPT_NOBODY, 1)
         } else if hasBody {
-            try setBody(hop, me)
+            try setBody(me)
             if hop.method != "POST" { try handle.set(CURLOPT_CUSTOMREQUEST, hop.method) }
         } else {
             try handle.set(CURLOPT_HTTPGET, 1)
@@ -163,7 +155,7 @@ final class Easy {
     /// libcurl resends a request if a pooled connection breaks before the first byte of the response. Some requests must not be
     /// sent twice. Their body is sent by callbacks that refuse to rewind, which prevents it. Without a body there is nothing to
     /// rewind, so a new connection is used.
-    private func setBody(_ hop: Hop, _ me: UnsafeMutableRawPointer) throws(CurlError) {
+    private func setBody(_ me: UnsafeMutableRawPointer) throws(CurlError) {
         let body = hop.body ?? []
         try handle.set(CURLOPT_POST, 1)
         try handle.set(CURLOPT_POSTFIELDSIZE_LARGE, offset: body.count)
@@ -179,7 +171,6 @@ final class Easy {
             try handle.set(CURLOPT_FRESH_CONNECT, 1)
         } else {
             upload = body
-            uploaded = 0
             try handle.set(CURLOPT_READDATA, pointer: me)
             try handle.check(CURLOPT_READFUNCTION, ccurl_easy_set_read(handle.raw, easyRead))
             try handle.set(CURLOPT_SEEKDATA, pointer: me)
@@ -187,12 +178,10 @@ final class Easy {
         }
     }
 
-    private func setHeaders(_ hop: Hop, offersCodings: Bool) throws(CurlError) {
+    private func setHeaders() throws(CurlError) {
         for header in hop.headers { try append(HeaderRules.line(header.name, header.value)) }
         // libcurl's own option would also decode the response; see ContentDecoder.
-        if offersCodings, !Self.namesCodings(hop) {
-            try append("Accept-Encoding: gzip, deflate")
-        }
+        if sink.limits.decodes { try append("Accept-Encoding: gzip, deflate") }
         // Do not wait for 100 Continue: it costs a round trip, or a second if the server never sends it.
         try append("Expect:")
         if !hop.headers.contains(where: { equalIgnoringCase($0.name, "Content-Type") }) {
@@ -273,7 +262,7 @@ final class Easy {
         if code == CURLE_OUT_OF_MEMORY || code.rawValue == 100, mayHaveBeenSent, !sink.isInBody {
             return CurlError(
                 .tooLarge, mayHaveBeenSent: true,
-                "\(origin): the response has more than \(settings.maxHeaderBytes) bytes of headers, in a single line")
+                "\(origin): the response has more than \(sink.limits.headerBytes) bytes of headers, in a single line")
         }
         if code == CURLE_COULDNT_CONNECT, opened == 0, let socketFailure {
             switch socketFailure {
@@ -373,13 +362,13 @@ final class Easy {
     fileprivate func openSocket(_ target: UnsafePointer<curl_sockaddr>) -> curl_socket_t {
         noteLookup()
         let address = ccurl_socket_address(target).flatMap { IPAddress.read($0) }.map {
-            CurlAddress($0.ip, port: $0.port, urlHost: host)
+            CurlAddress($0.ip, port: $0.port, urlHost: hop.url.host)
         }
         if mode == .lookup {
             if let address { addresses.append(address.ip) }
             return CURL_SOCKET_BAD
         }
-        if mode == .direct, let addressGuard = settings.addressGuard {
+        if mode == .direct, let addressGuard = configuration.resolveGuard {
             guard let address, addressGuard(address) else {
                 if let address { socketFailure = .refused(address) }
                 return CURL_SOCKET_BAD
