@@ -26,7 +26,7 @@ extension IPAddress {
         var entry = list
         while let info = entry?.pointee {
             let raw = UnsafeRawPointer(info.ai_addr)
-            if let raw, let address = address(info.ai_family, raw), !addresses.contains(address) {
+            if let raw, let address = read(socketAddress: raw), !addresses.contains(address) {
                 addresses.append(address)
             }
             entry = info.ai_next
@@ -34,8 +34,9 @@ extension IPAddress {
         return addresses
     }
 
-    private static func address(_ family: Int32, _ raw: UnsafeRawPointer) -> IPAddress? {
-        switch family {
+    /// Reads a `sockaddr`; nil if it is neither IPv4 nor IPv6.
+    package static func read(socketAddress raw: UnsafeRawPointer) -> IPAddress? {
+        switch Int32(raw.load(as: sa_family_t.self)) {
         case AF_INET:
             withUnsafeBytes(of: raw.load(as: sockaddr_in.self).sin_addr) { IPAddress(bytes: Array($0)) }
         case AF_INET6:

@@ -1,5 +1,4 @@
 package import AddressPolicy
-internal import Glibc
 
 /// A resolved address. The guard of ``CurlMulti`` checks it just before a socket is opened.
 package struct CurlAddress: Sendable, Hashable, CustomStringConvertible {
@@ -16,27 +15,6 @@ package struct CurlAddress: Sendable, Hashable, CustomStringConvertible {
 
     /// `192.0.2.1:443` or `[2001:db8::1]:443`.
     package var description: String { ip.isIPv6 ? "[\(ip)]:\(port)" : "\(ip):\(port)" }
-}
-
-extension IPAddress {
-    /// Reads a socket address; nil if it is neither IPv4 nor IPv6.
-    static func read(_ address: UnsafePointer<sockaddr>) -> (ip: IPAddress, port: UInt16)? {
-        switch Int32(address.pointee.sa_family) {
-        case AF_INET:
-            address.withMemoryRebound(to: sockaddr_in.self, capacity: 1) { v4 in
-                var raw = v4.pointee.sin_addr
-                let ip = IPAddress(bytes: withUnsafeBytes(of: &raw, Array.init))
-                return ip.map { ($0, UInt16(bigEndian: v4.pointee.sin_port)) }
-            }
-        case AF_INET6:
-            address.withMemoryRebound(to: sockaddr_in6.self, capacity: 1) { v6 in
-                var raw = v6.pointee.sin6_addr
-                let ip = IPAddress(bytes: withUnsafeBytes(of: &raw, Array.init))
-                return ip.map { ($0, UInt16(bigEndian: v6.pointee.sin6_port)) }
-            }
-        default: nil
-        }
-    }
 }
 
 extension CurlConfiguration {

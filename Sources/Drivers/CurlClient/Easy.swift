@@ -361,9 +361,8 @@ final class Easy {
     /// Opens every connection, after the name was resolved.
     fileprivate func openSocket(_ target: UnsafePointer<curl_sockaddr>) -> curl_socket_t {
         noteLookup()
-        let address = ccurl_socket_address(target).flatMap { IPAddress.read($0) }.map {
-            CurlAddress($0.ip, port: $0.port, urlHost: hop.url.host)
-        }
+        let ip = ccurl_socket_address(target).flatMap { IPAddress.read(socketAddress: UnsafeRawPointer($0)) }
+        let address = ip.map { CurlAddress($0, port: hop.url.port, urlHost: hop.url.host) }
         if mode == .lookup {
             if let address { addresses.append(address.ip) }
             return CURL_SOCKET_BAD
