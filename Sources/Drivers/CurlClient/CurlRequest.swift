@@ -29,7 +29,8 @@ package struct CurlRequest: Sendable {
     /// Offers gzip and deflate, and decodes them. Other encodings are refused, since those with large windows need memory that no
     /// limit here covers.
     package var acceptEncoding: Bool
-    package var tls: CurlTLSOptions
+    /// PEM file with the certificate authorities to trust for `https`. It *replaces* the system's. The minimum version is TLS 1.2.
+    package var caFile: String?
 
     package init(
         method: String = "GET", url: String, headers: [(name: String, value: String)] = [], body: [UInt8]? = nil,
@@ -37,7 +38,7 @@ package struct CurlRequest: Sendable {
         idleTimeout: Duration? = nil,
         maxResponseBytes: Int = CurlRequest.defaultMaxResponseBytes,
         receiveWindow: Int = CurlRequest.defaultReceiveWindow, followRedirects: Int = 0,
-        acceptEncoding: Bool = true, tls: CurlTLSOptions = CurlTLSOptions()
+        acceptEncoding: Bool = true, caFile: String? = nil
     ) {
         self.method = method
         self.url = url
@@ -50,7 +51,7 @@ package struct CurlRequest: Sendable {
         self.receiveWindow = receiveWindow
         self.followRedirects = followRedirects
         self.acceptEncoding = acceptEncoding
-        self.tls = tls
+        self.caFile = caFile
     }
 
     package static let defaultTimeout: Duration = .seconds(30)
@@ -72,14 +73,4 @@ package struct CurlRequest: Sendable {
     /// A pooled connection may be closed by the server just as a request is sent on it. It is then unknown whether the server has
     /// read the request. Only repeatable requests are sent again; others fail with ``CurlError/Kind/interrupted``.
     package var isRepeatable: Bool { HeaderRules.isRepeatable(method: method, headers: headers) }
-}
-
-/// How to verify the server of an `https` connection. The minimum version is TLS 1.2.
-package struct CurlTLSOptions: Sendable, Hashable {
-    /// PEM file with the trusted certificate authorities. It *replaces* the system's.
-    package var caFile: String?
-
-    package init(caFile: String? = nil) {
-        self.caFile = caFile
-    }
 }

@@ -86,7 +86,7 @@ final class Easy {
         try handle.set(CURLOPT_USERAGENT, configuration.userAgent)
         // At least 1 ms: 0 would mean libcurl's own default of five minutes.
         try handle.set(CURLOPT_CONNECTTIMEOUT_MS, max(1, Int(connectTimeout / .milliseconds(1))))
-        if hop.url.isHTTPS { try setTLS(request.tls) }
+        if hop.url.isHTTPS { try setTLS(caFile: request.caFile) }
         try setMethod(me)
         try setHeaders()
         switch mode {
@@ -129,12 +129,12 @@ final class Easy {
         try handle.set(CURLOPT_MAXAGE_CONN, max(1, Int(configuration.idleConnectionTimeout.components.seconds)))
     }
 
-    private func setTLS(_ tls: CurlTLSOptions) throws(CurlError) {
+    private func setTLS(caFile: String?) throws(CurlError) {
         try handle.set(CURLOPT_SSLVERSION, Int(CURL_SSLVERSION_TLSv1_2))
         try handle.set(CURLOPT_SSL_VERIFYPEER, 1)
         try handle.set(CURLOPT_SSL_VERIFYHOST, 2)
-        guard let file = tls.caFile else { return }
-        try handle.set(CURLOPT_CAINFO, file)
+        guard let caFile else { return }
+        try handle.set(CURLOPT_CAINFO, caFile)
         // Otherwise the system's certificate authorities would still be trusted too.
         try handle.set(CURLOPT_CAPATH, nil)
     }

@@ -18,13 +18,6 @@ final class Engine: Sendable {
         case closeNow
     }
 
-    /// Callbacks for the owner. They are called on the IO thread.
-    struct Hooks: Sendable {
-        var onUp: (@Sendable () -> Void)?
-        var onDown: (@Sendable (PostgresError) -> Void)?
-        var onNotification: (@Sendable (_ channel: String, _ payload: String) -> Void)?
-    }
-
     struct Plan: Sendable {
         var size: Int
         /// If true, the engine ends when it meets a pooler.
@@ -35,7 +28,10 @@ final class Engine: Sendable {
         var initialStatements: [String] = []
         /// Check the connection after it was silent for this long.
         var probeInterval: Duration?
-        var hooks = Hooks()
+        /// Called on the IO thread for each new connection.
+        var onUp: (@Sendable () -> Void)?
+        /// Also called on the IO thread.
+        var onNotification: (@Sendable (_ channel: String, _ payload: String) -> Void)?
     }
 
     let configuration: PostgresConfiguration

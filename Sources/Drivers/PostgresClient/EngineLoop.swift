@@ -67,7 +67,7 @@ final class EngineLoop {
             now = .now
             for token in ready {
                 guard let connection = connections[token] else { continue }
-                connection.becameReady(now) { engine.plan.hooks.onNotification?($0, $1) }
+                connection.becameReady(now) { engine.plan.onNotification?($0, $1) }
                 dirty.insert(token)
             }
             // Before messages, so that broken connections are known.
@@ -283,7 +283,7 @@ final class EngineLoop {
         logger.debug(
             "connected", metadata: ["server": "\(configuration.target)", "pid": "\(connection.backendProcessID)"])
         free.append(connection.token)
-        engine.plan.hooks.onUp?()
+        engine.plan.onUp?()
     }
 
     private func attemptFailed(_ error: PostgresError) {
@@ -359,7 +359,6 @@ final class EngineLoop {
         scheduler.lost()
         if case .running = phase {
             logger.warning("a connection was lost: \(reason)", metadata: ["pid": "\(connection.backendProcessID)"])
-            engine.plan.hooks.onDown?(reason)
             if !engine.plan.reconnects { beginClosing(because: reason) }
         }
     }

@@ -45,7 +45,7 @@ package final class PostgresDedicated: Sendable {
     ///   ``PostgresError/Kind/invalidConfiguration`` if it is already connected.
     package func connect() async throws(PostgresError) -> PostgresSession {
         var plan = Engine.Plan(size: 1, needsSession: true, reconnects: false)
-        plan.hooks.onNotification = { [notifications, limit = configuration.maxBufferedNotifications] in
+        plan.onNotification = { [notifications, limit = configuration.maxBufferedNotifications] in
             notifications.send(.message(channel: $0, payload: $1), limit: limit)
         }
         plan.probeInterval = configuration.probeInterval

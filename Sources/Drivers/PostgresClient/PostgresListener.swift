@@ -25,8 +25,8 @@ package final class PostgresListener: Sendable {
         var plan = Engine.Plan(size: 1, needsSession: true)
         plan.initialStatements = channels.map { "LISTEN \(quotedIdentifier($0))" }
         plan.probeInterval = configuration.probeInterval
-        plan.hooks.onUp = { [notifications] in notifications.send(.reconnected, limit: limit) }
-        plan.hooks.onNotification = { [notifications] in
+        plan.onUp = { [notifications] in notifications.send(.reconnected, limit: limit) }
+        plan.onNotification = { [notifications] in
             notifications.send(.message(channel: $0, payload: $1), limit: limit)
         }
         var configuration = configuration

@@ -3,17 +3,6 @@ import Glibc
 
 /// The directories that jobs can use, each opened once.
 package final class FileRoots: Sendable {
-    /// What is allowed under a root.
-    package struct Rules: Sendable, Hashable {
-        /// Whether to follow symbolic links that stay under their root. Links that lead out are always refused. With this setting
-        /// a file can have several paths, and so several locks.
-        package var followsSymlinks: Bool
-
-        package init(followsSymlinks: Bool = false) {
-            self.followsSymlinks = followsSymlinks
-        }
-    }
-
     package enum Use: Sendable { case reading, writing }
 
     private final class OpenRoot: Sendable {
@@ -34,14 +23,16 @@ package final class FileRoots: Sendable {
     }
 
     private let open: [String: OpenRoot]
-    package let rules: Rules
+    /// Whether to follow symbolic links that stay under their root. Links that lead out are always refused. With this setting a
+    /// file can have several paths, and so several locks.
+    private let followsSymlinks: Bool
     /// In the order of the setting.
     package let roots: [FileRoot]
     /// How often to resolve a path again after a concurrent rename disturbed it.
     private static let walksMax = 16
 
     /// - Throws: if a directory is missing, or if two roots have the same name.
-    package init(_ roots: [FileRoot], rules: Rules = Rules()) throws(FileError) {
+    package init(_ roots: [FileRoot], followsSymlinks: Bool = false) throws(FileError) {
         var open: [String: OpenRoot] = [:]
         for root in roots {
             guard open[root.name] == nil else {
@@ -51,7 +42,7 @@ package final class FileRoots: Sendable {
         }
         self.open = open
         self.roots = roots
-        self.rules = rules
+        self.followsSymlinks = followsSymlinks
     }
 
     /// Opens a regular file for reading. It never blocks, as opening a FIFO would.
@@ -122,7 +113,7 @@ package final class FileRoots: Sendable {
     ) throws(FileError) -> FilePermissions {
         var permissions = try file.permissions()
         let source = try searchable(file.path.parent ?? file.path)
-        if rules.followsSymlinks, let name = file.path.name, try source.status(name)?.inode != file.status().inode {
+        if followsSymlinks, let name = file.path.name, try source.status(name)?.inode != file.status().inode {
             // The path ends in a link, so we do not know the file's directories.
             permissions.mode &= 0o700
         }
@@ -150,7 +141,7 @@ package final class FileRoots: Sendable {
         RootedDirectory(try resolve(path, gaia_open_path_only | O_DIRECTORY | lastLinkFlag), path)
     }
 
-    private var lastLinkFlag: Int32 { rules.followsSymlinks ? 0 : O_NOFOLLOW }
+    private var lastLinkFlag: Int32 { followsSymlinks ? 0 : O_NOFOLLOW }
 
     private func root(of path: RootedPath) throws(FileError) -> OpenRoot {
         if let root = open[path.root] { return root }
@@ -162,7 +153,7 @@ package final class FileRoots: Sendable {
 
     private func resolve(_ path: RootedPath, _ flags: Int32) throws(FileError) -> Descriptor {
         let root = try root(of: path)
-        let mode = rules.followsSymlinks ? GAIA_WALK_BENEATH : GAIA_WALK_BENEATH_WITHOUT_LINKS
+        let mode = followsSymlinks ? GAIA_WALK_BENEATH : GAIA_WALK_BENEATH_WITHOUT_LINKS
         for _ in 1...Self.walksMax {
             let number = gaia_open_beneath(root.descriptor.number, path.kernelPath, flags, 0, mode)
             if number >= 0 { return Descriptor(number) }

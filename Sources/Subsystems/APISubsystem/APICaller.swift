@@ -275,7 +275,7 @@ struct APICaller: Sendable {
             // ResponseBody enforces the limit, which depends on the status.
             maxResponseBytes: .max, receiveWindow: Self.receiveWindow,
             followRedirects: parameters.followRedirects ?? 0,
-            tls: CurlTLSOptions(caFile: settings.caFile))
+            caFile: settings.caFile)
     }
 
     private func fileTarget(_ parameters: RequestParameters, _ context: JobContext) throws -> ResponseBody.FileTarget? {

@@ -27,7 +27,7 @@ package struct FileSubsystem: Subsystem {
         access = FileAccess(
             roots: try FileRoots(
                 settings.roots,
-                rules: FileRoots.Rules(followsSymlinks: settings.followsSymlinks)),
+                followsSymlinks: settings.followsSymlinks),
             threads: FileThreads(named: "gaia-files", count: settings.threads, queueMax: settings.queueMax),
             parseThreads: FileThreads(named: "gaia-parse", count: settings.parseThreads, queueMax: settings.queueMax),
             settings: settings, metrics: FileMetrics(metrics))

@@ -13,15 +13,15 @@ extension ServerTests {
                     try await withClient { client async throws in
                         let url = server.url("/echo", scheme: "https", host: "localhost")
                         let response = try await client.perform(
-                            CurlRequest(url: url, tls: CurlTLSOptions(caFile: mine.certificate)))
+                            CurlRequest(url: url, caFile: mine.certificate))
                         #expect(response.status == 200)
                         // The trusted connection is in the pool now. Requests with other CAs must not use it.
-                        for (options, kind) in [
-                            (CurlTLSOptions(caFile: other.certificate), CurlError.Kind.tls), (CurlTLSOptions(), .tls),
+                        for (caFile, kind) in [
+                            (other.certificate, .tls), (nil, .tls),
                             // This is not the server's fault.
-                            (CurlTLSOptions(caFile: "/nonexistent"), .system),
-                        ] {
-                            let error = try await failure(client, CurlRequest(url: url, tls: options))
+                            ("/nonexistent", .system),
+                        ] as [(String?, CurlError.Kind)] {
+                            let error = try await failure(client, CurlRequest(url: url, caFile: caFile))
                             #expect(error.kind == kind)
                             #expect(!error.mayHaveBeenSent)
                         }
@@ -38,7 +38,7 @@ extension ServerTests {
                     try await withClient { client async throws in
                         let url = server.url("/echo", scheme: "https", host: "127.0.0.1")
                         let error = try await failure(
-                            client, CurlRequest(url: url, tls: CurlTLSOptions(caFile: mine.certificate)))
+                            client, CurlRequest(url: url, caFile: mine.certificate))
                         #expect(error.kind == .tls)
                     }
                 }
@@ -52,7 +52,7 @@ extension ServerTests {
                     try await withClient { client async throws in
                         var request = CurlRequest(
                             url: server.url("/flow?mib=16", scheme: "https", host: "localhost"),
-                            tls: CurlTLSOptions(caFile: mine.certificate))
+                            caFile: mine.certificate)
                         request.maxResponseBytes = 16 << 20
                         request.receiveWindow = 20_000
                         let notes = SharedLog<Int>()
@@ -75,7 +75,7 @@ extension ServerTests {
                     try await withClient(CurlConfiguration(maxConnectionsPerHost: 20)) { client async throws in
                         let request = CurlRequest(
                             url: server.url("/echo", scheme: "https", host: "localhost"),
-                            tls: CurlTLSOptions(caFile: mine.certificate))
+                            caFile: mine.certificate)
                         try await withThrowingTaskGroup(of: Int.self) { group in
                             for _ in 0..<300 { group.addTask { try await client.perform(request).status } }
                             for try await status in group { #expect(status == 200) }

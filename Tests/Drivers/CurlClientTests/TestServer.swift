@@ -148,8 +148,8 @@ extension CurlRequest {
     init(url: String) { self.init(url: url, timeout: noTimeLimit, connectTimeout: noTimeLimit) }
 
     /// The same with TLS, whose handshake counts towards the connect timeout.
-    init(url: String, tls: CurlTLSOptions) {
-        self.init(url: url, timeout: noTimeLimit, connectTimeout: noTimeLimit, tls: tls)
+    init(url: String, caFile: String?) {
+        self.init(url: url, timeout: noTimeLimit, connectTimeout: noTimeLimit, caFile: caFile)
     }
 
     /// The same with redirects.

@@ -28,7 +28,7 @@ struct ConfinementTests {
         try sandbox.link("root/absolute", to: sandbox.at("outside/secret"))
         try sandbox.link("root/directory", to: "../outside")
         try sandbox.link("root/back", to: "../root/../outside/secret")
-        let roots = try sandbox.roots(.init(followsSymlinks: followsSymlinks))
+        let roots = try sandbox.roots(followsSymlinks: followsSymlinks)
         let expected: FileError.Reason = followsSymlinks ? .outsideRoot : .symlink
         for path in ["data:relative", "data:absolute", "data:directory/secret", "data:back"] {
             #expect(try reason { _ = try roots.text(path) } == expected, "\(path)")
@@ -47,7 +47,7 @@ struct ConfinementTests {
         try sandbox.link("root/current", to: "v1")
         try sandbox.link("root/v1/alias", to: "../v1/file")
         #expect(try reason { _ = try sandbox.roots().text("data:current/file") } == .symlink)
-        let lenient = try sandbox.roots(.init(followsSymlinks: true))
+        let lenient = try sandbox.roots(followsSymlinks: true)
         #expect(try lenient.text("data:current/file") == "one")
         #expect(try lenient.text("data:current/alias") == "one")
     }
@@ -55,7 +55,7 @@ struct ConfinementTests {
     @Test("Magic links in /proc are refused, even if the root is in /proc")
     func magicLinks() throws {
         let roots = try FileRoots(
-            [FileRoot(name: "proc", directory: "/proc/self")], rules: .init(followsSymlinks: true))
+            [FileRoot(name: "proc", directory: "/proc/self")], followsSymlinks: true)
         for path in ["proc:root/etc/passwd", "proc:cwd", "proc:exe", "proc:fd/0"] {
             #expect(try reason { _ = try roots.text(path) } != nil, "\(path)")
             #expect(try reason { _ = try roots.directory(RootedPath(path)) } != nil, "\(path)")
@@ -122,7 +122,7 @@ struct ConfinementTests {
     @Test("No file is created through a dangling link")
     func danglingLink() throws {
         try sandbox.link("root/new", to: "../outside/made")
-        let roots = try sandbox.roots(.init(followsSymlinks: true))
+        let roots = try sandbox.roots(followsSymlinks: true)
         let directory = try roots.directory(RootedPath("data:"), for: .writing)
         #expect(try reason { _ = try directory.file("new", .creating(mode: 0o600)) } == .symlink)
         #expect(try reason { _ = try directory.directory("new") } != nil)
@@ -145,7 +145,7 @@ struct ConfinementTests {
         try sandbox.makeDirectory("outside/b")
         try sandbox.write("secret", to: "outside/b/secret")
         try sandbox.link("root/trap", to: "../outside")
-        let roots = try sandbox.roots(.init(followsSymlinks: followsSymlinks))
+        let roots = try sandbox.roots(followsSymlinks: followsSymlinks)
         let path = try RootedPath("data:a/b/secret")
         var (read, refused) = (0, 0)
         // On a busy machine this thread can miss all swaps of a round.

@@ -25,8 +25,9 @@ final class Sandbox: Sendable {
     /// The absolute path of a file in the sandbox.
     func at(_ path: String) -> String { "\(directory)/\(path)" }
 
-    func roots(_ rules: FileRoots.Rules = .init(), isWritable: Bool = true) throws -> FileRoots {
-        try FileRoots([FileRoot(name: "data", directory: at("root"), isWritable: isWritable)], rules: rules)
+    func roots(followsSymlinks: Bool = false, isWritable: Bool = true) throws -> FileRoots {
+        try FileRoots(
+            [FileRoot(name: "data", directory: at("root"), isWritable: isWritable)], followsSymlinks: followsSymlinks)
     }
 
     func write(_ text: String, to path: String) throws {

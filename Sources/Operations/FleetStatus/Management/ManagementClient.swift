@@ -66,7 +66,7 @@ package struct ManagementClient: Sendable {
             return try await http.perform(
                 CurlRequest(
                     url: "\(address.url)/api/\(path)", headers: [("Authorization", "Basic \(credentials)")],
-                    maxResponseBytes: Self.answerBytesMax, tls: CurlTLSOptions(caFile: address.caFile)))
+                    maxResponseBytes: Self.answerBytesMax, caFile: address.caFile))
         } catch {
             throw ManagementError.unreachable("\(error)")
         }

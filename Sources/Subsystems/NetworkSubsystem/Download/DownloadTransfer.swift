@@ -123,7 +123,7 @@ actor DownloadTransfer {
             url: parameters.url, headers: headers, timeout: left, idleTimeout: subsystem.settings.idleTimeout,
             maxResponseBytes: Int(subsystem.settings.downloadBytesMax), receiveWindow: Self.receiveWindow,
             followRedirects: 5, acceptEncoding: false,
-            tls: CurlTLSOptions(caFile: subsystem.settings.caFile))
+            caFile: subsystem.settings.caFile)
         // A redirect can lead to any host, so all secrets are masked. It must not take one there in its URL either.
         let mask = subsystem.secrets.mask
         request.locationFilter = { mask($0) }
