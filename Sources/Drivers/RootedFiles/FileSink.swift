@@ -58,13 +58,7 @@ package final class FileSink: Sendable {
     ///
     /// - Throws: ``FileError/Reason/noSpace``; the file is then deleted.
     package func reserve(_ bytes: Int64) async throws {
-        try await threads.run { [self] in
-            try parts.withLock { parts in
-                guard var open = parts.take() else { throw ended }
-                try open.file.reserve(min(bytes, bytesMax))
-                parts = consume open
-            }
-        }
+        try await change { [bytesMax] open in try open.file.reserve(min(bytes, bytesMax)) }
     }
 
     /// Appends bytes. Returns once the kernel has them.
@@ -73,17 +67,24 @@ package final class FileSink: Sendable {
     package func write(_ bytes: [UInt8]) async throws { try await write(bytes, isLast: false) }
 
     private func write(_ bytes: [UInt8], isLast: Bool) async throws {
+        try await change { [path, bytesMax] open in
+            let filtered = open.filter?(bytes, isLast) ?? bytes
+            guard open.file.bytes + Int64(filtered.count) <= bytesMax else {
+                throw FileError(.tooLarge, "\(path)", "would be larger than \(bytesMax) bytes")
+            }
+            try filtered.withUnsafeBytes {
+                try open.file.write($0)
+                open.digest.update($0)
+            }
+        }
+    }
+
+    /// Runs `body` on a thread for files. If it throws, the file is deleted.
+    private func change(_ body: @escaping @Sendable (inout Parts) throws -> Void) async throws {
         try await threads.run { [self] in
             try parts.withLock { parts in
                 guard var open = parts.take() else { throw ended }
-                let bytes = open.filter?(bytes, isLast) ?? bytes
-                guard open.file.bytes + Int64(bytes.count) <= bytesMax else {
-                    throw FileError(.tooLarge, "\(path)", "would be larger than \(bytesMax) bytes")
-                }
-                try bytes.withUnsafeBytes {
-                    try open.file.write($0)
-                    open.digest.update($0)
-                }
+                try body(&open)
                 parts = consume open
             }
         }
@@ -96,13 +97,7 @@ package final class FileSink: Sendable {
         _ placement: AtomicFile.Placement = .any, confirm: () async throws -> Void
     ) async throws -> FileReference {
         if parts.withLock({ $0?.filter != nil }) { try await write([], isLast: true) }
-        try await threads.run { [self] in
-            try parts.withLock { parts in
-                guard var open = parts.take() else { throw ended }
-                try open.file.sync()
-                parts = consume open
-            }
-        }
+        try await change { open in try open.file.sync() }
         do {
             try await confirm()
         } catch {
