@@ -4,13 +4,10 @@
 
 #include "CFiles.h"
 
-#include <dirent.h>
-#include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <linux/openat2.h>
 #include <stdio.h>
-#include <string.h>
 #include <sys/syscall.h>
 #include <sys/xattr.h>
 #include <unistd.h>
@@ -56,27 +53,3 @@ ssize_t gaia_get_attribute_at(int directory, const char *entry, const char *name
     snprintf(path, sizeof path, "/proc/self/fd/%d/%s", directory, entry);
     return lgetxattr(path, name, value, capacity);
 }
-
-// A DIR under another name, so that users of the header need not include <dirent.h>.
-static DIR *as_dir(struct gaia_directory_stream *stream) { return (DIR *)stream; }
-
-struct gaia_directory_stream *gaia_directory_stream_open(int descriptor) {
-    DIR *dir = fdopendir(descriptor);
-    if (dir == NULL) {
-        int error = errno;
-        close(descriptor);
-        errno = error;
-    }
-    return (struct gaia_directory_stream *)dir;
-}
-
-const char *gaia_directory_stream_next(struct gaia_directory_stream *stream) {
-    for (;;) {
-        errno = 0;
-        struct dirent *entry = readdir(as_dir(stream));
-        if (entry == NULL) return NULL;
-        if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0) return entry->d_name;
-    }
-}
-
-void gaia_directory_stream_close(struct gaia_directory_stream *stream) { closedir(as_dir(stream)); }

@@ -115,15 +115,22 @@ package struct RootedDirectory: ~Copyable, Sendable {
         let number = try checked("\(path)") {
             openat(descriptor.number, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         }
-        guard let stream = gaia_directory_stream_open(number) else { throw FileError(errno: errno, "\(path)") }
-        defer { gaia_directory_stream_close(stream) }
+        guard let stream = fdopendir(number) else {
+            defer { close(number) }
+            throw FileError(errno: errno, "\(path)")
+        }
+        defer { closedir(stream) }
         while true {
-            guard let bytes = gaia_directory_stream_next(stream) else {
+            errno = 0
+            guard let entry = readdir(stream) else {
                 let code = errno
                 if code == 0 { return }
                 throw FileError(errno: code, "\(path)")
             }
-            let name = FileName.text(bytes)
+            let name = withUnsafePointer(to: &entry.pointee.d_name) { pointer in
+                pointer.withMemoryRebound(to: CChar.self, capacity: 256) { FileName.text($0) }
+            }
+            if name == "." || name == ".." { continue }
             if !reserved, name.utf8.starts(with: RootedFiles.reservedPrefix.utf8) { continue }
             if try !body(name) { return }
         }

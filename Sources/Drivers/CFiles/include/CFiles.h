@@ -44,15 +44,6 @@ int gaia_remove_attribute(int descriptor, const char *_Nonnull name);
 ssize_t gaia_get_attribute_at(
     int directory, const char *_Nonnull entry, const char *_Nonnull name, void *_Nonnull value, size_t capacity);
 
-/// Reads the names in a directory, one at a time, without "." and "..".
-struct gaia_directory_stream;
-
-/// Takes ownership of `descriptor`; do not close it. Returns NULL and errno on failure, and closes the descriptor then too.
-struct gaia_directory_stream *_Nullable gaia_directory_stream_open(int descriptor);
-/// The next name, valid until the next call; NULL at the end with errno 0, or on failure with errno set.
-const char *_Nullable gaia_directory_stream_next(struct gaia_directory_stream *_Nonnull stream);
-void gaia_directory_stream_close(struct gaia_directory_stream *_Nonnull stream);
-
 #ifdef __cplusplus
 }
 #endif
