@@ -35,9 +35,13 @@ struct Group {
     }
 
     /// C code of ours.
-    func c(_ name: String, links libraries: [String] = [], dependencies: [Target.Dependency] = []) -> Target {
+    func c(
+        _ name: String, defines macros: [String] = [], links libraries: [String] = [],
+        dependencies: [Target.Dependency] = []
+    ) -> Target {
         .target(
             name: name, dependencies: dependencies, path: "Sources/\(self.name)/\(name)",
+            cSettings: macros.map { .define($0) },
             linkerSettings: libraries.map { .linkedLibrary($0) })
     }
 
@@ -221,8 +225,8 @@ let package = Package(
         drivers.system("CCurl", "libcurl", "libcurl4-openssl-dev"),
         drivers.system("CCrypto", "libcrypto", "libssl-dev"),
         drivers.system("CLibXML", "libxml-2.0", "libxml2-dev"),
-        drivers.c("CFiles"),
-        drivers.c("CLinux"),
+        drivers.c("CFiles", defines: ["_GNU_SOURCE"]),
+        drivers.c("CLinux", defines: ["_GNU_SOURCE"]),
         drivers.library("Digests", ["CCrypto"]),
         drivers.library("DurationText"),
         drivers.library("JSONText"),

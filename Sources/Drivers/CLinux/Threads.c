@@ -1,4 +1,3 @@
-#define _GNU_SOURCE
 #include "Threads.h"
 
 #include <errno.h>

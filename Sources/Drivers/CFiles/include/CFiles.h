@@ -8,10 +8,6 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-#ifdef __cplusplus
-extern "C" {
-#endif
-
 /// How openat2(2) resolves a path. It fails with EXDEV if the path leaves the directory, and with ELOOP at a symbolic link that
 /// must not be followed. It fails with EAGAIN if a concurrent rename kept the kernel from checking.
 enum gaia_walk {
@@ -43,9 +39,5 @@ int gaia_remove_attribute(int descriptor, const char *_Nonnull name);
 /// Reads an attribute of a directory's entry without opening it. A symbolic link is not followed.
 ssize_t gaia_get_attribute_at(
     int directory, const char *_Nonnull entry, const char *_Nonnull name, void *_Nonnull value, size_t capacity);
-
-#ifdef __cplusplus
-}
-#endif
 
 #endif

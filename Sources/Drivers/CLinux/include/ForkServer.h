@@ -39,10 +39,6 @@
 
 #include "Spawn.h"
 
-#ifdef __cplusplus
-extern "C" {
-#endif
-
 /// The descriptors that are sent to the fork server to start a job, in this order. All are required.
 enum gaia_job_descriptor {
     GAIA_JOB_FD_CONTROL = 0,    // the supervisor's end of the job's control socket
@@ -119,9 +115,5 @@ int gaia_control_receive(int control, struct gaia_job_report *_Nonnull report);
 
 /// Makes an unnamed file with these bytes and opens it for reading. Returns its descriptor, or -1 and errno.
 int gaia_memory_file(const void *_Nullable bytes, size_t count);
-
-#ifdef __cplusplus
-}
-#endif
 
 #endif

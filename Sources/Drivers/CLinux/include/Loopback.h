@@ -4,16 +4,8 @@
 
 #include <stdint.h>
 
-#ifdef __cplusplus
-extern "C" {
-#endif
-
 /// Finds the user who opened the other end of a TCP connection over 127.0.0.1, by both ports. Returns 0, or -1 and errno (ENOENT:
 /// the connection is gone).
 int gaia_peer_user(uint16_t their_port, uint16_t our_port, uint32_t *_Nonnull user);
-
-#ifdef __cplusplus
-}
-#endif
 
 #endif

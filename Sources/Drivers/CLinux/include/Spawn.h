@@ -9,10 +9,6 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-#ifdef __cplusplus
-extern "C" {
-#endif
-
 /// Limits of one process. Zero keeps the parent's limit, and no limit is ever raised above the parent's. If any is given, core
 /// dumps are off too, because a core file could contain secrets of the job.
 ///
@@ -118,10 +114,6 @@ extern const int gaia_open_path;
 
 /// Makes a pipe, both ends close-on-exec. Returns 0, or -1 and errno.
 int gaia_pipe(int ends[_Nonnull 2]);
-
-#ifdef __cplusplus
-}
-#endif
 
 #include "ForkServer.h"
 
