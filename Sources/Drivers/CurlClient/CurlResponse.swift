@@ -36,11 +36,6 @@ package struct CurlResponse: Sendable {
         headers.first { equalIgnoringCase($0.0, name) }?.1
     }
 
-    /// All values of a header, in order.
-    package func headers(_ name: String) -> [String] {
-        headers.lazy.filter { equalIgnoringCase($0.0, name) }.map { $0.1 }
-    }
-
     /// How long to wait before the next request (`Retry-After`). If it is a date, it is compared with the response's own `Date`,
     /// if any, so the clocks need not agree. `nil` if it is missing, malformed, zero or in the past.
     package var retryAfter: Duration? {

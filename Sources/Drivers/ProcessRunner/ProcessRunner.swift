@@ -118,8 +118,4 @@ enum Message: Sendable {
 typealias Promise = OneShot<Result<ProcessEnd, ProcessError>>
 
 /// The system's message for an errno.
-func errorText(_ code: Int32) -> String {
-    var buffer = [CChar](repeating: 0, count: 256)
-    guard strerror_r(code, &buffer, buffer.count) == 0 else { return "error \(code)" }
-    return String(decoding: buffer.prefix { $0 != 0 }.map(UInt8.init(bitPattern:)), as: UTF8.self)
-}
+func errorText(_ code: Int32) -> String { String(cString: strerror(code)) }

@@ -159,5 +159,8 @@ extension CurlRequest {
 }
 
 extension CurlResponse {
+    /// All values of a header, in order.
+    func headers(_ name: String) -> [String] { headers.filter { $0.0.lowercased() == name.lowercased() }.map { $0.1 } }
+
     var text: String { String(decoding: body, as: UTF8.self) }
 }
