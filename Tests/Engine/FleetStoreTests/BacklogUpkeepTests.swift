@@ -63,7 +63,7 @@ struct BacklogUpkeepTests {
         }
     }
 
-    @Test("A fifo job needs the broker, and a new job of a subsystem with its own choice does too")
+    @Test("Only a fifo job needs the broker")
     func destinations() async throws {
         try await Leader.with { leader in
             try await leader.enqueue("grouped")
@@ -72,8 +72,8 @@ struct BacklogUpkeepTests {
             #expect(try await leader.store.due(atMost: 10).map(\.isForBacklog) == [true, false])
             let found = try await leader.store.readDueJobs(atMost: 10, payloadBytesMax: 100, isBacklogOnly: true)
             #expect(found.deliveries.map(\.job.key) == ["grouped"])
-            try await leader.ledger.pool.script("update gaia.subsystem set mode = 'fair', has_own_choice = true")
-            #expect(try await leader.store.due(atMost: 10).map(\.isForBacklog) == [false, false])
+            try await leader.ledger.pool.script("update gaia.subsystem set mode = 'fair'")
+            #expect(try await leader.store.due(atMost: 10).map(\.isForBacklog) == [true, true])
         }
     }
 

@@ -261,6 +261,25 @@ struct PullChoiceTests {
         }
     }
 
+    @Test("The leader moves due tasks into the backlog without a message, and those that are invalid are discarded")
+    func staged() async throws {
+        try await PullLedger.with { pull in
+            try await pull.ledger.pool.script(
+                """
+                select gaia.enqueue_known('session.task.v1', '{"title": "t"}', key) from unnest('{valid, misspelt}'::text[]) key;
+                select gaia.enqueue_known('session.other.v1', '{"title": "t"}', 'other');
+                update gaia.job set payload = '{"title": "t", "path": ["a"]}' where key = 'misspelt'
+                """)
+            let due = try await pull.store.normalise(pull.store.due(atMost: 9), term: pull.term)
+            #expect(due.map(\.isForBacklog) == [true, true, true])
+            _ = try await pull.store.stageInBacklog(due, term: pull.term)
+            let refused: [String] = try await pull.value(
+                "select array(select key from gaia.job where errors -> -1 ->> 'code' = 'task.invalid' order by key)")
+            #expect(refused == ["misspelt", "other"])
+            #expect(try await pull.keys(pull.session("me")) == ["valid"])
+        }
+    }
+
     @Test("A task that waits for its paths does not lend its age to newer tasks of its lesson")
     func blockedHead() async throws {
         try await PullLedger.with { pull in

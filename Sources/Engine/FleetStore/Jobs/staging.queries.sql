@@ -50,18 +50,14 @@ where key = any (array(select key from named union all select key from due)) and
 -- $1 rows at most; $2 the payload limit in bytes (of a longer payload from SQL we return only the beginning); $3 true to return only the
 -- jobs that go to the backlog, and so need no broker
 with modes as materialized (
-    select array(select name from gaia.subsystem where has_own_choice) as choosing,
-        array(select name from gaia.subsystem where gaia.uses_backlog(name)) as backlogged
+    select array(select name from gaia.subsystem where gaia.uses_backlog(name)) as backlogged
 ), due as materialized (
     select subsystem, key, due_at, reason, is_for_backlog
     from gaia.scheduled_job scheduled, lateral (
-        -- If a feature picks this subsystem's jobs itself, it must first see each job as a message. After that, the job skips the broker.
-        select case when scheduled.subsystem = any ((select choosing from modes)::text[])
-            then exists (select from gaia.backlog_by_key(scheduled.subsystem, scheduled.key) entry where entry.state <> 'new')
-            else scheduled.subsystem = any ((select backlogged from modes)::text[])
-                or exists (select from gaia.backlog_by_key(scheduled.subsystem, scheduled.key))
-                or exists (select from gaia.job_by_key(scheduled.subsystem, scheduled.key) where priority <> 0 or group_name is not null)
-            end as is_for_backlog
+        select scheduled.subsystem = any ((select backlogged from modes)::text[])
+            or exists (select from gaia.backlog_by_key(scheduled.subsystem, scheduled.key))
+            or exists (select from gaia.job_by_key(scheduled.subsystem, scheduled.key) where priority <> 0 or group_name is not null)
+            as is_for_backlog
         offset 0) route
     where due_at <= now() and reason <> 'answer' and (is_for_backlog or not $3::bool)
       and (exists (select from gaia.job where subsystem = scheduled.subsystem and key = scheduled.key for no key update skip locked)

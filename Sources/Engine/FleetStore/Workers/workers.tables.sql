@@ -78,7 +78,7 @@ create table gaia.subsystem (
     mode text not null default 'fifo' check (mode in ('fifo', 'fair')),
     -- Whether remote workers serve it.
     is_remote boolean not null default false check (mode = 'fair' or not is_remote),
-    -- True if a feature, not gaia.pick, chooses which ready job runs next. That feature must then receive each new job as a message.
+    -- True if a feature, not gaia.pick, chooses which ready job runs next.
     has_own_choice boolean not null default false
 );
 

@@ -51,8 +51,8 @@ actor CodingSession {
     private static let lockWait: Duration = .seconds(10)
     /// The pause after a failed heartbeat, and between two checks for a person's answer.
     private static let interval: Duration = .seconds(1)
-    /// A task that was just enqueued, or whose upstream task has just ended, is in the broker and is not counted. So the session waits
-    /// this long before it tells the model to stop.
+    /// A task that was just enqueued can still be in the broker, where it is not counted. So the session waits this long before it
+    /// tells the model to stop.
     private static let lastLookSeconds = 2
     private static let answersMax = 50
     /// Clients kill a server about two seconds after they have closed its input.

@@ -115,19 +115,12 @@ begin
     return rtrim(left(normalize(path, nfc), 600), '/') || '/';
 end $$;
 
--- Makes gaia.enqueue fail for an invalid task. `SessionTask` has the same rules for the other entrances. gaia.enqueue schedules each new
--- job, so the trigger can be on gaia.scheduled_job. On gaia.job, PostgreSQL would prepare its condition for every claim of a plain job.
-create or replace function gaia.check_task() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+-- What is wrong with the payload of a task, or null. `SessionTask` has the same rules for the tasks that arrive as messages.
+create or replace function gaia.task_flaw(task jsonb) returns text
+language plpgsql immutable as $$
 declare
-    task jsonb;
     flaw text;
 begin
-    select payload into task from gaia.job_by_key('session', new.key)
-    where type = 'session.task.v1' and producer = 'sql' and payload_hash is null and created_at = now() and not erased;
-    if not found then
-        return null;
-    end if;
     select min(case
         when name = 'priority' then '''priority'' is an option of the job; give it beside the payload'
         when kind is null then format('%L is not a member of a task', left(name, 100))
@@ -152,8 +145,20 @@ begin
     left join (values
         ('title', 'string', 200), ('instructions', 'string', null), ('lesson', 'string', 100), ('capabilities', 'array', 100),
         ('paths', 'array', 300), ('estimate_minutes', 'number', null)) as known (name, kind, length_max) using (name);
-    if flaw is not null or task ->> 'title' is null then
-        raise exception 'the payload is not valid for session.task.v1: %', coalesce(flaw, '''title'' is missing')
+    return coalesce(flaw, case when task ->> 'title' is null then '''title'' is missing' end);
+end $$;
+
+-- Makes gaia.enqueue fail for an invalid task. gaia.enqueue schedules each new job, so the trigger can be on gaia.scheduled_job. On
+-- gaia.job, PostgreSQL would prepare its condition for every claim of a plain job.
+create or replace function gaia.check_task() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    flaw constant text := (
+        select gaia.task_flaw(payload::jsonb) from gaia.job_by_key('session', new.key)
+        where type = 'session.task.v1' and producer = 'sql' and payload_hash is null and created_at = now() and not erased);
+begin
+    if flaw is not null then
+        raise exception 'the payload is not valid for session.task.v1: %', flaw
             using errcode = 'invalid_parameter_value', hint = 'docs/how-to/sessions.md lists the members of a task';
     end if;
     return null;
@@ -161,16 +166,19 @@ end $$;
 create or replace trigger task_checked after insert on gaia.scheduled_job
 for each row when (new.subsystem = 'session') execute function gaia.check_task();
 
--- Reads a payload. `./src/` and `src` become the same path. The title is null if the payload is not a task: `gaia web` checks new
--- tasks, but an operator can retry one with another payload.
-create or replace function gaia.task_of(payload text, out task gaia.task)
+-- Reads the payload of a job. `./src/` and `src` become the same path. The title is null if the job is not a valid task. Not every job has
+-- been checked before: a Swift handler can enqueue one, and an operator can retry one with another payload.
+create or replace function gaia.task_of(job gaia.job, out task gaia.task)
 language plpgsql immutable as $$
 declare
     members jsonb;
 begin
-    -- Instructions can have the character 0, and jsonb cannot.
-    members := regexp_replace(payload, '(\\\\)|\\u0000', '\1', 'g');
-    task.lesson := left(members ->> 'lesson', 100);
+    -- Instructions can have the character 0, and jsonb cannot. So we replace it with another control character.
+    members := replace(replace(job.payload, '\\', '\u005c'), '\u0000', '\u0001');
+    if job.type <> 'session.task.v1' or gaia.task_flaw(members) is not null then
+        return;
+    end if;
+    task.lesson := members ->> 'lesson';
     task.capabilities := gaia.texts_of(members -> 'capabilities');
     task.paths := array(
         select distinct regexp_replace('/' || path || '/', '/(\.?/)+', '/', 'g') from unnest(gaia.texts_of(members -> 'paths')) path);
@@ -238,7 +246,7 @@ begin
     end if;
 
     select * into stored from gaia.job where subsystem = 'session' and key = new.key;
-    parsed := gaia.task_of(stored.payload);
+    parsed := gaia.task_of(stored);
     -- The job is not locked, so an erasure may be removing this payload.
     if parsed.title is not null and not gaia.is_erased(stored) then
         insert into gaia.task values (new.key, parsed.lesson, parsed.title, parsed.capabilities, parsed.paths)
