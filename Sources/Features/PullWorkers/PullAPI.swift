@@ -30,13 +30,14 @@ final class PullAPI: WebPart {
         settings = try context.settings.settings(PullSettings.self)
         // `worker.slow_ms` also applies to the jobs of pull workers.
         let worker = try context.settings.settings(WorkerSettings.self)
-        let choices = context.settings.features.pullTypes.map { [settings] in ($0.subsystem, $0.choice(settings)) }
         handlers = ContextAPI(context)
-        claims = WaitingClaims(store: store, choices: choices, logger: context.logger)
+        claims = WaitingClaims(
+            store: store, types: context.settings.features.pullTypes, affinityWait: settings.affinityWait,
+            logger: context.logger)
         intake = PullIntake(
             configuration, worker, features: context.settings.features, store: store, metrics: context.metrics,
             logger: context.logger)
-        outcomes = PullOutcomes(context, worker, intake: intake)
+        outcomes = PullOutcomes(context, worker, intake: intake, affinityWait: claims.affinityWait)
     }
 
     // MARK: Start, shutdown, health and metrics
@@ -251,7 +252,7 @@ final class PullAPI: WebPart {
             try DocumentFields($0, of: "'claim'", known: APISchema.nextClaim.memberNames).request(by: caller)
         }
         if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
-        let shared = next.flatMap { claims.isOnlyChosen($0.caller) ? nil : $0 }
+        let shared = next.flatMap { claims.isOnlyBuiltIn($0.caller) ? nil : $0 }
         let unstored = try await storeLogs(of: jobs, caller, call)
         let (answers, first) =
             ended.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, ended, by: caller), next: shared)

@@ -64,7 +64,7 @@ final class PullIntake: Sendable {
         }
     }
 
-    /// The jobs of a feature that is off stay in their queue. Without its ``PullType``, any worker would get them, in any order.
+    /// The jobs of a feature that is off stay in their queue. Without its ``PullType``, nothing could check them.
     private func servedSubsystems() async throws -> [String] {
         try await store.pullSubsystems().map(\.name).filter { !idle.contains($0) }
     }

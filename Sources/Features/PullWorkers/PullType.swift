@@ -1,26 +1,17 @@
 import FleetHost
 import FleetModel
-import FleetStore
 import PostgresClient
 
-/// Chooses among the ready jobs of a subsystem with `has_own_choice`, in place of `gaia.pick`.
-package protocol PullChoice: Sendable {
-    /// A statement that takes rows of the backlog for one request, each with a later `taken_at` than the one before.
-    func picking(for owner: WorkerEpoch, request: String, atMost wanted: Int) -> (PostgresStatement, [PostgresValue])
-
-    /// The waiting workers whose claim would probably succeed now: about one for each job.
-    ///
-    /// - Parameter waiting: worker ids, the one that has waited longest first.
-    func match(_ waiting: [Int64], atMost limit: Int, in store: FleetStore) async throws -> [Int64]
-}
-
-/// The only job type of a pull subsystem. The fleet checks its payloads, and the feature decides who gets a job.
+/// The only job type of a built-in pull subsystem. The fleet checks its payloads, and the feature's chooser decides who gets a job.
 package struct PullType: Sendable {
     let definition: JobDefinition
-    package let choice: @Sendable (PullSettings) -> any PullChoice
+    /// Returns the waiting workers whose claim would probably succeed now: about one for each job. Its parameters are the waiting
+    /// workers, the affinity wait in ms, and the most workers to return.
+    let match: PostgresStatement
 
-    package init(_ definition: JobDefinition, choice: @escaping @Sendable (PullSettings) -> any PullChoice) {
-        (self.definition, self.choice) = (definition, choice)
+    package init(_ definition: JobDefinition, match: PostgresStatement) {
+        self.definition = definition
+        self.match = match
     }
 
     var subsystem: String { definition.type.subsystem }

@@ -21,7 +21,7 @@ final class WaitingClaims: Sendable {
         /// By a number that rises with each wait.
         var waiters: [UInt64: Waiter] = [:]
         /// The current wait of each worker, the oldest first.
-        var order: [(worker: Int64, number: UInt64, isOnlyChosen: Bool)] = []
+        var order: [(worker: Int64, number: UInt64, isOnlyBuiltIn: Bool)] = []
         var last: UInt64 = 0
         var rounds: UInt64 = 0
         var isClosed = false
@@ -34,9 +34,12 @@ final class WaitingClaims: Sendable {
     }
 
     private let store: FleetStore
-    private let choices: [(subsystem: String, choice: any PullChoice)]
+    private let types: [PullType]
+    /// Nil if there is no built-in subsystem.
+    let affinityWait: Duration?
     private let merger = RequestMerger<PullRequest, PullAnswer>()
-    private let chosenMerger = RequestMerger<PullRequest, PullAnswer>()
+    /// A chooser takes much longer for a job, and other claims must not wait for that.
+    private let builtInMerger = RequestMerger<PullRequest, PullAnswer>()
     private let logger: Logger
     private let state = Mutex(State())
     /// Notify it when a waiting claim may succeed.
@@ -47,24 +50,22 @@ final class WaitingClaims: Sendable {
     /// The most claims at once for one type.
     private static let claimsMax = 16
 
-    init(store: FleetStore, choices: [(subsystem: String, choice: any PullChoice)], logger: Logger) {
-        (self.store, self.choices, self.logger) = (store, choices, logger)
+    init(store: FleetStore, types: [PullType], affinityWait: Duration, logger: Logger) {
+        (self.store, self.types, self.logger) = (store, types, logger)
+        self.affinityWait = types.isEmpty ? nil : affinityWait
     }
 
-    /// Whether its grants allow only subsystems with their own choice. Those requests need further statements.
-    func isOnlyChosen(_ caller: PullCaller) -> Bool {
-        caller.credential.scopes.allSatisfy { scope in
-            choices.contains { $0.subsystem == scope.prefix { $0 != "@" } }
-        }
+    /// Whether its grants allow only built-in subsystems.
+    func isOnlyBuiltIn(_ caller: PullCaller) -> Bool {
+        caller.credential.scopes.allSatisfy { scope in types.contains { $0.subsystem == scope.prefix { $0 != "@" } } }
     }
 
     /// Claims without waiting.
     func claim(_ request: PullRequest) async throws -> PullAnswer {
-        let choices = choices.map(\.choice)
-        let (merger, shared) = isOnlyChosen(request.caller) ? (chosenMerger, choices) : (merger, [])
+        let merger = isOnlyBuiltIn(request.caller) ? builtInMerger : self.merger
         return try await merger.send(
-            request, together: { try await store.claim(together: $0, choices: shared) },
-            alone: { try await store.claim($0, choices: choices) })
+            request, together: { try await store.claim(together: $0, affinityWait: affinityWait) },
+            alone: { try await store.claim($0, affinityWait: affinityWait) })
     }
 
     var count: Int { state.withLock(\.waiters.count) }
@@ -72,11 +73,11 @@ final class WaitingClaims: Sendable {
     /// How many rounds have begun. Each notification leads to one.
     var rounds: UInt64 { state.withLock(\.rounds) }
 
-    /// A worker has a free slot again, and may be waiting in another request. In a subsystem with its own choice, the ledger itself
+    /// A worker has a free slot again, and may be waiting in another request. In a built-in subsystem, the ledger itself
     /// notifies if the end of the job lets others start.
     func noteEnd(by caller: PullCaller) {
         let isWaiting = state.withLock { $0.order.contains { $0.worker == caller.owner.worker } }
-        if isWaiting || !isOnlyChosen(caller) { wakeUp.notify() }
+        if isWaiting || !isOnlyBuiltIn(caller) { wakeUp.notify() }
     }
 
     /// Waits until a claim succeeds.
@@ -91,7 +92,7 @@ final class WaitingClaims: Sendable {
         defer { end(number) }
         call.disconnect.whenHappened { self.end(number) }
         // A job may have arrived since the first try. For a plain pull worker, a round must also find the next due time.
-        if seen != rounds || !isOnlyChosen(request.caller) { wakeUp.notify() }
+        if seen != rounds || !isOnlyBuiltIn(request.caller) { wakeUp.notify() }
         return try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask {
                 try await call.sleep(for: time)
@@ -103,7 +104,7 @@ final class WaitingClaims: Sendable {
     }
 
     private func add(_ waiter: Waiter) -> UInt64? {
-        let isOnlyChosen = isOnlyChosen(waiter.request.caller)
+        let isOnlyBuiltIn = isOnlyBuiltIn(waiter.request.caller)
         return state.withLock { state in
             if state.isClosed { return nil }
             let worker = waiter.request.caller.owner.worker
@@ -113,7 +114,7 @@ final class WaitingClaims: Sendable {
             }
             state.last += 1
             state.waiters[state.last] = waiter
-            state.order.append((worker, state.last, isOnlyChosen))
+            state.order.append((worker, state.last, isOnlyBuiltIn))
             return state.last
         }
     }
@@ -151,10 +152,13 @@ final class WaitingClaims: Sendable {
             return state.order
         }
         if waiting.isEmpty { return nil }
-        let (all, plain) = (waiting.map { $0.worker }, waiting.filter { !$0.isOnlyChosen }.map { $0.worker })
+        let (all, plain) = (waiting.map { $0.worker }, waiting.filter { !$0.isOnlyBuiltIn }.map { $0.worker })
         let match = plain.isEmpty ? nil : try await store.match(plain, atMost: Self.claimsMax)
         var chosen = Set(match?.workers ?? [])
-        for (_, choice) in choices { chosen.formUnion(try await choice.match(all, atMost: Self.claimsMax, in: store)) }
+        for type in types {
+            chosen.formUnion(
+                try await store.match(all, atMost: Self.claimsMax, for: type, affinityWait: affinityWait ?? .zero))
+        }
         if chosen.isEmpty { return match?.wait }
         return await withTaskGroup(of: Bool.self) { [chosen] group in
             for entry in waiting where chosen.contains(entry.worker) {

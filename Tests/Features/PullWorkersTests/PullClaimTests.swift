@@ -108,11 +108,11 @@ struct PullClaimTests {
         try await PullLedger.with { pull in
             let (me, other) = (try await pull.session("a"), try await pull.session("b"))
             var request = PullRequest(me, id: "r", jobsMax: 1)
-            request.poll = try await pull.store.claim(request, choices: []).poll
+            request.poll = try await pull.store.claim(request).poll
             try await pull.offer("k")
             let claims = try await pull.claim(me, request: "r")
             #expect(try await pull.claim(me, request: "r") == claims && claims.count == 1)
-            #expect(try await refusal { try await pull.store.claim(request, choices: []) } == .superseded)
+            #expect(try await refusal { try await pull.store.claim(request) } == .superseded)
             try await pull.store.withdraw(claims, of: request)
             #expect(try await pull.keys(other) == [])
             try await pull.store.withdraw(claims, of: request)

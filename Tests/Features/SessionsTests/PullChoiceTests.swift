@@ -79,8 +79,9 @@ struct PullChoiceTests {
         try await PullLedger.with { pull in
             let (other, own) = (try await pull.session("other"), try await pull.session("own") { $0.lesson = "l" })
             func match(_ waiting: PullCaller...) async throws -> [Int64] {
-                try await TaskChoice(affinityWait: PullLedger.affinityWait)
-                    .match(waiting.map(\.owner.worker), atMost: 9, in: pull.store)
+                try await pull.store.match(
+                    waiting.map(\.owner.worker), atMost: 9, for: SessionTask.pullType,
+                    affinityWait: PullLedger.affinityWait)
             }
             try await pull.offer("old", lesson: "l")
             #expect(try await pull.keys(other) == [])
@@ -280,6 +281,25 @@ struct PullChoiceTests {
         }
     }
 
+    @Test("A lane begins with its first ready task, wherever tasks are taken or cancelled")
+    func laneHead() async throws {
+        try await PullLedger.with { pull in
+            func first() async throws -> [String] {
+                try await pull.value("select array(select key from gaia.lane join gaia.backlog on turn = head)")
+            }
+            try await pull.offer("gpu", capabilities: ["gpu"])
+            for key in ["a", "b"] { try await pull.offer(key) }
+            let me = try await pull.session("me")
+            #expect(try await pull.keys(me, atMost: 1) == ["a"])
+            #expect(try await first() == ["gpu"])
+            try await pull.ledger.pool.script(
+                "select gaia.cancel('session', 'gpu'); select gaia.settle('session', '{gpu}', null, true)")
+            #expect(try await first() == ["b"])
+            #expect(try await pull.keys(me) == ["b"])
+            #expect(try await pull.value("select head is null from gaia.lane") as Bool)
+        }
+    }
+
     @Test("A task that waits for its paths does not lend its age to newer tasks of its lesson")
     func blockedHead() async throws {
         try await PullLedger.with { pull in
@@ -405,7 +425,8 @@ struct PullChoiceTests {
                     }
                     let before = try await total()
                     try await pull.offer(key, lesson: "l", priority: 1, paths: [key])
-                    _ = try await TaskChoice(affinityWait: .zero).match([me.owner.worker], atMost: 2, in: pull.store)
+                    _ = try await pull.store.match(
+                        [me.owner.worker], atMost: 2, for: SessionTask.pullType, affinityWait: .zero)
                     let claim = try #require(try await pull.claim(me, atMost: 1, request: key).first)
                     _ = try await pull.claim(me, request: key)
                     try await pull.store.withdraw([claim], of: PullRequest(me, id: key, jobsMax: 1))

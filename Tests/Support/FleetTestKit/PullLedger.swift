@@ -29,7 +29,7 @@ package struct PullLedger: Sendable {
             try await ledger.pool.script(
                 """
                 do $$ begin execute replace(
-                    pg_get_functiondef('gaia.pick_tasks'::regproc), $t$interval '1 second'$t$, $t$interval '1 hour'$t$);
+                    pg_get_functiondef('gaia.pick'::regproc), $t$interval '1 second'$t$, $t$interval '1 hour'$t$);
                 end $$
                 """)
             let intake = try await store.register(
@@ -83,10 +83,7 @@ package struct PullLedger: Sendable {
     package func claim(_ caller: PullCaller, atMost count: Int = 100, request: String? = nil) async throws -> [ClaimID]
     {
         let request = PullRequest(caller, id: request ?? "\(UInt64.random(in: 0 ... .max))", jobsMax: count)
-        let choices: [any PullChoice] =
-            try await value("select exists (select from gaia.subsystem where has_own_choice)")
-            ? [TaskChoice(affinityWait: Self.affinityWait)] : []
-        return try await store.claim(request, choices: choices).claims
+        return try await store.claim(request, affinityWait: Self.affinityWait).claims
     }
 
     package func keys(_ caller: PullCaller, atMost count: Int = 100) async throws -> [String] {

@@ -94,7 +94,8 @@ extension FleetStore {
             (backlog.running, backlog.workers) = (try row.get("running"), try row.get("workers"))
             (backlog.blockedGroups, backlog.blockingKey) = (try row.get("blocked_groups"), try row.get("blocking_key"))
             backlog.oldestSeconds = try row.get("oldest_seconds")
-            backlog.unservedTypes = try row.get("unserved_types")
+            // A feature with a chooser reports itself which jobs no worker can take.
+            if backlog.subsystem.chooser == nil { backlog.unservedTypes = try row.get("unserved_types") }
             return backlog
         }
     }

@@ -81,21 +81,19 @@ begin
     if current_setting('transaction_isolation') <> 'read committed' then
         perform from gaia.backlog_clock where subsystem = clock.subsystem for share;
     end if;
-    if not exists (select from gaia.subsystem where name = clock.subsystem and has_own_choice) then
-        insert into gaia.lane (subsystem, generation, subject, priority, type, head, pass, charged_at)
-        select clock.subsystem, clock.generation, ready.*, coalesce(sibling.pass, clock.pass), coalesce(sibling.charged_at, now())
-        from (
-            select subject, priority, type, min(turn) filter (where state = 'ready') as head
-            from gaia.backlog where key = any (keys) and subsystem = clock.subsystem
-            group by subject, priority, type having bool_or(state = 'ready')
-        ) ready
-        left join lateral (
-            select pass, charged_at from gaia.lane
-            where subject = ready.subject and subsystem = clock.subsystem and generation = clock.generation and priority = ready.priority
-            limit 1
-        ) sibling on true
-        on conflict on constraint lane_pkey do update set head = excluded.head where (lane.head <= excluded.head) is not true;
-    end if;
+    insert into gaia.lane (subsystem, generation, subject, priority, type, head, pass, charged_at)
+    select clock.subsystem, clock.generation, ready.*, coalesce(sibling.pass, clock.pass), coalesce(sibling.charged_at, now())
+    from (
+        select subject, priority, type, min(turn) filter (where state = 'ready') as head
+        from gaia.backlog where key = any (keys) and subsystem = clock.subsystem
+        group by subject, priority, type having bool_or(state = 'ready')
+    ) ready
+    left join lateral (
+        select pass, charged_at from gaia.lane
+        where subject = ready.subject and subsystem = clock.subsystem and generation = clock.generation and priority = ready.priority
+        limit 1
+    ) sibling on true
+    on conflict on constraint lane_pkey do update set head = excluded.head where (lane.head <= excluded.head) is not true;
     perform pg_notify('gaia_backlog', clock.subsystem);
 end $$;
 

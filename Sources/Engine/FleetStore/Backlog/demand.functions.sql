@@ -102,11 +102,6 @@ begin
             union all
             (select type, subject, not_before from gaia.backlog
                 where subsystem = target.name and state = 'away' and not_before <= now() order by not_before limit sample_max)
-            union all
-            -- If a subsystem chooses its jobs without gaia.pick, it has no rows in gaia.lane. So we read its ready jobs directly.
-            (select type, subject, ready_at from gaia.backlog
-                where target.has_own_choice and subsystem = target.name and state = 'ready'
-                order by subject, priority, type, turn limit sample_max)
         ) entry
         group by type, subject
     ), rooms as materialized (

@@ -26,7 +26,7 @@ select gaia.skip_blocked($1, $2);
 -- Summarizes the backlog of each subsystem that is in the mode 'fair' or has used its backlog. Each subquery sorts like its index, so that
 -- PostgreSQL uses that index and reads no rows of other subsystems.
 -- $1 the number of rows at which each count stops
-select name, mode, is_remote, has_own_choice, ready.startable,
+select name, mode, is_remote, chooser, ready.startable,
     least($1::int8, ready.jobs + (select count(*) from gaia.unready_jobs(name, $1))) as waiting,
     (select count(*) from gaia.taken_jobs(name, $1)) as running,
     coalesce(greatest(0, date_part('epoch', now() - least(ready.since, oldest.since))), 0) as oldest_seconds,

@@ -259,6 +259,29 @@ begin
     into keys, lowest_pass;
 end $$;
 
+-- Lets the function in gaia.subsystem.chooser choose one job for a worker. `lowest_pass` is null if it has chosen none.
+--
+-- The function gets the worker's id and `has_limits`, and returns the key of a ready job, or null. It must respect the limits of subjects,
+-- and decides itself what priorities mean. It can choose from the middle of a lane, so its feature must call gaia.advance_lane.
+create or replace function gaia.ask_chooser(
+    clock gaia.backlog_clock, chooser text, the_worker bigint, has_limits boolean, out keys text[], out lowest_pass double precision)
+language plpgsql as $$
+begin
+    execute format('select array_remove(array[gaia.%I($1, $2)], null)', chooser) into keys using the_worker, has_limits;
+    lowest_pass := case when keys <> '{}' then clock.pass end;
+end $$;
+
+-- Call this when a job of a subsystem with a chooser is no longer ready. If it was the first of its lane, `head` moves on to the next.
+create or replace function gaia.advance_lane(entry gaia.backlog) returns void
+language plpgsql as $$
+begin
+    update gaia.lane set head = (select turn from gaia.lane_jobs(lane.subsystem, lane.subject, lane.priority, lane.type, lane.head, 1))
+    where head = entry.turn and ctid = (
+        select ctid from gaia.lane
+        where subject = entry.subject and subsystem = entry.subsystem and priority = entry.priority and type = entry.type
+          and generation = (select generation from gaia.clock_of(entry.subsystem)));
+end $$;
+
 -- Keeps picks fast while an old snapshot is open, such as that of pg_dump. The indexes then keep every old version of a lane or taken job.
 -- To skip those versions, our queries ask only for lanes of the current `generation`, and for jobs with `take_number >= oldest_take`.
 -- This function raises both values in `clock`, which the caller must then store.
@@ -292,7 +315,7 @@ end $$;
 
 -- Gives workers the next jobs of a subsystem. The arrays have one element for each request, so workers that run the same types can share a
 -- call. A request gets no jobs if it has some already, or if its worker's epoch has ended. Afterwards, each worker reads its jobs from
--- gaia.backlog by worker and request.
+-- gaia.backlog by worker and request. If the subsystem has a chooser, pass only one request, because each worker can get other jobs.
 -- - types: the job types to pick, or null for all.
 -- - wait_ms: how long to wait before the next pick, unless a notification on 'gaia_backlog' comes first. Null: just wait for one.
 create or replace function gaia.pick(
@@ -302,7 +325,9 @@ language plpgsql as $$
 declare
     clock gaia.backlog_clock;
     has_limits boolean;
-    is_by_arrival boolean;
+    is_fair boolean;
+    the_chooser text;
+    stop_at timestamptz;
     slots record;
     room integer;
     opens_at timestamptz;
@@ -317,7 +342,7 @@ begin
     end if;
     clock := gaia.wake_backlog(the_subsystem);
     has_limits := gaia.has_limits(the_subsystem);
-    is_by_arrival := not has_limits and not exists (select from gaia.subsystem where name = the_subsystem and mode = 'fair');
+    select mode = 'fair', chooser into is_fair, the_chooser from gaia.subsystem where name = the_subsystem;
     -- Repeat each request once for each job that it wants, so that the arrays have one element for each free slot.
     select array_agg(worker) as workers, array_agg(epoch) as epochs, array_agg(request) as requests, count(*) as count into slots
     from unnest(workers, epochs, requests, wanted) as asking (worker, epoch, request, jobs), generate_series(1, jobs)
@@ -330,7 +355,9 @@ begin
     end if;
 
     -- Each round picks jobs of one priority, or finds that some lanes are empty or limited. We stop after 50, as others wait for our lock.
-    for round in 1..50 loop
+    -- A chooser needs one round for each job, so it gets a time limit instead.
+    stop_at := clock_timestamp() + interval '1 second';
+    for round in 1..case when the_chooser is null then 50 else room end loop
         exit when taken = room;
         select array_agg(type) filter (where allowed.room is distinct from 0) as types, min(allowed.opens_at) as opens_at,
             array_agg(coalesce(allowed.room, slots.count)::integer) filter (where allowed.room is distinct from 0) as rooms
@@ -340,10 +367,13 @@ begin
         where coalesce(type = any (types), true) and not exists (select from gaia.pause where scope in ('*', the_subsystem, type));
         opens_at := open.opens_at;
         exit when open.types is null;
-        if is_by_arrival then
-            chosen := gaia.choose_oldest_jobs(clock, open.types, room - taken, priority_min, priority_max);
-        else
+        if the_chooser is not null then
+            exit when clock_timestamp() > stop_at;
+            chosen := gaia.ask_chooser(clock, the_chooser, workers[1], has_limits);
+        elsif is_fair or has_limits then
             chosen := gaia.choose_jobs(clock, open.types, open.rooms, room - taken, priority_min, priority_max, has_limits);
+        else
+            chosen := gaia.choose_oldest_jobs(clock, open.types, room - taken, priority_min, priority_max);
         end if;
         exit when chosen.lowest_pass is null;
         -- New subjects start with `clock.pass` as their used slot time. Keep it 0.1 s below the lowest subject's, since gaia.charge can
@@ -372,5 +402,6 @@ begin
 end $$;
 
 revoke execute on function
-    gaia.wake_backlog, gaia.take, gaia.choose_oldest_jobs, gaia.choose_jobs, gaia.skip_old_versions, gaia.pick
+    gaia.wake_backlog, gaia.take, gaia.choose_oldest_jobs, gaia.choose_jobs, gaia.ask_chooser, gaia.advance_lane, gaia.skip_old_versions,
+    gaia.pick
 from public;

@@ -7,17 +7,17 @@ package struct SubsystemRecord: Sendable, Equatable {
     package let mode: SubsystemMode
     /// Whether remote workers serve it.
     package let isRemote: Bool
-    /// Whether a feature chooses among its jobs. Then its subjects have no shares.
-    package let hasOwnChoice: Bool
+    /// The SQL function with which a feature chooses among its jobs. With one, its subjects have no shares.
+    package let chooser: String?
 
-    package init(name: String, mode: SubsystemMode, isRemote: Bool = false, hasOwnChoice: Bool = false) {
-        (self.name, self.mode, self.isRemote, self.hasOwnChoice) = (name, mode, isRemote, hasOwnChoice)
+    package init(name: String, mode: SubsystemMode, isRemote: Bool = false, chooser: String? = nil) {
+        (self.name, self.mode, self.isRemote, self.chooser) = (name, mode, isRemote, chooser)
     }
 
     init(_ row: PostgresRow) throws {
         self.init(
             name: try row.get("name"), mode: try row.get("mode", as: String.self) == "fair" ? .fair : .fifo,
-            isRemote: try row.get("is_remote"), hasOwnChoice: try row.get("has_own_choice"))
+            isRemote: try row.get("is_remote"), chooser: try row.get("chooser"))
     }
 }
 

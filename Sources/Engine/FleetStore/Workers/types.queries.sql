@@ -93,7 +93,7 @@ select exists (select from changed) as is_set, pg_notify('gaia_control', '')::te
 
 -- name: subsystemRecords
 -- $1 at most
-select name, mode, is_remote, has_own_choice from gaia.subsystem order by name limit $1;
+select name, mode, is_remote, chooser from gaia.subsystem order by name limit $1;
 
 -- name: subsystemServeDirectly
 -- Switches a subsystem from remote workers to Swift workers, which then pick the jobs that wait in its backlog.

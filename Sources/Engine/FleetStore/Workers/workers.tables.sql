@@ -78,8 +78,8 @@ create table gaia.subsystem (
     mode text not null default 'fifo' check (mode in ('fifo', 'fair')),
     -- Whether remote workers serve it.
     is_remote boolean not null default false check (mode = 'fair' or not is_remote),
-    -- True if a feature, not gaia.pick, chooses which ready job runs next.
-    has_own_choice boolean not null default false
+    -- The name of a function that chooses its next job in place of fair sharing: see gaia.ask_chooser. A feature can set it.
+    chooser text
 );
 
 -- A type that a worker has, or had, a handler for.

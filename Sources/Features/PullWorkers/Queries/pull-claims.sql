@@ -5,12 +5,12 @@
 select set_config('lock_timeout', '250ms', true);
 
 -- name: pullClaimCheck
--- Fails with the reason for which `SQL.pullClaim` leaves out a request.
--- $1 principal, $2 scopes, $3 worker, $4 epoch, $5 poll, $6 at most
-select gaia.check_pull_claim($1, $2, $3, $4, $5, $6)::text;
+-- Fails with the reason for which `SQL.pullClaim` has left out a request.
+-- $1 principal, $2 scopes, $3 worker, $4 epoch, $5 at most
+select gaia.check_pull_claim($1, $2, $3, $4, $5)::text;
 
 -- name: pullClaim
--- $1 principals, $2 scopes, $3 workers, $4 epochs, $5 requests, $6 polls, $7 at most; $8 whether a feature has made its own choice
+-- $1 principals, $2 scopes, $3 workers, $4 epochs, $5 requests, $6 polls, $7 at most; $8 affinity wait in ms
 select * from gaia.claim_pulled($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: pullJobs
@@ -33,8 +33,8 @@ select coalesce((
             select json_object_agg(step.name, gaia.pulled_step(step) order by step.number) from gaia.step
             where step.key = claim.key and step.subsystem = claim.subsystem and step.finished_at is not null
               and (child_key is null or gaia.unreadable_type(readable, child_subsystem, child_key, step.finished_at) is null)) end, '{}'),
-        'notes', case when subsystem = any (choosing) then coalesce(gaia.pull_details(subsystem, key) -> 'notes', '[]') else '[]' end,
-        'briefing', case when subsystem = any (choosing) then gaia.pull_briefing(key, readable) end
+        'notes', case when subsystem = any (built_in) then coalesce(gaia.pull_details(subsystem, key) -> 'notes', '[]') else '[]' end,
+        'briefing', case when subsystem = any (built_in) then gaia.pull_briefing(key, readable) end
     )::text order by taken_at, priority desc, turn)
     from gaia.pull_claim claim, lateral (
         select subsystem || '/' || key || gaia.revision_suffix(revisions, '') as job_key,
@@ -42,8 +42,8 @@ select coalesce((
     where worker = given.worker and epoch = given.epoch
       and case when given.request is null then steps_started = 0 and not gaia.may_have_ended(token) else request = given.request end), '{}')
 from unnest($1::int8[], $2::int4[], $3::text[], $4::text[]) with ordinality as given (worker, epoch, request, readable_words, number), (
-    select jsonb_object_agg(name, claim_limit_ms) as claim_limits, array_agg(name) filter (where has_own_choice) as choosing
-    from gaia.pull_subsystem join gaia.subsystem using (name)
+    select jsonb_object_agg(name, claim_limit_ms) as claim_limits, array_agg(name) filter (where is_built_in) as built_in
+    from gaia.pull_subsystem
 ) settings
 order by given.number;
 
@@ -52,7 +52,7 @@ order by given.number;
 -- A subsystem has one more row if it has jobs that only wait for a time. The statement locks nothing.
 -- $1 the waiting workers, the one that has waited longest first; $2 the most jobs and workers of a row
 with served as materialized (
-    select name, gaia.has_limits(name) as has_limits from gaia.subsystem where is_remote and not has_own_choice
+    select name, gaia.has_limits(name) as has_limits from gaia.subsystem where is_remote and chooser is null
 ), free as materialized (
     -- PostgreSQL computes only as many of these rows as are read.
     select worker.*
@@ -169,7 +169,7 @@ on conflict on constraint pull_receipt_pkey do update set verb = excluded.verb, 
 select gaia.settle_pulled($1, $2, $3, $4, $5)::text, (
     -- The sweep repairs a settlement that a crash has lost. But that of a task writes an event, which must not be written twice.
     select set_config('synchronous_commit', 'off', true)
-    where not exists (select from gaia.subsystem where name = any ($1::text[]) and has_own_choice));
+    where not exists (select from gaia.pull_subsystem where name = any ($1::text[]) and is_built_in));
 
 -- name: pullClaims
 -- All claims of live pull workers, for the leader that watches their time limits. While a worker waits for a person, `last_report` changes

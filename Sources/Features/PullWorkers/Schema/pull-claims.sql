@@ -1,13 +1,13 @@
 -- How pull workers get jobs from gaia.backlog, and give them back. One call serves the requests of many workers.
 --
--- A feature can choose among the jobs of its subsystem itself, as sessions do. That subsystem has `has_own_choice`, and the feature defines
+-- A feature can bring a subsystem of its own, as sessions do. That subsystem has `is_built_in` and a chooser, and the feature defines
 -- gaia.own_details, gaia.own_briefing, gaia.own_note and gaia.own_claims. Without such a feature these functions do not exist, so a
 -- statement cannot name them. It calls one of the next three functions instead.
 
 create or replace function gaia.pull_details(the_subsystem text, the_key text) returns jsonb
 language plpgsql stable as $$
 begin
-    if exists (select from gaia.subsystem where name = the_subsystem and has_own_choice) then
+    if exists (select from gaia.pull_subsystem where name = the_subsystem and is_built_in) then
         return gaia.own_details(the_key);
     end if;
     return null;
@@ -22,7 +22,7 @@ end $$;
 create or replace function gaia.pull_note(the_subsystem text, the_key text, the_worker bigint, note text) returns void
 language plpgsql as $$
 begin
-    if note <> '' and exists (select from gaia.subsystem where name = the_subsystem and has_own_choice) then
+    if note <> '' and exists (select from gaia.pull_subsystem where name = the_subsystem and is_built_in) then
         perform gaia.own_note(the_key, the_worker, note);
     end if;
 end $$;
@@ -39,9 +39,9 @@ $$;
 create or replace function gaia.picked_for(the_worker bigint, the_request text) returns setof gaia.backlog
 language sql stable as $$ select * from gaia.backlog where worker = the_worker and request = the_request offset 0 $$;
 
--- If gaia.claim_pulled would leave out a request, this raises the reason. Otherwise it takes the locks that a claim needs, in their order.
-create or replace function gaia.check_pull_claim(
-    the_principal text, scopes text[], the_worker bigint, the_epoch integer, the_poll bigint, wanted integer) returns void
+-- gaia.claim_pulled has left out a request. This raises the reason, unless it is that a later request has replaced this one.
+create or replace function gaia.check_pull_claim(the_principal text, scopes text[], the_worker bigint, the_epoch integer, wanted integer)
+returns void
 language plpgsql as $$
 declare
     caller constant gaia.worker := gaia.check_pull_worker(the_principal, scopes, the_worker, the_epoch);
@@ -49,13 +49,6 @@ begin
     if wanted > caller.slots then
         raise exception '''max'' is %, but the worker has % slots; claim fewer jobs, or register with more ''slots''',
             wanted, caller.slots using errcode = 'GA006';
-    end if;
-    perform from gaia.pull_worker where worker = the_worker and poll = coalesce(the_poll, poll) for no key update;
-    if not found then
-        raise exception 'this worker has claimed or registered again since; send one claim at a time' using errcode = 'GA005';
-    end if;
-    if cardinality(caller.subsystems) > 1 then
-        perform gaia.lock_backlog(name) from unnest(caller.subsystems) name order by name;
     end if;
 end $$;
 
@@ -88,8 +81,8 @@ end $$;
 -- Picks the jobs of one subsystem for the requests that still have room. With `is_alone`, it picks the jobs that must run alone. Each of
 -- those goes to a worker without jobs, which then gets no others.
 create or replace function gaia.pick_pulled(
-    the_subsystem text, is_alone boolean, workers bigint[], epochs integer[], requests text[], wanted integer[], reserved bigint[])
-returns void
+    the_subsystem text, has_chooser boolean, is_alone boolean, workers bigint[], epochs integer[], requests text[], wanted integer[],
+    reserved bigint[]) returns void
 language plpgsql as $$
 begin
     perform gaia.pick(
@@ -108,7 +101,7 @@ begin
           and (jobs = picked or given.worker <> all (reserved))
     ) asking
     where room > 0
-    group by types;
+    group by types, case when has_chooser then worker end;
 end $$;
 
 -- Claims the jobs that these requests have picked in this transaction, and settles those that it cannot claim. A response that has reached
@@ -121,7 +114,7 @@ declare
     has_dropped boolean := false;
 begin
     for picked in
-        select batch.*, attempts_max, repeatable, (select has_own_choice from gaia.subsystem where name = batch.subsystem)
+        select batch.*, attempts_max, repeatable, is_built_in
         from (
             select subsystem, array_agg(key) filter (where fits) as keys, array_agg(key) as all_keys, array_agg(taken_at) as taken_ats
             from (
@@ -139,7 +132,7 @@ begin
         order by batch.subsystem
     loop
         claimed := gaia.claim_taken(picked.subsystem, picked.keys, picked.attempts_max, picked.repeatable);
-        if picked.has_own_choice then
+        if picked.is_built_in then
             perform gaia.own_claims(claimed);
         end if;
         continue when cardinality(claimed) = cardinality(picked.all_keys);
@@ -163,16 +156,17 @@ end $$;
 -- of a request that has jobs gets no more.
 -- - scopes: one scope per line.
 -- - polls: null for the first try of a request. While the request waits, further tries pass the number that the first try returned.
--- - has_chosen: the caller has picked the jobs of subsystems with their own choice. If not, workers of such a subsystem get no row.
+-- - affinity_wait_ms: for the chooser of a built-in subsystem. Null if its feature is off; then that subsystem hands out no jobs.
 create or replace function gaia.claim_pulled(
     principals text[], scopes text[], workers bigint[], epochs integer[], requests text[], polls bigint[], wanted integer[],
-    has_chosen boolean) returns table (the_worker bigint, the_poll bigint, the_status text, has_jobs boolean)
+    affinity_wait_ms bigint) returns table (the_worker bigint, the_poll bigint, the_status text, has_jobs boolean)
 language plpgsql as $$
 declare
     begun record;
     -- The subsystems in which a pick can find a job: sorted by name, and in pick order.
-    offering text[] := '{}';
+    offering text[];
     turns text[];
+    built_in text[];
     reserved bigint[];
 begin
     -- The lock on its row allows one claim of a worker at a time.
@@ -185,12 +179,10 @@ begin
         from unnest(principals, scopes, workers, epochs, requests, polls, wanted)
                 as given (principal, scope_lines, worker, epoch, request, poll, jobs_max),
             gaia.live_pull_worker_by_id(given.worker) live, lateral (
-                select array_agg(name) as names, bool_or(has_own_choice) as chooses from gaia.subsystem
-                where name = any (live.subsystems) and is_remote
+                select array_agg(name) as names from gaia.subsystem where name = any (live.subsystems) and is_remote
             ) served
         where live.principal = given.principal and live.epoch = given.epoch and live.slots >= jobs_max
           and gaia.missing_work_grant(string_to_array(scope_lines, chr(10)), live.subsystems, live.name) is null
-          and (has_chosen or served.chooses is not true)
     ), counted as (
         update gaia.pull_worker pull
         set poll = coalesce(allowed.poll, pull.poll + 1),
@@ -202,34 +194,36 @@ begin
     select array_agg(worker) as all_workers, array_agg(request) as all_requests, array_agg(poll) as polls, array_agg(status) as statuses,
         max(poll) as poll, array_agg(worker) filter (where picks) as workers, array_agg(epoch) filter (where picks) as epochs,
         array_agg(request) filter (where picks) as requests, array_agg(jobs_max) filter (where picks) as wanted,
-        array(
-            select name from gaia.subsystem where name = any (array(select unnest(names) from counted where picks)) and not has_own_choice
-            order by name) as subsystems
+        array(select distinct unnest(names) from counted where picks) as subsystems
     into begun
     from counted;
 
-    if begun.subsystems <> '{}' then
-        offering := array(select name from unnest(begun.subsystems) name where gaia.backlog_wait_ms(name) = 0);
+    select array_agg(name order by name), coalesce(array_agg(name) filter (where is_built_in), '{}') into offering, built_in
+    from gaia.pull_subsystem
+    where name = any (begun.subsystems) and (not is_built_in or affinity_wait_ms is not null) and gaia.backlog_wait_ms(name) = 0;
+    if offering is not null then
         perform gaia.wake_backlog(name) from unnest(offering) name;
+        if built_in <> '{}' then
+            perform set_config('gaia.affinity_wait_ms', affinity_wait_ms::text, true);
+        end if;
         -- The subsystems of a worker take turns at being asked first.
         turns := array(
             select name from unnest(offering) with ordinality as given (name, number)
             order by (number + begun.poll) % cardinality(offering));
-    end if;
-    -- All jobs that a round picks can have ended. The bound keeps the transaction short if thousands have.
-    for round in 1..20 loop
-        exit when offering = '{}' and not has_chosen;
-        if offering <> '{}' then
-            reserved := gaia.reserved_workers(offering);
+        -- All jobs that a round picks can have ended. The bound keeps the transaction short if thousands have.
+        for round in 1..20 loop
+            -- A chooser finds a worker for a job that must run alone by itself.
+            reserved := gaia.reserved_workers(array(select name from unnest(offering) name where name <> all (built_in)));
             if reserved <> '{}' then
-                perform gaia.pick_pulled(name, true, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
-                from unnest(turns) name;
+                perform gaia.pick_pulled(name, false, true, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
+                from unnest(turns) name where name <> all (built_in);
             end if;
-            perform gaia.pick_pulled(name, false, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
+            perform gaia.pick_pulled(
+                name, name = any (built_in), false, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
             from unnest(turns) name;
-        end if;
-        exit when not gaia.claim_picked(begun.all_workers, begun.all_requests);
-    end loop;
+            exit when not gaia.claim_picked(begun.all_workers, begun.all_requests);
+        end loop;
+    end if;
     return query
     select worker, poll, status, exists (select from gaia.picked_for(given.worker, given.request))
     from unnest(begun.all_workers, begun.all_requests, begun.polls, begun.statuses) as given (worker, request, poll, status);
@@ -282,7 +276,7 @@ begin
                 from (
                     select from gaia.pull_receipt where key = given.key and subsystem = given.subsystem and verb = 'release' limit 9
                 ) releases
-                where not exists (select from gaia.subsystem where name = given.subsystem and has_own_choice)) end as pause,
+                where not exists (select from gaia.pull_subsystem where name = given.subsystem and is_built_in)) end as pause,
             array_agg(key) as keys, array_agg(taken_at) as taken_ats
         from unnest(subsystems, keys, taken_ats, are_published, are_released) as given (subsystem, key, taken_at, is_published, is_released)
         group by 1, 2, 3 order by 1

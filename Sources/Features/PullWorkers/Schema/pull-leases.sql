@@ -31,7 +31,7 @@ where state <> 'gone';
 
 -- Pull workers that can take another job now: they have a free slot, and no job that must run alone.
 create or replace view gaia.free_pull_worker as
-select id, epoch, subsystems, types, held.jobs
+select id, subsystems, types, held.jobs
 from gaia.live_pull_worker live,
     lateral (select count(*) as jobs, max(priority) as priority from gaia.backlog where worker = live.id and epoch = live.epoch) held
 where status = 'ready' and held.jobs < slots and held.priority is distinct from 2000;
@@ -147,7 +147,7 @@ begin
     elsif found then
         raise exception 'Swift workers serve the subsystem %; to switch it: %', pushed,
             gaia.shell_command('gaia subsystem set %s --pull', pushed) using errcode = 'GA007';
-    elsif has_types and exists (select from gaia.subsystem where name = any (names) and has_own_choice) then
+    elsif has_types and exists (select from gaia.pull_subsystem where name = any (names) and is_built_in) then
         raise exception 'the fleet itself defines the types of one of these subsystems; register without ''types''' using errcode = 'GA006';
     end if;
 end $$;

@@ -6,7 +6,9 @@ create table gaia.pull_subsystem (
     attempts_max integer not null check (attempts_max between 1 and 1000),
     -- How long a claim lasts without progress.
     claim_limit_ms bigint not null check (claim_limit_ms > 0),
-    repeatable boolean not null
+    repeatable boolean not null,
+    -- A feature brings this subsystem, with its job type and its chooser: see the top of pull-claims.sql.
+    is_built_in boolean not null default false
 );
 
 -- What a pull worker has in addition to its row in gaia.worker. With a foreign key, a failure in this table would stop the engine's

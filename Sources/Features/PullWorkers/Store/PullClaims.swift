@@ -39,52 +39,35 @@ package struct PullAnswer: Sendable {
 extension FleetStore {
     /// Claims jobs for one request, without waiting.
     ///
-    /// - Parameter choices: each takes jobs only if the worker serves its subsystem.
+    /// - Parameter affinityWait: for built-in subsystems. With nil, they hand out no jobs.
     /// - Throws: ``PullRefusal`` or `PostgresError`.
-    package func claim(_ request: PullRequest, choices: [any PullChoice]) async throws -> PullAnswer {
-        let first = Self.choosing([request], choices)
-        if let answer = try await claim([request], after: first, hasChosen: true)[0] { return answer }
-        // Its epoch has ended just now, or it has registered again.
-        try await check(request.caller)
-        throw PullRefusal(.superseded, "this worker has registered again since; claim again")
+    package func claim(_ request: PullRequest, affinityWait: Duration? = nil) async throws -> PullAnswer {
+        if let answer = try await claim([request], affinityWait, isShared: false)[0] { return answer }
+        let caller = request.caller.credential.values + request.caller.owner.values
+        _ = try await refusable([(SQL.pullClaimCheck, caller + [.int32(Int32(clamping: request.jobsMax))])])
+        throw PullRefusal(.superseded, "this worker has claimed or registered again since; send one claim at a time")
     }
 
     /// Claims jobs for many requests in one transaction.
     ///
-    /// - Parameter choices: with any, a request that is refused fails the whole call.
     /// - Returns: an answer for each; nil if it must be sent alone.
-    package func claim(together requests: [PullRequest], choices: [any PullChoice] = []) async throws -> [PullAnswer?] {
+    package func claim(together requests: [PullRequest], affinityWait: Duration? = nil) async throws -> [PullAnswer?] {
         var workers: Set<Int64> = []
         let isFirst = requests.map { workers.insert($0.caller.owner.worker).inserted }
         let distinct = zip(requests, isFirst).filter(\.1).map(\.0)
-        let first = [(SQL.pullShared, [])] + (choices.isEmpty ? [] : Self.choosing(distinct, choices))
-        var answers = try await claim(distinct, after: first, hasChosen: !choices.isEmpty)[...]
+        var answers = try await claim(distinct, affinityWait, isShared: true)[...]
         return isFirst.map { $0 ? answers.removeFirst() : nil }
     }
 
-    /// The statements that check requests, in the order of their locks, and then let features pick for them.
-    private static func choosing(_ requests: [PullRequest], _ choices: [any PullChoice])
-        -> [(PostgresStatement, [PostgresValue])]
+    private func claim(_ requests: [PullRequest], _ affinityWait: Duration?, isShared: Bool) async throws
+        -> [PullAnswer?]
     {
-        let checks = requests.sorted { $0.caller.owner.worker < $1.caller.owner.worker }.map { request in
-            let own: [PostgresValue] = [
-                request.poll.map { .int64($0) } ?? .null, .int32(Int32(clamping: request.jobsMax)),
-            ]
-            return (SQL.pullClaimCheck, request.caller.credential.values + request.caller.owner.values + own)
-        }
-        return checks
-            + requests.flatMap { request in
-                choices.map { $0.picking(for: request.caller.owner, request: request.id, atMost: request.jobsMax) }
-            }
-    }
-
-    private func claim(
-        _ requests: [PullRequest], after first: [(PostgresStatement, [PostgresValue])], hasChosen: Bool
-    ) async throws -> [PullAnswer?] {
+        let wait: PostgresValue = affinityWait.map { .int64($0.milliseconds) } ?? .null
         let values: [PostgresValue] = [
             .textArray(requests.map(\.id)), .int64Array(requests.map(\.poll)),
-            .int32Array(requests.map { Int32(clamping: $0.jobsMax) }), .bool(hasChosen),
+            .int32Array(requests.map { Int32(clamping: $0.jobsMax) }), wait,
         ]
+        let first: [(PostgresStatement, [PostgresValue])] = isShared ? [(SQL.pullShared, [])] : []
         let rows = try await refusable(first + [(SQL.pullClaim, requests.map(\.caller).values + values)])[first.count]
         var served: Set<Int64> = []
         var answers: [Int64: PullAnswer] = [:]
@@ -136,6 +119,16 @@ extension FleetStore {
             if let wait = try row.get(2, as: Int64?.self) { waits.append(wait) }
         }
         return (chosen, waits.min().map { .milliseconds($0) })
+    }
+
+    /// The same for a built-in subsystem.
+    package func match(_ waiting: [Int64], atMost limit: Int, for type: PullType, affinityWait: Duration) async throws
+        -> [Int64]
+    {
+        let values: [PostgresValue] = [
+            .int64Array(waiting), .int64(affinityWait.milliseconds), .int32(Int32(clamping: limit)),
+        ]
+        return try await pool.execute(type.match, values).only().get(0)
     }
 
     /// Frees the jobs of a request, because its response was not sent. Call it at most once for each answer.

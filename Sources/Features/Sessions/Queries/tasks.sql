@@ -1,9 +1,5 @@
 -- Tasks that wait for a session.
 
--- name: tasksPick
--- $1 worker, $2 epoch, $3 request, $4 at most, $5 affinity wait in ms
-select gaia.pick_tasks($1, $2, $3, $4, gaia.from_ms($5::int8)) as keys;
-
 -- name: sessionsMatch
 -- $1 the waiting sessions, $2 affinity wait in ms, $3 at most
 select gaia.match_sessions($1, gaia.from_ms($2::int8), $3);

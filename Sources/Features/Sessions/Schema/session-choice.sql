@@ -11,7 +11,7 @@ where 'session' = any (subsystems);
 
 -- Sessions that can take another task now.
 create or replace view gaia.free_session as
-select id, epoch, jobs, (select capabilities from gaia.session where worker = free.id)
+select id, jobs, (select capabilities from gaia.session where worker = free.id)
 from gaia.free_pull_worker free where 'session' = any (subsystems);
 
 -- The preferences that apply at this time of day. They include those of sessions that have just gone.
@@ -229,17 +229,17 @@ begin
           and (select status = 'ready' and capabilities @> task.capabilities from gaia.live_session where id = preference.worker));
 end $$;
 
--- How many tasks can start now under the pauses and limits of the subsystem and its type.
-create or replace function gaia.task_room(has_limits boolean) returns integer
-language sql as $$
-    select least(gaia.start_room('session', null, null, has_limits), gaia.start_room('session', 'session.task.v1', null, has_limits))
-$$;
-
--- The key of the next task for a session. The order is: priority, rank, age. The rank is 0 for the session's own lesson, 1 for the lessons
--- of its hours, and 2 for others. A task that no session prefers gets the rank 0 after `affinity_wait`, so it cannot starve.
-create or replace function gaia.next_task(caller gaia.free_session, affinity_wait interval, has_limits boolean) returns text
+-- The chooser of the subsystem: returns the key of the next task for a session. gaia.pick takes that task before it asks again, because
+-- each task changes which paths are free.
+--
+-- The order is: priority, rank, age. The rank is 0 for the session's own lesson, 1 for the lessons of its hours, and 2 for others. A task
+-- that no session prefers gets the rank 0 after `affinity_wait`, so it cannot starve.
+create or replace function gaia.choose_task(the_worker bigint, has_limits boolean) returns text
 language plpgsql as $$
 declare
+    -- gaia.claim_pulled has set this for the transaction.
+    affinity_wait constant interval := gaia.from_ms(current_setting('gaia.affinity_wait_ms')::bigint);
+    caller constant gaia.free_session := (select session from gaia.free_session session where id = the_worker);
     heads constant gaia.ready_task[] := array(select head from gaia.task_heads() head);
     reserving constant gaia.ready_task[] := gaia.reserving_tasks(heads, has_limits);
     own text;
@@ -276,61 +276,6 @@ begin
     return best.key;
 end $$;
 
--- Picks tasks for a session, as gaia.pick does in other subsystems. It takes one task at a time, because each changes which paths are free.
-create or replace function gaia.pick_tasks(
-    the_worker bigint, the_epoch integer, the_request text, wanted integer, affinity_wait interval) returns text[]
-language plpgsql as $$
-declare
-    keys text[] := '{}';
-    stop_at timestamptz;
-    has_limits boolean;
-    caller gaia.free_session;
-    chosen text;
-    stored record;
-begin
-    if not exists (select from gaia.ready_task order by bucket limit 1) and gaia.backlog_wait_ms('session') is distinct from 0 then
-        return keys;
-    end if;
-    -- Pull workers of other subsystems call this too, and must not take the lock of this backlog.
-    if not exists (select from gaia.worker where id = the_worker and 'session' = any (subsystems)) then
-        return keys;
-    end if;
-    perform gaia.wake_backlog('session');
-    if exists (select from gaia.picked_for(the_worker, the_request) where subsystem = 'session') then
-        return keys;
-    end if;
-    has_limits := gaia.has_limits('session');
-    -- A round that finds an ended task only removes it. If thousands were cancelled, the two bounds keep others from waiting for the lock.
-    stop_at := clock_timestamp() + interval '1 second';
-    for round in 1..wanted + 100 loop
-        exit when wanted = 0 or clock_timestamp() > stop_at or gaia.task_room(has_limits) = 0;
-        select * into caller from gaia.free_session where id = the_worker and epoch = the_epoch;
-        exit when not found;
-        chosen := gaia.next_task(caller, affinity_wait, has_limits);
-        exit when chosen is null;
-        select finished_at is null as is_open, deadline_at <= now() as is_late into stored
-        from gaia.job where subsystem = 'session' and key = chosen;
-        if stored.is_open is not true then
-            perform gaia.settle('session', array[chosen], array[null::timestamptz], true);
-            continue;
-        end if;
-        perform gaia.take('session', array[chosen], array[the_worker], array[the_epoch], array[the_request]);
-        if stored.is_late then
-            -- A claim discards a job whose deadline has passed, unless another transaction has locked the job.
-            perform gaia.claim_taken('session', array[chosen]);
-            perform gaia.settle('session', array[chosen], array[taken_at], false, '1 second')
-            from gaia.backlog where key = chosen and subsystem = 'session';
-            continue;
-        end if;
-        keys := keys || chosen;
-        wanted := wanted - 1;
-        if has_limits then
-            perform gaia.spend_limits('session', array[chosen]);
-        end if;
-    end loop;
-    return keys;
-end $$;
-
 -- The waiting sessions that should try to claim: about one for each task that can start. Sessions that prefer a task come first.
 create or replace function gaia.match_sessions(waiting bigint[], affinity_wait interval, most integer) returns bigint[]
 language plpgsql as $$
@@ -344,14 +289,15 @@ declare
     reserving gaia.ready_task[];
     start record;
 begin
-    if gaia.backlog_wait_ms('session') = 0 then
+    if gaia.backlog_wait_ms('session', counts_ready => false) = 0 then
         perform gaia.wake_backlog('session');
     end if;
     if not exists (select from gaia.ready_task order by bucket limit 1) then
         return chosen;
     end if;
     has_limits := gaia.has_limits('session');
-    most := least(most, cardinality(waiting), gaia.task_room(has_limits));
+    most := least(most, cardinality(waiting),
+        gaia.start_room('session', null, null, has_limits), gaia.start_room('session', 'session.task.v1', null, has_limits));
     heads := array(select head from gaia.task_heads() head);
     reserving := gaia.reserving_tasks(heads, has_limits);
     for start in
@@ -388,4 +334,4 @@ begin
     return chosen;
 end $$;
 
-revoke execute on function gaia.first_open_task, gaia.task_room, gaia.next_task, gaia.pick_tasks, gaia.match_sessions from public;
+revoke execute on function gaia.first_open_task, gaia.choose_task, gaia.match_sessions from public;

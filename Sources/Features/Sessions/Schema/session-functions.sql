@@ -228,6 +228,7 @@ begin
     elsif old.state = 'ready' then
         with gone as (delete from gaia.ready_task where key = old.key returning paths)
         insert into gaia.used_path select unnest(paths), old.key from gone where new.state = 'taken';
+        perform gaia.advance_lane(old);
     elsif old.state = 'taken' then
         delete from gaia.used_path where key = old.key;
         delete from gaia.task_claim where key = old.key returning * into claim;

@@ -1,9 +1,9 @@
 -- AI coding sessions: the pull workers of the subsystem 'session'. Triggers keep all tables but gaia.lesson in step with the backlog
 -- and with the registrations: see session-functions.sql.
 
-insert into gaia.subsystem (name, since, mode, is_remote, has_own_choice) values ('session', null, 'fair', true, true)
-on conflict (name) do update set mode = 'fair', is_remote = true, has_own_choice = true;
-insert into gaia.pull_subsystem values ('session', 3, 600000, true);
+insert into gaia.subsystem (name, since, mode, is_remote, chooser) values ('session', null, 'fair', true, 'choose_task')
+on conflict (name) do update set mode = 'fair', is_remote = true, chooser = excluded.chooser;
+insert into gaia.pull_subsystem (name, attempts_max, claim_limit_ms, repeatable, is_built_in) values ('session', 3, 600000, true, true);
 
 -- A lesson groups tasks. It needs a row only to have a title or to be closed.
 create table gaia.lesson (

@@ -92,7 +92,7 @@ package struct SetWeight: ChangingOperation {
 
     package func run(in context: OperationContext) async throws -> Answer {
         let record = try await context.subsystem(subsystem)
-        if record.hasOwnChoice, weight != 1 {
+        if record.chooser != nil, weight != 1 {
             throw Problem(
                 .conflict, "a weight has no effect in \(subsystem), whose subjects have no shares; use priorities")
         }
