@@ -20,8 +20,17 @@ extension Worker {
                 let what = isLock ? "another transaction keeps a job's row locked" : "the database does not answer"
                 logger.warning("\(what): \((error as? PostgresError)?.message ?? "\(error)")")
             }
-            return .unanswered(request, isLock ? .locked : .noAnswer)
+            return .unanswered(request, isLock || isFaultOfOneSubsystem(error, in: request) ? .locked : .noAnswer)
         }
+    }
+
+    /// An intake stores the jobs of several subsystems in one batch, and a feature's trigger can fail for one of them. Those jobs must
+    /// then wait like locked ones, so that the others go on.
+    private func isFaultOfOneSubsystem(_ error: any Error, in request: WorkerCore.Request) -> Bool {
+        guard configuration.mode == .intake, case .store = request, let error = error as? PostgresError else {
+            return false
+        }
+        return error.sqlState != nil && !error.isTransient
     }
 
     /// An application can keep a job's row locked for hours. That job is tried again every second, together with other jobs, and

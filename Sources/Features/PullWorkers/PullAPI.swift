@@ -252,7 +252,7 @@ final class PullAPI: WebPart {
             try DocumentFields($0, of: "'claim'", known: APISchema.nextClaim.memberNames).request(by: caller)
         }
         if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
-        let shared = next.flatMap { claims.isOnlyBuiltIn($0.caller) ? nil : $0 }
+        let shared = next.flatMap { claims.isOnlyBuiltIn($0.caller.credential) ? nil : $0 }
         let unstored = try await storeLogs(of: jobs, caller, call)
         let (answers, first) =
             ended.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, ended, by: caller), next: shared)

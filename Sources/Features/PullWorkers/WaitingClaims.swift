@@ -21,7 +21,7 @@ final class WaitingClaims: Sendable {
         /// By a number that rises with each wait.
         var waiters: [UInt64: Waiter] = [:]
         /// The current wait of each worker, the oldest first.
-        var order: [(worker: Int64, number: UInt64, isOnlyBuiltIn: Bool)] = []
+        var order: [(worker: Int64, number: UInt64, credential: PullCredential)] = []
         var last: UInt64 = 0
         var rounds: UInt64 = 0
         var isClosed = false
@@ -56,13 +56,13 @@ final class WaitingClaims: Sendable {
     }
 
     /// Whether its grants allow only built-in subsystems.
-    func isOnlyBuiltIn(_ caller: PullCaller) -> Bool {
-        caller.credential.scopes.allSatisfy { scope in types.contains { $0.subsystem == scope.prefix { $0 != "@" } } }
+    func isOnlyBuiltIn(_ credential: PullCredential) -> Bool {
+        credential.scopes.allSatisfy { scope in types.contains { $0.subsystem == scope.prefix { $0 != "@" } } }
     }
 
     /// Claims without waiting.
     func claim(_ request: PullRequest) async throws -> PullAnswer {
-        let merger = isOnlyBuiltIn(request.caller) ? builtInMerger : self.merger
+        let merger = isOnlyBuiltIn(request.caller.credential) ? builtInMerger : self.merger
         return try await merger.send(
             request, together: { try await store.claim(together: $0, affinityWait: affinityWait) },
             alone: { try await store.claim($0, affinityWait: affinityWait) })
@@ -77,7 +77,7 @@ final class WaitingClaims: Sendable {
     /// notifies if the end of the job lets others start.
     func noteEnd(by caller: PullCaller) {
         let isWaiting = state.withLock { $0.order.contains { $0.worker == caller.owner.worker } }
-        if isWaiting || !isOnlyBuiltIn(caller) { wakeUp.notify() }
+        if isWaiting || !isOnlyBuiltIn(caller.credential) { wakeUp.notify() }
     }
 
     /// Waits until a claim succeeds.
@@ -92,7 +92,7 @@ final class WaitingClaims: Sendable {
         defer { end(number) }
         call.disconnect.whenHappened { self.end(number) }
         // A job may have arrived since the first try. For a plain pull worker, a round must also find the next due time.
-        if seen != rounds || !isOnlyBuiltIn(request.caller) { wakeUp.notify() }
+        if seen != rounds || !isOnlyBuiltIn(request.caller.credential) { wakeUp.notify() }
         return try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask {
                 try await call.sleep(for: time)
@@ -104,8 +104,7 @@ final class WaitingClaims: Sendable {
     }
 
     private func add(_ waiter: Waiter) -> UInt64? {
-        let isOnlyBuiltIn = isOnlyBuiltIn(waiter.request.caller)
-        return state.withLock { state in
+        state.withLock { state in
             if state.isClosed { return nil }
             let worker = waiter.request.caller.owner.worker
             if let other = state.order.first(where: { $0.worker == worker })?.number {
@@ -114,7 +113,7 @@ final class WaitingClaims: Sendable {
             }
             state.last += 1
             state.waiters[state.last] = waiter
-            state.order.append((worker, state.last, isOnlyBuiltIn))
+            state.order.append((worker, state.last, waiter.request.caller.credential))
             return state.last
         }
     }
@@ -152,12 +151,12 @@ final class WaitingClaims: Sendable {
             return state.order
         }
         if waiting.isEmpty { return nil }
-        let (all, plain) = (waiting.map { $0.worker }, waiting.filter { !$0.isOnlyBuiltIn }.map { $0.worker })
+        let plain = waiting.filter { !isOnlyBuiltIn($0.credential) }.map { $0.worker }
         let match = plain.isEmpty ? nil : try await store.match(plain, atMost: Self.claimsMax)
         var chosen = Set(match?.workers ?? [])
         for type in types {
-            chosen.formUnion(
-                try await store.match(all, atMost: Self.claimsMax, for: type, affinityWait: affinityWait ?? .zero))
+            let granted = waiting.filter { $0.credential.allows(type.subsystem) }.map { $0.worker }
+            chosen.formUnion(await self.match(granted, for: type))
         }
         if chosen.isEmpty { return match?.wait }
         return await withTaskGroup(of: Bool.self) { [chosen] group in
@@ -165,6 +164,17 @@ final class WaitingClaims: Sendable {
                 group.addTask { await self.claim(entry.number) }
             }
             return await group.reduce(false) { $0 || $1 } ? .zero : match?.wait
+        }
+    }
+
+    /// A failure in the tables of a feature must not keep the workers of other subsystems waiting. So it is only logged.
+    private func match(_ waiting: [Int64], for type: PullType) async -> [Int64] {
+        guard let affinityWait, !waiting.isEmpty else { return [] }
+        do {
+            return try await store.match(waiting, atMost: Self.claimsMax, for: type, affinityWait: affinityWait)
+        } catch {
+            logger.debug("waiting claims could not be matched with jobs of \(type.subsystem): \(error)")
+            return []
         }
     }
 

@@ -40,6 +40,22 @@ struct FeatureIsolationTests {
         }
     }
 
+    @Test("While a table of sessions is missing, other pull workers get their jobs, and no task is lost")
+    func missingTable() async throws {
+        try await PullFleet.use { pull in
+            let worker = try await pull.register("w", #", "subsystems": ["demo"]"#)
+            try await pull.store.pool.script("alter table gaia.ready_task rename to missing")
+            try await pull.enqueue(SessionTask(title: "Task"), key: "task")
+            for key in ["first", "second"] {
+                try await pull.enqueue(key)
+                try await worker.send("complete", job: worker.claim())
+                #expect(try await pull.fleet.mailbox.reply(key).outcome == "succeeded")
+            }
+            try await pull.store.pool.script("alter table gaia.missing rename to ready_task")
+            try await awaitReady("task", pull)
+        }
+    }
+
     @Test("While every write to their tables fails, the engine rescues, stages, runs and cancels other jobs")
     func brokenTables() async throws {
         let tables = [

@@ -7,7 +7,7 @@ extension WorkerCore {
     package enum RequestFailure: Sendable {
         /// The database did not answer. The request may have taken effect or not.
         case noAnswer
-        /// Another transaction keeps a row locked. Nothing has changed.
+        /// Another transaction keeps a row locked, or a trigger fails for some jobs. Nothing has changed.
         case locked
         /// The ledger can never store this data, for example because a text has a NUL. Nothing has changed.
         case invalidData(String)

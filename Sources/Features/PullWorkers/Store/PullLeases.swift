@@ -89,6 +89,9 @@ package struct PullCredential: Sendable {
 
     var values: [PostgresValue] { [.text(hash), .textArray(scopes)] }
 
+    /// Whether a grant allows a subsystem, for any name of a worker.
+    func allows(_ subsystem: String) -> Bool { scopes.contains { $0 == "*" || $0.prefix { $0 != "@" } == subsystem } }
+
     /// The subsystems that the grants name for a worker. If there are none, those for other names, so that the error names a grant.
     func subsystems(of worker: String) -> [String] {
         let all = scopes.filter { $0 != "*" }.map { $0.split(separator: "@", maxSplits: 1).map(String.init) }
