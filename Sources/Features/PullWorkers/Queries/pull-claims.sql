@@ -4,11 +4,6 @@
 -- This transaction serves many requests, so it waits only a moment for a lock that one of them needs.
 select set_config('lock_timeout', '250ms', true);
 
--- name: pullClaimCheck
--- Fails with the reason for which `SQL.pullClaim` has left out a request.
--- $1 principal, $2 scopes, $3 worker, $4 epoch, $5 at most
-select gaia.check_pull_claim($1, $2, $3, $4, $5)::text;
-
 -- name: pullClaim
 -- $1 principals, $2 scopes, $3 workers, $4 epochs, $5 requests, $6 polls, $7 at most; $8 affinity wait in ms
 select * from gaia.claim_pulled($1, $2, $3, $4, $5, $6, $7, $8);

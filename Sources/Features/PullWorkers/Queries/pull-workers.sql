@@ -32,7 +32,7 @@ where is_remote order by name;
 -- name: pullCheck
 -- Fails unless the principal owns the worker, has its grants, and the epoch has not ended.
 -- $1 principal, $2 scopes, $3 worker, $4 epoch, or null for any
-select name from gaia.check_pull_worker($1, $2, $3, $4);
+select name, slots from gaia.check_pull_worker($1, $2, $3, $4);
 
 -- name: pullRegister
 -- $1 principal, $2 scopes, $3 profile, $4 schemas by type, $5 version, $6 lease in ms, $7 the most workers of a principal

@@ -39,19 +39,6 @@ $$;
 create or replace function gaia.picked_for(the_worker bigint, the_request text) returns setof gaia.backlog
 language sql stable as $$ select * from gaia.backlog where worker = the_worker and request = the_request offset 0 $$;
 
--- gaia.claim_pulled has left out a request. This raises the reason, unless it is that a later request has replaced this one.
-create or replace function gaia.check_pull_claim(the_principal text, scopes text[], the_worker bigint, the_epoch integer, wanted integer)
-returns void
-language plpgsql as $$
-declare
-    caller constant gaia.worker := gaia.check_pull_worker(the_principal, scopes, the_worker, the_epoch);
-begin
-    if wanted > caller.slots then
-        raise exception '''max'' is %, but the worker has % slots; claim fewer jobs, or register with more ''slots''',
-            wanted, caller.slots using errcode = 'GA006';
-    end if;
-end $$;
-
 -- A job that must run alone would never start while all workers are busy. So for each type with such a job, this reserves the worker of
 -- that type with the fewest jobs. A reserved worker gets no more jobs until it has none.
 create or replace function gaia.reserved_workers(names text[]) returns bigint[]
@@ -294,5 +281,5 @@ begin
 end $$;
 
 revoke execute on function
-    gaia.pull_note, gaia.check_pull_claim, gaia.pick_pulled, gaia.claim_picked, gaia.claim_pulled, gaia.withdraw_pulled, gaia.settle_pulled
+    gaia.pull_note, gaia.pick_pulled, gaia.claim_picked, gaia.claim_pulled, gaia.withdraw_pulled, gaia.settle_pulled
 from public;

@@ -43,8 +43,14 @@ extension FleetStore {
     /// - Throws: ``PullRefusal`` or `PostgresError`.
     package func claim(_ request: PullRequest, affinityWait: Duration? = nil) async throws -> PullAnswer {
         if let answer = try await claim([request], affinityWait, isShared: false)[0] { return answer }
-        let caller = request.caller.credential.values + request.caller.owner.values
-        _ = try await refusable([(SQL.pullClaimCheck, caller + [.int32(Int32(clamping: request.jobsMax))])])
+        // The claim was refused. Find out why.
+        let slots = try await refusable([request.caller.check()])[0].only().get(1, as: Int32.self)
+        guard request.jobsMax <= Int(slots) else {
+            throw PullRefusal(
+                .invalid,
+                "'max' is \(request.jobsMax), but the worker has \(slots) slots; claim fewer jobs, or register with more 'slots'"
+            )
+        }
         throw PullRefusal(.superseded, "this worker has claimed or registered again since; send one claim at a time")
     }
 
