@@ -25,7 +25,6 @@ package final class WaitRegistry: Sendable {
 
     /// One waiting request. Its `wakes` end when its time is over, the client has disconnected, or the process stops.
     package struct Wait: Sendable {
-        fileprivate let number: UInt64
         let identity: JobIdentity
         /// Unique for each request. So two requests that wait for the same job have separate rows in the ledger.
         let correlationID: String
@@ -38,59 +37,50 @@ package final class WaitRegistry: Sendable {
     }
 
     private struct State {
-        var waits: [UInt64: AsyncStream<Wake>.Continuation] = [:]
-        var numbers: [JobIdentity: Set<UInt64>] = [:]
-        var last: UInt64 = 0
+        /// The waits for each job, by their correlation ids.
+        var waits: [JobIdentity: [String: Wait]] = [:]
         var isConnected = false
         var isEnding = false
+
+        var all: [Wait] { waits.values.flatMap { $0.values } }
     }
 
     private let state = Mutex(State())
-    private let linked = AsyncStream.makeStream(of: Never.self)
+    private let linked = AsyncSignal()
     /// The maximum number of signals to buffer while a request reads the ledger.
     private static let wakesKept = 8
 
     func begin(_ identity: JobIdentity, on channel: any Channel) throws(Problem) -> Wait {
         let (wakes, continuation) = AsyncStream.makeStream(
             of: Wake.self, bufferingPolicy: .bufferingNewest(Self.wakesKept))
-        let result = state.withLock { state -> Result<UInt64, Problem> in
-            guard state.isConnected else {
-                return .failure(
-                    .unavailable("waiting needs a connection to the broker; try again later. Nothing was changed"))
-            }
-            state.last += 1
-            state.waits[state.last] = continuation
-            state.numbers[identity, default: []].insert(state.last)
-            if state.isEnding { continuation.finish() }
-            return .success(state.last)
-        }
-        return Wait(
-            number: try result.get(), identity: identity, correlationID: UUID().uuidString.lowercased(),
-            channel: channel, wakes: wakes,
+        let wait = Wait(
+            identity: identity, correlationID: UUID().uuidString.lowercased(), channel: channel, wakes: wakes,
             continuation: continuation)
+        let isAdded = state.withLock { state -> Bool in
+            guard state.isConnected else { return false }
+            state.waits[identity, default: [:]][wait.correlationID] = wait
+            if state.isEnding { wait.finish() }
+            return true
+        }
+        if isAdded { return wait }
+        throw Problem.unavailable("waiting needs a connection to the broker; try again later. Nothing was changed")
     }
 
     func end(_ wait: Wait) {
         wait.finish()
         state.withLock { state in
-            state.waits[wait.number] = nil
-            state.numbers[wait.identity]?.remove(wait.number)
-            if state.numbers[wait.identity]?.isEmpty == true { state.numbers[wait.identity] = nil }
+            state.waits[wait.identity]?[wait.correlationID] = nil
+            if state.waits[wait.identity]?.isEmpty == true { state.waits[wait.identity] = nil }
         }
     }
-
-    /// The number of waiting requests.
-    var count: Int { state.withLock { $0.waits.count } }
 
     // MARK: Waking
 
     /// A message has arrived in the reply queue.
     func arrived(_ delivery: AMQPDelivery) {
         guard let (identity, wake) = Self.meaning(of: delivery) else { return }
-        let waiting = state.withLock { state in
-            (state.numbers[identity] ?? []).compactMap { state.waits[$0] }
-        }
-        for continuation in waiting { continuation.yield(wake) }
+        let waiting = state.withLock { $0.waits[identity] } ?? [:]
+        for wait in waiting.values { wait.continuation.yield(wake) }
     }
 
     func noteLink(_ event: AMQPLinkEvent) {
@@ -99,10 +89,10 @@ package final class WaitRegistry: Sendable {
             // Results that were sent while the connection was down are lost.
             let waiting = state.withLock { state in
                 state.isConnected = true
-                return Array(state.waits.values)
+                return state.all
             }
-            for continuation in waiting { continuation.yield(.reconnected) }
-            linked.continuation.finish()
+            for wait in waiting { wait.continuation.yield(.reconnected) }
+            linked.notify()
         case .disconnected: state.withLock { $0.isConnected = false }
         default: break
         }
@@ -112,13 +102,7 @@ package final class WaitRegistry: Sendable {
     ///
     /// - Returns: whether there is a connection now.
     func awaitLink(within limit: Duration) async -> Bool {
-        await withTaskGroup(of: Void.self) { group in
-            group.addTask { for await _ in self.linked.stream {} }
-            // Cancelled as soon as there is a connection.
-            group.addTask { try? await Task.sleep(for: limit) }
-            await group.next()
-            group.cancelAll()
-        }
+        await linked.wait(atMost: limit)
         return state.withLock { $0.isConnected }
     }
 
@@ -126,9 +110,9 @@ package final class WaitRegistry: Sendable {
     func endAll() {
         let waiting = state.withLock { state in
             state.isEnding = true
-            return Array(state.waits.values)
+            return state.all
         }
-        for continuation in waiting { continuation.finish() }
+        for wait in waiting { wait.finish() }
     }
 
     // MARK: Reading
