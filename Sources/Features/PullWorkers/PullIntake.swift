@@ -66,7 +66,7 @@ final class PullIntake: Sendable {
 
     /// The jobs of a feature that is off stay in their queue. Without its ``PullType``, nothing could check them.
     private func servedSubsystems() async throws -> [String] {
-        try await store.pullSubsystems().map(\.name).filter { !idle.contains($0) }
+        try await store.pullSubsystems().filter { !idle.contains($0) }
     }
 
     /// Runs a worker until the subsystems change or this process stops.

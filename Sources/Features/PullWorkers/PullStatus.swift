@@ -13,7 +13,7 @@ struct PullStatus: StatusPart {
     let webSubsystems: [String]
 
     func takers(_ store: FleetStore) async throws -> [String: String] {
-        Dictionary(uniqueKeysWithValues: try await store.pullSubsystems().map { ($0.name, "pull workers") })
+        Dictionary(uniqueKeysWithValues: try await store.pullSubsystems().map { ($0, "pull workers") })
     }
 
     func report(_ store: FleetStore, _ ledger: LedgerSnapshot, isDetailed: Bool) async throws -> StatusReport {

@@ -40,7 +40,7 @@ package struct PullWorkersFeature: Feature {
                 },
                 check: { scope, store in
                     let name = subsystem(scope)
-                    if try await store.pullSubsystems().contains(where: { $0.name == name }) { return }
+                    if try await store.pullSubsystems().contains(name) { return }
                     throw ProcessFailure(
                         .notFound,
                         "'\(name)' is not a pull subsystem; to add it: \(shell: "gaia subsystem add \(name) --pull")")

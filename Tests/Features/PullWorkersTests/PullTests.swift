@@ -214,7 +214,7 @@ struct PullTests {
             await #expect(throws: RegistrationRefused.self) { try await pull.store.register(swift, lease: .seconds(9)) }
 
             #expect(try await pull.gaia("subsystem", "add", "demo", status: 65).contains("subsystem set demo --swift"))
-            #expect(try await pull.store.pullSubsystems().contains { $0.name == "demo" })
+            #expect(try await pull.store.pullSubsystems().contains("demo"))
             try await pull.gaia("subsystem", "set", "demo", "--swift")
             let member = try await fleet.addWorker([definition])
             #expect(try await worker.send("complete", job: job).status == 200)

@@ -15,7 +15,7 @@ struct WithoutSessionsTests {
             let store = ledger.store
             _ = try await store.migrate(Features([PullWorkersFeature()]).schemas)
             try await store.serveByPull("test")
-            #expect(try await store.pullSubsystems().map(\.name) == ["test"])
+            #expect(try await store.pullSubsystems() == ["test"])
             let intake = try await store.register(
                 WorkerRegistration(
                     name: "web", host: "here", processID: 1, subsystems: ["test"], slots: 1, mode: .intake),
@@ -33,7 +33,7 @@ struct WithoutSessionsTests {
     @Test("After sessions are turned off, gaia web takes no tasks from their queue", .long)
     func turnedOff() async throws {
         try await PullFleet.use(settings: ["GAIA_FEATURES_OFF": "sessions"]) { pull in
-            #expect(try await pull.store.pullSubsystems().map(\.name) == ["demo", "session"])
+            #expect(try await pull.store.pullSubsystems() == ["demo", "session"])
             try await pull.enqueue("k")
             try await eventually("the job to wait") { try await pull.web.count("backlog") == 1 }
             #expect(try await pull.web.count("worker where 'session' = any (subsystems)") == 0)
