@@ -262,15 +262,13 @@ extension SettingsOptions {
     fileprivate func withMemories(
         recording change: (verb: String, target: String)? = nil, _ body: @Sendable (MemoryStore) async throws -> Void
     ) async throws {
-        try await report {
-            let loaded = try load()
-            // Dropping a model can delete millions of rows.
-            try await loaded.withStore("gaia memory", connections: 2, statementTimeout: .seconds(3_600)) { ledger in
-                try await ledger.requireSchema([.engine, .memory])
-                let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true) { ledger.pool }
-                guard let change else { return try await store.closing(after: body) }
-                try await ledger.recordCommand(change.verb, on: change.target) { try await store.closing(after: body) }
-            }
+        let loaded = try load()
+        // Dropping a model can delete millions of rows.
+        try await loaded.withStore("gaia memory", connections: 2, statementTimeout: .seconds(3_600)) { ledger in
+            try await ledger.requireSchema([.engine, .memory])
+            let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true) { ledger.pool }
+            guard let change else { return try await store.closing(after: body) }
+            try await ledger.recordCommand(change.verb, on: change.target) { try await store.closing(after: body) }
         }
     }
 }

@@ -144,11 +144,9 @@ extension SettingsOptions {
     fileprivate func withUsability(
         _ body: @Sendable (UsabilityStore) async throws -> Void
     ) async throws {
-        try await report {
-            try await load().withStore("gaia usability") { store in
-                try await store.requireSchema([.engine, .usability])
-                try await body(UsabilityStore(pool: store.pool))
-            }
+        try await load().withStore("gaia usability") { store in
+            try await store.requireSchema([.engine, .usability])
+            try await body(UsabilityStore(pool: store.pool))
         }
     }
 }

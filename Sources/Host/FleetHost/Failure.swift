@@ -12,9 +12,8 @@ extension HTTPListenError: ExitStatusError {
 package func report(_ body: () async throws -> Void) async throws {
     do {
         try await body()
-    } catch let code as ExitCode {
-        throw code
-    } catch let error as ValidationError {
+    } catch let error where error is ExitCode || error is CleanExit || error is ValidationError {
+        // The argument parser handles these.
         throw error
     } catch {
         let failure = ProcessFailure(error)

@@ -2,7 +2,7 @@ import ArgumentParser
 import FleetModel
 import Foundation
 
-/// The root command of a program.
+/// The root command of a program. It prints the error that a subcommand throws, and exits with the status for that error.
 package protocol Program: AsyncParsableCommand {
     static var features: Features { get }
 }
@@ -16,7 +16,7 @@ extension Program {
             let owner = features.all.first { $0.commands.contains { $0.includes(command) } }
             try await SettingsOptions.$featureOfCommand.withValue(owner?.name) {
                 if var command = command as? any AsyncParsableCommand {
-                    try await command.run()
+                    try await report { try await command.run() }
                 } else {
                     try command.run()
                 }

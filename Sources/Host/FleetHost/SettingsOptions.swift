@@ -34,10 +34,11 @@ package struct SettingsOptions: ParsableArguments {
         return configuration
     }
 
-    /// Runs the body of a command with a store whose schema is current, and reports its error.
-    package func withLedger(_ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Void) async throws
-    {
-        try await report { try await load().withMigratedStore(applicationName, body) }
+    /// Loads the settings, and runs `body` with a store whose schema is current.
+    package func withLedger<Value: Sendable>(
+        _ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Value
+    ) async throws -> Value {
+        try await load().withMigratedStore(applicationName, body)
     }
 
     /// The name of the feature whose command is running.

@@ -26,16 +26,13 @@ struct BacklogCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let views = try await settings.load().perform(ListBacklogs(subsystem: subsystem, subject: subject))
-                    .backlogs
-                if json { return Terminal.print(try Terminal.json(views)) }
-                if views.isEmpty {
-                    return Terminal.print(
-                        "no subsystem has a backlog; to switch one: gaia subsystem set NAME --mode fair")
-                }
-                Terminal.print(BacklogView.tables(views).joined(separator: "\n\n"))
+            let views = try await settings.load().perform(ListBacklogs(subsystem: subsystem, subject: subject))
+                .backlogs
+            if json { return Terminal.print(try Terminal.json(views)) }
+            if views.isEmpty {
+                return Terminal.print("no subsystem has a backlog; to switch one: gaia subsystem set NAME --mode fair")
             }
+            Terminal.print(BacklogView.tables(views).joined(separator: "\n\n"))
         }
     }
 
@@ -62,11 +59,9 @@ struct BacklogCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let answer = try await settings.load().perform(SetWeight(weight, of: subject, in: subsystem))
-                if json { return Terminal.print(try Terminal.json(answer)) }
-                Terminal.print("'\(subject)' has the weight \(Format.weight(weight)) in \(subsystem)")
-            }
+            let answer = try await settings.load().perform(SetWeight(weight, of: subject, in: subsystem))
+            if json { return Terminal.print(try Terminal.json(answer)) }
+            Terminal.print("'\(subject)' has the weight \(Format.weight(weight)) in \(subsystem)")
         }
     }
 
@@ -84,15 +79,13 @@ struct BacklogCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                guard let job = try await argument.lookUp(loaded) else {
-                    throw ProcessFailure(
-                        .notFound, "no job has the key '\(argument.key)'; 'gaia backlog list' shows blocked groups")
-                }
-                let answer = try await loaded.perform(SkipJob(job))
-                Terminal.print(json ? try Terminal.json(answer) : "\(job) was skipped, and its group goes on")
+            let loaded = try settings.load()
+            guard let job = try await argument.lookUp(loaded) else {
+                throw ProcessFailure(
+                    .notFound, "no job has the key '\(argument.key)'; 'gaia backlog list' shows blocked groups")
             }
+            let answer = try await loaded.perform(SkipJob(job))
+            Terminal.print(json ? try Terminal.json(answer) : "\(job) was skipped, and its group goes on")
         }
     }
 }

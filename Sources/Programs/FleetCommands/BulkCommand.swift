@@ -25,13 +25,11 @@ struct BulkCommand: AsyncParsableCommand {
         var json = false
 
         func perform<Request: FleetOperation>(_ request: Request) async throws where Request.Answer == BulkView {
-            try await report {
-                let loaded = try settings.load()
-                var action = try await loaded.perform(request)
-                if wait { action = try await loaded.follow(action, while: .running) }
-                try BulkCommand.print(action, asJSON: json)
-                if wait { try action.requireSuccess() }
-            }
+            let loaded = try settings.load()
+            var action = try await loaded.perform(request)
+            if wait { action = try await loaded.follow(action, while: .running) }
+            try BulkCommand.print(action, asJSON: json)
+            if wait { try action.requireSuccess() }
         }
     }
 
@@ -74,16 +72,14 @@ struct BulkCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                var action = try await loaded.count(CountBulkAction(verb, filter: filter.fields, all: all))
-                if yes, action.jobs > 0 { action = try await loaded.perform(StartBulkAction(action.id)) }
-                try BulkCommand.print(action, asJSON: json)
-                guard action.jobs == 0 else { return }
-                let other = action.verb == .cancel ? ", or use gaia bulk add drop or retry for discarded jobs" : ""
-                let advice = action.leavesDecisions ? "retry each match by name" : "change the filter\(other)"
-                throw ProcessFailure(.notFound, "there is no job to \(verb); \(advice)")
-            }
+            let loaded = try settings.load()
+            var action = try await loaded.count(CountBulkAction(verb, filter: filter.fields, all: all))
+            if yes, action.jobs > 0 { action = try await loaded.perform(StartBulkAction(action.id)) }
+            try BulkCommand.print(action, asJSON: json)
+            guard action.jobs == 0 else { return }
+            let other = action.verb == .cancel ? ", or use gaia bulk add drop or retry for discarded jobs" : ""
+            let advice = action.leavesDecisions ? "retry each match by name" : "change the filter\(other)"
+            throw ProcessFailure(.notFound, "there is no job to \(verb); \(advice)")
         }
     }
 
@@ -116,13 +112,11 @@ struct BulkCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let actions = try await settings.load().perform(ListBulkActions()).actions
-                if json { return Terminal.print(try Terminal.json(actions)) }
-                if actions.isEmpty { return Terminal.print("no bulk actions") }
-                let rows = actions.map { [$0.id, $0.state.rawValue, $0.progress, $0.actor, $0.createdAt, $0.filter] }
-                Terminal.print(Terminal.table(["id", "state", "progress", "by", "counted", "filter"], rows))
-            }
+            let actions = try await settings.load().perform(ListBulkActions()).actions
+            if json { return Terminal.print(try Terminal.json(actions)) }
+            if actions.isEmpty { return Terminal.print("no bulk actions") }
+            let rows = actions.map { [$0.id, $0.state.rawValue, $0.progress, $0.actor, $0.createdAt, $0.filter] }
+            Terminal.print(Terminal.table(["id", "state", "progress", "by", "counted", "filter"], rows))
         }
     }
 

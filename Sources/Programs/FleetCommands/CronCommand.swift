@@ -46,11 +46,9 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup(title: "Options of each job") var options: JobOptions
 
         func run() async throws {
-            try await report {
-                let answer = try await settings.load().perform(SetSchedule(checked()))
-                let parts = [answer.message, answer.nextAt.map { "next tick at \($0)" }]
-                Terminal.print("\(name): \(parts.compactMap(\.self).joined(separator: "; "))")
-            }
+            let answer = try await settings.load().perform(SetSchedule(checked()))
+            let parts = [answer.message, answer.nextAt.map { "next tick at \($0)" }]
+            Terminal.print("\(name): \(parts.compactMap(\.self).joined(separator: "; "))")
         }
 
         private func usage(_ text: String) -> ProcessFailure { ProcessFailure(.usage, text) }
@@ -92,30 +90,28 @@ struct CronCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                var schedules: [ScheduleView] = []
-                var page: [ScheduleView]
-                repeat {
-                    page = try await loaded.perform(ListSchedules(after: schedules.last?.name)).schedules
-                    schedules += page
-                } while page.count == ListSchedules.pageMax
-                if json { return try CronCommand.print(json: schedules) }
-                let rows = schedules.map { schedule -> [String] in
-                    [
-                        schedule.name, schedule.every, schedule.zone, schedule.type, schedule.catchUp, schedule.overlap,
-                        schedule.state, schedule.paused ? "-" : schedule.nextAt, schedule.lastAt ?? "-",
-                        Terminal.grouped(schedule.skipped), schedule.tally ?? "-",
-                    ]
-                }
-                Terminal.print(
-                    Terminal.table(
-                        [
-                            "schedule", "every", "zone", "type", "catch up", "overlap", "state", "next", "last",
-                            "skipped", "latest runs",
-                        ],
-                        rows))
+            let loaded = try settings.load()
+            var schedules: [ScheduleView] = []
+            var page: [ScheduleView]
+            repeat {
+                page = try await loaded.perform(ListSchedules(after: schedules.last?.name)).schedules
+                schedules += page
+            } while page.count == ListSchedules.pageMax
+            if json { return try CronCommand.print(json: schedules) }
+            let rows = schedules.map { schedule -> [String] in
+                [
+                    schedule.name, schedule.every, schedule.zone, schedule.type, schedule.catchUp, schedule.overlap,
+                    schedule.state, schedule.paused ? "-" : schedule.nextAt, schedule.lastAt ?? "-",
+                    Terminal.grouped(schedule.skipped), schedule.tally ?? "-",
+                ]
             }
+            Terminal.print(
+                Terminal.table(
+                    [
+                        "schedule", "every", "zone", "type", "catch up", "overlap", "state", "next", "last",
+                        "skipped", "latest runs",
+                    ],
+                    rows))
         }
     }
 
@@ -133,29 +129,27 @@ struct CronCommand: AsyncParsableCommand {
         private static let ticksMax = 50
 
         func run() async throws {
-            try await report {
-                let schedule = try await settings.load().perform(ShowSchedule(name))
-                if json { return try CronCommand.print(json: schedule) }
-                let facts =
-                    schedule.facts + [
-                        ("payload", schedule.payload?.text ?? "-"), ("next", schedule.paused ? "-" : schedule.nextAt),
-                        ("last", schedule.lastAt ?? "-"),
-                    ]
-                Terminal.print("\(schedule.name)")
-                for (name, value) in facts { Terminal.print(Terminal.field(name, value, width: 16)) }
-                let runs = schedule.runs.map { [$0.run, $0.at, $0.state, $0.code ?? "", $0.job ?? ""] }
-                if !runs.isEmpty {
-                    Terminal.print("\n" + Terminal.table(["run", "started", "outcome", "code", "job"], runs))
-                }
-                guard let ticks = schedule.skippedTicks, !ticks.isEmpty else { return }
-                let rows = ticks.prefix(Self.ticksMax).map { tick -> [String] in
-                    let why = SkippedTick.Reason(rawValue: tick.reason)?.explanation(
-                        job: tick.job.flatMap { JobIdentity($0) })
-                    return [tick.tick, tick.reason, why ?? ""]
-                }
-                Terminal.print("\n" + Terminal.table(["skipped tick", "reason", "why"], rows))
-                if ticks.count > rows.count { Terminal.print("to see older ticks, add --json") }
+            let schedule = try await settings.load().perform(ShowSchedule(name))
+            if json { return try CronCommand.print(json: schedule) }
+            let facts =
+                schedule.facts + [
+                    ("payload", schedule.payload?.text ?? "-"), ("next", schedule.paused ? "-" : schedule.nextAt),
+                    ("last", schedule.lastAt ?? "-"),
+                ]
+            Terminal.print("\(schedule.name)")
+            for (name, value) in facts { Terminal.print(Terminal.field(name, value, width: 16)) }
+            let runs = schedule.runs.map { [$0.run, $0.at, $0.state, $0.code ?? "", $0.job ?? ""] }
+            if !runs.isEmpty {
+                Terminal.print("\n" + Terminal.table(["run", "started", "outcome", "code", "job"], runs))
             }
+            guard let ticks = schedule.skippedTicks, !ticks.isEmpty else { return }
+            let rows = ticks.prefix(Self.ticksMax).map { tick -> [String] in
+                let why = SkippedTick.Reason(rawValue: tick.reason)?.explanation(
+                    job: tick.job.flatMap { JobIdentity($0) })
+                return [tick.tick, tick.reason, why ?? ""]
+            }
+            Terminal.print("\n" + Terminal.table(["skipped tick", "reason", "why"], rows))
+            if ticks.count > rows.count { Terminal.print("to see older ticks, add --json") }
         }
     }
 
@@ -177,10 +171,8 @@ struct CronCommand: AsyncParsableCommand {
         var force = false
 
         func run() async throws {
-            try await report {
-                let answer = try await settings.load().perform(RunSchedule(name, id: id, force: force))
-                Terminal.print("\(answer.job) \(answer.status)")
-            }
+            let answer = try await settings.load().perform(RunSchedule(name, id: id, force: force))
+            Terminal.print("\(answer.job) \(answer.status)")
         }
     }
 
@@ -224,9 +216,7 @@ struct CronCommand: AsyncParsableCommand {
 
     private static func change<Request: FleetOperation>(_ request: Request, _ settings: SettingsOptions) async throws
     where Request.Answer == Changed {
-        try await report {
-            let answer = try await settings.load().perform(request)
-            Terminal.print("\(answer.name): \(answer.outcome)")
-        }
+        let answer = try await settings.load().perform(request)
+        Terminal.print("\(answer.name): \(answer.outcome)")
     }
 }

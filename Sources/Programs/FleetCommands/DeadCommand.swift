@@ -37,29 +37,27 @@ struct DeadCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let isRemote = RemoteFleet.ofEnvironment != nil && loaded.databaseURL == nil
-                let answer = try await loaded.perform(ListFailures(of: of, offset: offset, limit: limit))
-                var groups = answer.groups
-                if isRemote {
-                    Terminal.error("gaia: to list dead-lettered messages too, set GAIA_AMQP_URL and GAIA_DATABASE_URL")
-                } else if offset == 0 {
-                    groups += try await DeadSession.use(loaded) { try await $0.messageGroups() }
-                        .filter { of == nil || $0.type == of }
-                }
-                defer { if let next = answer.next { Terminal.error("gaia: there are more; add --offset \(next)") } }
-                if json { return Terminal.print(try Terminal.json(groups)) }
-                if groups.isEmpty {
-                    if offset > 0 { return Terminal.print("no more causes") }
-                    return Terminal.print(
-                        isRemote ? "no discarded jobs" : "no discarded jobs and no dead-lettered messages")
-                }
-                Terminal.print(
-                    Terminal.table(
-                        ["group", "count", "last hour", "24 hours", "last", "type", "cause", "host", "message"],
-                        groups.flatMap(Self.rows)))
+            let loaded = try settings.load()
+            let isRemote = RemoteFleet.ofEnvironment != nil && loaded.databaseURL == nil
+            let answer = try await loaded.perform(ListFailures(of: of, offset: offset, limit: limit))
+            var groups = answer.groups
+            if isRemote {
+                Terminal.error("gaia: to list dead-lettered messages too, set GAIA_AMQP_URL and GAIA_DATABASE_URL")
+            } else if offset == 0 {
+                groups += try await DeadSession.use(loaded) { try await $0.messageGroups() }
+                    .filter { of == nil || $0.type == of }
             }
+            defer { if let next = answer.next { Terminal.error("gaia: there are more; add --offset \(next)") } }
+            if json { return Terminal.print(try Terminal.json(groups)) }
+            if groups.isEmpty {
+                if offset > 0 { return Terminal.print("no more causes") }
+                return Terminal.print(
+                    isRemote ? "no discarded jobs" : "no discarded jobs and no dead-lettered messages")
+            }
+            Terminal.print(
+                Terminal.table(
+                    ["group", "count", "last hour", "24 hours", "last", "type", "cause", "host", "message"],
+                    groups.flatMap(Self.rows)))
         }
 
         private static func rows(_ group: ListFailures.Group) -> [[String]] {
@@ -101,13 +99,11 @@ struct DeadCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let items = try await DeadSession.use(settings.load()) { [target, limit] session in
-                    try await session.items(DeadTarget(target), atMost: limit)
-                }
-                if json { return Terminal.print(try Terminal.json(items)) }
-                Terminal.print(items.map(\.text).joined(separator: "\n\n"))
+            let items = try await DeadSession.use(settings.load()) { [target, limit] session in
+                try await session.items(DeadTarget(target), atMost: limit)
             }
+            if json { return Terminal.print(try Terminal.json(items)) }
+            Terminal.print(items.map(\.text).joined(separator: "\n\n"))
         }
     }
 
@@ -140,16 +136,14 @@ struct DeadCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let patch = try options.change().patch
-                let loaded = try settings.load()
-                switch DeadTarget(target) {
-                case .jobs(let cause): return try await retry(cause: cause, patch: patch, loaded)
-                case .key: if let job = try await stoppedJob(loaded) { return try await options.retry(job, loaded) }
-                case .messages: break
-                }
-                try await retryMessages(loaded)
+            let patch = try options.change().patch
+            let loaded = try settings.load()
+            switch DeadTarget(target) {
+            case .jobs(let cause): return try await retry(cause: cause, patch: patch, loaded)
+            case .key: if let job = try await stoppedJob(loaded) { return try await options.retry(job, loaded) }
+            case .messages: break
             }
+            try await retryMessages(loaded)
         }
     }
 
@@ -169,12 +163,10 @@ struct DeadCommand: AsyncParsableCommand {
         var yes = false
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                if case .jobs(let cause) = DeadTarget(target) { return try await drop(cause: cause, loaded) }
-                try await DeadSession.use(loaded) { [target, yes] session in
-                    try await session.drop(DeadTarget(target), isConfirmed: yes)
-                }
+            let loaded = try settings.load()
+            if case .jobs(let cause) = DeadTarget(target) { return try await drop(cause: cause, loaded) }
+            try await DeadSession.use(loaded) { [target, yes] session in
+                try await session.drop(DeadTarget(target), isConfirmed: yes)
             }
         }
 

@@ -27,25 +27,23 @@ struct DeviceCommand: AsyncParsableCommand {
         var expires: Duration = SignInCode.lifetime
 
         func run() async throws {
-            try await report {
-                let (loaded, code) = (try settings.load(), SignInCode())
-                let site = try loaded.settings(PageSettings.self).url
-                try await loaded.withMigratedStore("gaia token") { store in
-                    try await store.recordCommand("add device", on: name) {
-                        if try await store.addCode(code, for: name, lifetime: expires) { return }
-                        try await store.requireToken(name)
-                        throw ProcessFailure(.refused, "the token '\(name)' has expired; to extend it: gaia token set")
-                    }
+            let (loaded, code) = (try settings.load(), SignInCode())
+            let site = try loaded.settings(PageSettings.self).url
+            try await loaded.withMigratedStore("gaia token") { store in
+                try await store.recordCommand("add device", on: name) {
+                    if try await store.addCode(code, for: name, lifetime: expires) { return }
+                    try await store.requireToken(name)
+                    throw ProcessFailure(.refused, "the token '\(name)' has expired; to extend it: gaia token set")
                 }
-                Terminal.print("\(code.text)")
-                Terminal.error("The code works once, within \(expires).")
-                guard let site else {
-                    return Terminal.error("For a link and a QR code, set pages.url (GAIA_PAGES_URL).")
-                }
-                Terminal.print("\(code.link(at: site))")
-                guard let picture = QRCode(code.link(at: site)) else { return Terminal.error("\(QRCode.advice)") }
-                Terminal.print(picture.text(hasColours: isatty(STDOUT_FILENO) == 1))
             }
+            Terminal.print("\(code.text)")
+            Terminal.error("The code works once, within \(expires).")
+            guard let site else {
+                return Terminal.error("For a link and a QR code, set pages.url (GAIA_PAGES_URL).")
+            }
+            Terminal.print("\(code.link(at: site))")
+            guard let picture = QRCode(code.link(at: site)) else { return Terminal.error("\(QRCode.advice)") }
+            Terminal.print(picture.text(hasColours: isatty(STDOUT_FILENO) == 1))
         }
     }
 
@@ -58,20 +56,17 @@ struct DeviceCommand: AsyncParsableCommand {
         @Flag(help: "Print JSON.") var json = false
 
         func run() async throws {
-            try await report {
-                let devices = try await settings.load().withMigratedStore("gaia token") { store in
-                    try await store.requireToken(name)
-                    return try await store.devices(of: name)
-                }
-                let rows = devices.map { [$0.id, $0.kind, $0.createdAt.iso8601, $0.expiresAt.iso8601] }
-                if json {
-                    let keys = ["id", "kind", "created_at", "expires_at"]
-                    return Terminal.print(
-                        try Terminal.json(rows.map { Dictionary(uniqueKeysWithValues: zip(keys, $0)) }))
-                }
-                if rows.isEmpty { return Terminal.print("\(name) has no devices; add one with: gaia token device add") }
-                Terminal.print(Terminal.table(["device", "kind", "since", "expires"], rows))
+            let devices = try await settings.withLedger("gaia token") { store in
+                try await store.requireToken(name)
+                return try await store.devices(of: name)
             }
+            let rows = devices.map { [$0.id, $0.kind, $0.createdAt.iso8601, $0.expiresAt.iso8601] }
+            if json {
+                let keys = ["id", "kind", "created_at", "expires_at"]
+                return Terminal.print(try Terminal.json(rows.map { Dictionary(uniqueKeysWithValues: zip(keys, $0)) }))
+            }
+            if rows.isEmpty { return Terminal.print("\(name) has no devices; add one with: gaia token device add") }
+            Terminal.print(Terminal.table(["device", "kind", "since", "expires"], rows))
         }
     }
 
@@ -89,18 +84,16 @@ struct DeviceCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia token") { store in
-                    try await store.recordCommand("remove device", on: name) {
-                        try await store.requireToken(name)
-                        guard try await store.removeDevice(device, of: name) || all else {
-                            throw ProcessFailure(
-                                .notFound, "'\(name)' has no such device; to see all: gaia token device list")
-                        }
+            try await settings.withLedger("gaia token") { store in
+                try await store.recordCommand("remove device", on: name) {
+                    try await store.requireToken(name)
+                    guard try await store.removeDevice(device, of: name) || all else {
+                        throw ProcessFailure(
+                            .notFound, "'\(name)' has no such device; to see all: gaia token device list")
                     }
                 }
-                Terminal.print("\(name) is signed out on \(device ?? "all devices")")
             }
+            Terminal.print("\(name) is signed out on \(device ?? "all devices")")
         }
     }
 }

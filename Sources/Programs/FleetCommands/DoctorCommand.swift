@@ -46,17 +46,15 @@ struct DoctorCommand: AsyncParsableCommand {
     var json = false
 
     func run() async throws {
-        try await report {
-            if list { return try listFaults() }
-            let loaded = try settings.load()
-            let examination = await FleetDoctor(try await configuration(loaded), logger: loaded.logger).examine()
-                .keeping { (only.isEmpty || only.contains($0)) && !without.contains($0) }
-            let view = DoctorReportView(examination)
-            Terminal.print(json ? try Terminal.json(view) : view.text)
-            if !examination.unreachable.isEmpty { throw ExitCode(ProcessFailure.Status.unavailable.rawValue) }
-            guard examination.findings.contains(where: { strict || $0.fault.level == .error }) else { return }
-            throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
-        }
+        if list { return try listFaults() }
+        let loaded = try settings.load()
+        let examination = await FleetDoctor(try await configuration(loaded), logger: loaded.logger).examine()
+            .keeping { (only.isEmpty || only.contains($0)) && !without.contains($0) }
+        let view = DoctorReportView(examination)
+        Terminal.print(json ? try Terminal.json(view) : view.text)
+        if !examination.unreachable.isEmpty { throw ExitCode(ProcessFailure.Status.unavailable.rawValue) }
+        guard examination.findings.contains(where: { strict || $0.fault.level == .error }) else { return }
+        throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
     }
 
     private func configuration(_ loaded: FleetConfiguration) async throws -> DoctorConfiguration {

@@ -89,22 +89,20 @@ struct EnqueueCommand: AsyncParsableCommand {
     }
 
     func run() async throws {
-        try await report {
-            // Validate the job before connecting to anything.
-            let single = file == nil ? try document() : nil
-            let loaded = try settings.load()
-            func enqueue(_ sender: any JobSender) async throws -> Bool {
-                if let single { return try await one(single, sender, loaded) }
-                return try await many(file ?? "-", sender)
-            }
-            let outcome: Bool
-            if let remote = RemoteFleet.ofEnvironment {
-                outcome = try await enqueue(RemoteSender(fleet: remote, timeout: timeout))
-            } else {
-                outcome = try await EnqueueSession.open(loaded, timeout: timeout).use { try await enqueue($0) }
-            }
-            if !outcome { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
+        // Validate the job before connecting to anything.
+        let single = file == nil ? try document() : nil
+        let loaded = try settings.load()
+        func enqueue(_ sender: any JobSender) async throws -> Bool {
+            if let single { return try await one(single, sender, loaded) }
+            return try await many(file ?? "-", sender)
         }
+        let outcome: Bool
+        if let remote = RemoteFleet.ofEnvironment {
+            outcome = try await enqueue(RemoteSender(fleet: remote, timeout: timeout))
+        } else {
+            outcome = try await EnqueueSession.open(loaded, timeout: timeout).use { try await enqueue($0) }
+        }
+        if !outcome { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
     }
 
     // MARK: One

@@ -26,12 +26,10 @@ extension JobCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let answer = try await settings.load().perform(ExplainJob(key, in: subsystem))
-                for note in answer.notes { Terminal.error("gaia: \(note)") }
-                let found = answer.explanations
-                Terminal.print(json ? try Terminal.json(found) : found.map(\.text).joined(separator: "\n\n"))
-            }
+            let answer = try await settings.load().perform(ExplainJob(key, in: subsystem))
+            for note in answer.notes { Terminal.error("gaia: \(note)") }
+            let found = answer.explanations
+            Terminal.print(json ? try Terminal.json(found) : found.map(\.text).joined(separator: "\n\n"))
         }
     }
 }

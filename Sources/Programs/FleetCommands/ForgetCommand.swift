@@ -22,17 +22,15 @@ struct ForgetCommand: AsyncParsableCommand {
     var json = false
 
     func run() async throws {
-        try await report {
-            let settings = try settings.load()
-            if lift {
-                let answer = try await settings.perform(LiftErasure(id))
-                let text: PrintableText = answer.lifted ? "new data is accepted again" : "this id was not erased"
-                return Terminal.print(json ? try Terminal.json(answer) : text)
-            }
-            let answer = try await forget(settings)
-            Terminal.print(json ? try Terminal.json(answer) : Self.text(answer.stores))
-            if !answer.complete { throw ProcessFailure(.refused, ForgetPerson.incomplete) }
+        let settings = try settings.load()
+        if lift {
+            let answer = try await settings.perform(LiftErasure(id))
+            let text: PrintableText = answer.lifted ? "new data is accepted again" : "this id was not erased"
+            return Terminal.print(json ? try Terminal.json(answer) : text)
         }
+        let answer = try await forget(settings)
+        Terminal.print(json ? try Terminal.json(answer) : Self.text(answer.stores))
+        if !answer.complete { throw ProcessFailure(.refused, ForgetPerson.incomplete) }
     }
 
     private func forget(_ settings: FleetConfiguration) async throws -> ForgetPerson.Answer {

@@ -38,33 +38,31 @@ struct JobCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                var (jobs, next, total): ([ListJobs.Summary], String?, JobCount) = ([], after, JobCount())
-                repeat {
-                    let answer = try await loaded.perform(
-                        ListJobs(filter.fields, after: next, limit: min(limit - jobs.count, ListJobs.jobsMax)))
-                    jobs += answer.jobs
-                    next = answer.next
-                    total = JobCount(jobs: max(answer.total, jobs.count), isExact: answer.isTotalExact)
-                } while next != nil && jobs.count < limit
-                if next == nil, after == nil { total = JobCount(jobs: jobs.count) }
-                if json {
-                    if let next { Terminal.error("gaia: there can be more; add \(shell: "--after \(next)")") }
-                    return Terminal.print(try Terminal.json(jobs))
-                }
-                if jobs.isEmpty {
-                    return Terminal.print("no jobs found; jobs that are still only in a queue are not searched")
-                }
-                let rows = jobs.map {
-                    [
-                        "\($0.subsystem)/\($0.key)", $0.type, $0.wait ?? $0.state, "\($0.attempt)", $0.createdAt,
-                        $0.subject ?? "-",
-                    ]
-                }
-                Terminal.print(Terminal.table(["job", "type", "state", "attempt", "created", "subject"], rows))
-                Terminal.print("\(total.text)\(next.map { "; for older ones, add \(shell: "--after \($0)")" } ?? "")")
+            let loaded = try settings.load()
+            var (jobs, next, total): ([ListJobs.Summary], String?, JobCount) = ([], after, JobCount())
+            repeat {
+                let answer = try await loaded.perform(
+                    ListJobs(filter.fields, after: next, limit: min(limit - jobs.count, ListJobs.jobsMax)))
+                jobs += answer.jobs
+                next = answer.next
+                total = JobCount(jobs: max(answer.total, jobs.count), isExact: answer.isTotalExact)
+            } while next != nil && jobs.count < limit
+            if next == nil, after == nil { total = JobCount(jobs: jobs.count) }
+            if json {
+                if let next { Terminal.error("gaia: there can be more; add \(shell: "--after \(next)")") }
+                return Terminal.print(try Terminal.json(jobs))
             }
+            if jobs.isEmpty {
+                return Terminal.print("no jobs found; jobs that are still only in a queue are not searched")
+            }
+            let rows = jobs.map {
+                [
+                    "\($0.subsystem)/\($0.key)", $0.type, $0.wait ?? $0.state, "\($0.attempt)", $0.createdAt,
+                    $0.subject ?? "-",
+                ]
+            }
+            Terminal.print(Terminal.table(["job", "type", "state", "attempt", "created", "subject"], rows))
+            Terminal.print("\(total.text)\(next.map { "; for older ones, add \(shell: "--after \($0)")" } ?? "")")
         }
     }
 
@@ -80,15 +78,13 @@ struct JobCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let found = try await settings.load().perform(FindJobs(job.key, in: job.subsystem)).jobs
-                if found.isEmpty { throw ProcessFailure(.notFound, "\(job.absence): gaia status") }
-                if json {
-                    let text = found.map(\.indented).joined(separator: ",\n")
-                    Terminal.print("[\(PrintableText(json: text))]")
-                } else {
-                    Terminal.print(found.map { JobView($0).text }.joined(separator: "\n\n"))
-                }
+            let found = try await settings.load().perform(FindJobs(job.key, in: job.subsystem)).jobs
+            if found.isEmpty { throw ProcessFailure(.notFound, "\(job.absence): gaia status") }
+            if json {
+                let text = found.map(\.indented).joined(separator: ",\n")
+                Terminal.print("[\(PrintableText(json: text))]")
+            } else {
+                Terminal.print(found.map { JobView($0).text }.joined(separator: "\n\n"))
             }
         }
     }
@@ -139,20 +135,18 @@ extension JobCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let tree = try await settings.load().withMigratedStore("gaia job tree") {
-                    [key = job.key, subsystem = job.subsystem] store in
-                    if let job = try await JobCommand.identity(key, subsystem, store) {
-                        return try await JobTree(job, store)
-                    }
-                    // Others can wait for a job that has not arrived.
-                    guard let job = subsystem.map({ JobIdentity(subsystem: $0, key: key) }) ?? JobIdentity(key),
-                        try await store.related(to: job, upstream: false).total > 0
-                    else { throw ProcessFailure(.notFound, "no job has the key '\(key)'") }
+            let tree = try await settings.withLedger("gaia job tree") {
+                [key = job.key, subsystem = job.subsystem] store in
+                if let job = try await JobCommand.identity(key, subsystem, store) {
                     return try await JobTree(job, store)
                 }
-                Terminal.print(json ? try Terminal.json(tree) : tree.text)
+                // Others can wait for a job that has not arrived.
+                guard let job = subsystem.map({ JobIdentity(subsystem: $0, key: key) }) ?? JobIdentity(key),
+                    try await store.related(to: job, upstream: false).total > 0
+                else { throw ProcessFailure(.notFound, "no job has the key '\(key)'") }
+                return try await JobTree(job, store)
             }
+            Terminal.print(json ? try Terminal.json(tree) : tree.text)
         }
     }
 
@@ -178,18 +172,16 @@ extension JobCommand {
         var reason = "cancelled by an operator"
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let identity = try await JobCommand.target(key, subsystem, to: "cancel", loaded)
-                switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
-                case .requested:
-                    Terminal.print(
-                        "\(identity) has been claimed; it is cancelled when its handler has stopped, or has undone its steps"
-                    )
-                case .noted:
-                    Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")
-                default: Terminal.print("\(identity) is cancelled")
-                }
+            let loaded = try settings.load()
+            let identity = try await JobCommand.target(key, subsystem, to: "cancel", loaded)
+            switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
+            case .requested:
+                Terminal.print(
+                    "\(identity) has been claimed; it is cancelled when its handler has stopped, or has undone its steps"
+                )
+            case .noted:
+                Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")
+            default: Terminal.print("\(identity) is cancelled")
             }
         }
     }

@@ -39,23 +39,21 @@ extension JobCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                var request = ListSteps(try await job.find(loaded), name: step)
-                var steps: [RawJSON] = []
-                repeat {
-                    let answer = try await loaded.perform(request)
-                    steps += answer.steps
-                    request.after = answer.next
-                } while request.after != nil
-                if json {
-                    let text = steps.map(\.indented).joined(separator: ",\n")
-                    return Terminal.print("[\(PrintableText(json: text))]")
-                }
-                if steps.isEmpty { return Terminal.print("the job has recorded no steps") }
-                let lines = steps.map { JobView.line(ofStep: $0, resultMax: step == nil ? 100 : .max) }
-                Terminal.print(lines.joined(separator: "\n"))
+            let loaded = try settings.load()
+            var request = ListSteps(try await job.find(loaded), name: step)
+            var steps: [RawJSON] = []
+            repeat {
+                let answer = try await loaded.perform(request)
+                steps += answer.steps
+                request.after = answer.next
+            } while request.after != nil
+            if json {
+                let text = steps.map(\.indented).joined(separator: ",\n")
+                return Terminal.print("[\(PrintableText(json: text))]")
             }
+            if steps.isEmpty { return Terminal.print("the job has recorded no steps") }
+            let lines = steps.map { JobView.line(ofStep: $0, resultMax: step == nil ? 100 : .max) }
+            Terminal.print(lines.joined(separator: "\n"))
         }
     }
 
@@ -74,11 +72,9 @@ extension JobCommand {
         @OptionGroup var options: JobRetryOptions
 
         func run() async throws {
-            try await report {
-                _ = try options.change()
-                let loaded = try settings.load()
-                try await options.retry(job.find(loaded), loaded)
-            }
+            _ = try options.change()
+            let loaded = try settings.load()
+            try await options.retry(job.find(loaded), loaded)
         }
     }
 
@@ -92,12 +88,10 @@ extension JobCommand {
         @OptionGroup var job: JobArgument
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let identity = try await job.find(loaded)
-                _ = try await loaded.perform(RunJobNow(identity))
-                Terminal.print("\(identity) is due")
-            }
+            let loaded = try settings.load()
+            let identity = try await job.find(loaded)
+            _ = try await loaded.perform(RunJobNow(identity))
+            Terminal.print("\(identity) is due")
         }
     }
 
@@ -133,24 +127,22 @@ extension JobCommand {
         }
 
         func run() async throws {
-            try await report {
-                let json: RawJSON?
-                do { json = try output.map { try RawJSON($0) } } catch {
-                    throw ProcessFailure(.usage, "--output: \(error)")
-                }
-                let loaded = try settings.load()
-                let identity = try await job.find(loaded)
-                let record = try await loaded.perform(
-                    ResolveJob(identity, as: decision.rawValue, step: step, output: json, reason: reason))
-                guard let step else { return Terminal.print("\(identity): \(decision.rawValue)") }
-                let rest =
-                    switch JobState(rawValue: record.state) {
-                    case .cancelled: "the job is cancelled, as was requested earlier"
-                    case .indeterminate: "now decide about the step '\(record.step ?? "")'"
-                    default: "the job goes on"
-                    }
-                Terminal.print("\(identity), step '\(step)': \(decision.rawValue); \(rest)")
+            let json: RawJSON?
+            do { json = try output.map { try RawJSON($0) } } catch {
+                throw ProcessFailure(.usage, "--output: \(error)")
             }
+            let loaded = try settings.load()
+            let identity = try await job.find(loaded)
+            let record = try await loaded.perform(
+                ResolveJob(identity, as: decision.rawValue, step: step, output: json, reason: reason))
+            guard let step else { return Terminal.print("\(identity): \(decision.rawValue)") }
+            let rest =
+                switch JobState(rawValue: record.state) {
+                case .cancelled: "the job is cancelled, as was requested earlier"
+                case .indeterminate: "now decide about the step '\(record.step ?? "")'"
+                default: "the job goes on"
+                }
+            Terminal.print("\(identity), step '\(step)': \(decision.rawValue); \(rest)")
         }
     }
 }

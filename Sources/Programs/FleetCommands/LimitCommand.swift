@@ -62,34 +62,32 @@ struct LimitCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let answer = try await settings.load().perform(ListLimits())
-                let limits = answer.limits
-                defer {
-                    if answer.truncated {
-                        Terminal.error("gaia: only the first \(Terminal.grouped(limits.count)) limits are shown")
-                    }
+            let answer = try await settings.load().perform(ListLimits())
+            let limits = answer.limits
+            defer {
+                if answer.truncated {
+                    Terminal.error("gaia: only the first \(Terminal.grouped(limits.count)) limits are shown")
                 }
-                if json { return Terminal.print(try Terminal.json(limits)) }
-                if limits.isEmpty { return Terminal.print("there are no limits; to set one: gaia limit set") }
-                Terminal.print(
-                    Terminal.table(
+            }
+            if json { return Terminal.print(try Terminal.json(limits)) }
+            if limits.isEmpty { return Terminal.print("there are no limits; to set one: gaia limit set") }
+            Terminal.print(
+                Terminal.table(
+                    [
+                        "limit", "rate/s", "burst", "concurrency", "held", "short", "waiting", "used/s",
+                        "closed until", "why",
+                    ],
+                    limits.map { limit in
                         [
-                            "limit", "rate/s", "burst", "concurrency", "held", "short", "waiting", "used/s",
-                            "closed until", "why",
-                        ],
-                        limits.map { limit in
-                            [
-                                limit.name + (limit.pattern.map { " (by \($0))" } ?? ""),
-                                limit.rate.map(Self.number) ?? "-", limit.burst.map(Self.number) ?? "-",
-                                limit.concurrency.map { "\($0)" } ?? "-", "\(limit.held)", "\(limit.short)",
-                                Terminal.grouped(limit.waiting), Self.number(limit.used), limit.closedUntil ?? "-",
-                                limit.reason ?? "-",
-                            ]
-                        }))
-                for limit in limits {
-                    if let warning = limit.warning { Terminal.print("warning: \(limit.name) has \(warning)") }
-                }
+                            limit.name + (limit.pattern.map { " (by \($0))" } ?? ""),
+                            limit.rate.map(Self.number) ?? "-", limit.burst.map(Self.number) ?? "-",
+                            limit.concurrency.map { "\($0)" } ?? "-", "\(limit.held)", "\(limit.short)",
+                            Terminal.grouped(limit.waiting), Self.number(limit.used), limit.closedUntil ?? "-",
+                            limit.reason ?? "-",
+                        ]
+                    }))
+            for limit in limits {
+                if let warning = limit.warning { Terminal.print("warning: \(limit.name) has \(warning)") }
             }
         }
 
@@ -136,16 +134,14 @@ struct LimitCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let limit = try await settings.load().perform(
-                    SetLimit(name, rate: rate?.value, burst: burst, concurrency: concurrency.map { Int($0.value) }))
-                let parts = [
-                    limit.rate.map { "\(List.number($0)) per second, burst \(List.number(limit.burst ?? 0))" },
-                    limit.concurrency.map { "\(Terminal.grouped($0)) at once" },
-                ].compactMap(\.self)
-                Terminal.print("\(name): \(parts.joined(separator: "; "))")
-                if let warning = limit.warning { Terminal.print("warning: it has \(warning)") }
-            }
+            let limit = try await settings.load().perform(
+                SetLimit(name, rate: rate?.value, burst: burst, concurrency: concurrency.map { Int($0.value) }))
+            let parts = [
+                limit.rate.map { "\(List.number($0)) per second, burst \(List.number(limit.burst ?? 0))" },
+                limit.concurrency.map { "\(Terminal.grouped($0)) at once" },
+            ].compactMap(\.self)
+            Terminal.print("\(name): \(parts.joined(separator: "; "))")
+            if let warning = limit.warning { Terminal.print("warning: it has \(warning)") }
         }
     }
 
@@ -159,10 +155,8 @@ struct LimitCommand: AsyncParsableCommand {
         var name: String
 
         func run() async throws {
-            try await report {
-                _ = try await settings.load().perform(RemoveLimit(name))
-                Terminal.print("the limit \(name) was removed")
-            }
+            _ = try await settings.load().perform(RemoveLimit(name))
+            Terminal.print("the limit \(name) was removed")
         }
     }
 
@@ -185,10 +179,8 @@ struct LimitCommand: AsyncParsableCommand {
         var reason: String?
 
         func run() async throws {
-            try await report {
-                let until = try await settings.load().perform(CloseLimit(name, for: length, reason: reason)).until
-                Terminal.print(until.map { "\(name) is closed until \($0)" } ?? "\(name) is already open again")
-            }
+            let until = try await settings.load().perform(CloseLimit(name, for: length, reason: reason)).until
+            Terminal.print(until.map { "\(name) is closed until \($0)" } ?? "\(name) is already open again")
         }
     }
 
@@ -202,10 +194,8 @@ struct LimitCommand: AsyncParsableCommand {
         var name: String
 
         func run() async throws {
-            try await report {
-                _ = try await settings.load().perform(OpenLimit(name))
-                Terminal.print("\(name) is open")
-            }
+            _ = try await settings.load().perform(OpenLimit(name))
+            Terminal.print("\(name) is open")
         }
     }
 }

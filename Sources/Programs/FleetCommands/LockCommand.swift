@@ -22,25 +22,23 @@ struct LockCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let locks = try await settings.load().withMigratedStore("gaia lock list") { store in
-                    try await store.locks()
-                }
-                if json { return Terminal.print(try Terminal.json(locks.map(LockView.init))) }
-                if locks.isEmpty { return Terminal.print("no locks are held") }
-                Terminal.print(
-                    Terminal.table(
-                        ["lock", "token", "holder", "worker", "since", "until", "waiters"],
-                        locks.map { lock in
-                            [
-                                lock.name, "\(lock.token)", lock.holder.isEmpty ? "-" : lock.holder,
-                                lock.worker ?? "-", lock.acquiredAt, lock.isLive ? lock.until ?? "-" : "gone",
-                                "\(lock.waiters)",
-                            ]
-                        }))
-                if locks.count == FleetStore.locksListedMax {
-                    Terminal.error("gaia: only the first \(Terminal.grouped(locks.count)) locks are shown")
-                }
+            let locks = try await settings.withLedger("gaia lock list") { store in
+                try await store.locks()
+            }
+            if json { return Terminal.print(try Terminal.json(locks.map(LockView.init))) }
+            if locks.isEmpty { return Terminal.print("no locks are held") }
+            Terminal.print(
+                Terminal.table(
+                    ["lock", "token", "holder", "worker", "since", "until", "waiters"],
+                    locks.map { lock in
+                        [
+                            lock.name, "\(lock.token)", lock.holder.isEmpty ? "-" : lock.holder,
+                            lock.worker ?? "-", lock.acquiredAt, lock.isLive ? lock.until ?? "-" : "gone",
+                            "\(lock.waiters)",
+                        ]
+                    }))
+            if locks.count == FleetStore.locksListedMax {
+                Terminal.error("gaia: only the first \(Terminal.grouped(locks.count)) locks are shown")
             }
         }
     }
@@ -61,28 +59,24 @@ struct LockCommand: AsyncParsableCommand {
         var token: Int64?
 
         func run() async throws {
-            try await report {
-                let taken = try await settings.load().withMigratedStore("gaia lock release") { [name, token] store in
-                    try await store.recordCommand("release lock", on: name) {
-                        if let taken = try await store.forceLock(name, token: token) { return taken }
-                        guard let held = try await store.locks(named: name).first else {
-                            throw ProcessFailure(
-                                .notFound, "the lock '\(name)' is not held; to see all: gaia lock list")
-                        }
-                        throw ProcessFailure(
-                            .notFound,
-                            "the lock '\(name)' has another token: \(held.holder) holds it with token \(held.token)"
-                        )
+            let taken = try await settings.withLedger("gaia lock release") { [name, token] store in
+                try await store.recordCommand("release lock", on: name) {
+                    if let taken = try await store.forceLock(name, token: token) { return taken }
+                    guard let held = try await store.locks(named: name).first else {
+                        throw ProcessFailure(.notFound, "the lock '\(name)' is not held; to see all: gaia lock list")
                     }
+                    throw ProcessFailure(
+                        .notFound,
+                        "the lock '\(name)' has another token: \(held.holder) holds it with token \(held.token)"
+                    )
                 }
-                let worker = taken.worker.map { " on \($0)" } ?? ""
-                Terminal.print(
-                    "taken from \(taken.holder)\(worker): token \(taken.token), held since \(taken.acquiredAt)")
-                if let heir = taken.newHolder, let token = taken.newToken {
-                    Terminal.print("now held by \(heir): token \(token)")
-                } else {
-                    Terminal.print("now free")
-                }
+            }
+            let worker = taken.worker.map { " on \($0)" } ?? ""
+            Terminal.print("taken from \(taken.holder)\(worker): token \(taken.token), held since \(taken.acquiredAt)")
+            if let heir = taken.newHolder, let token = taken.newToken {
+                Terminal.print("now held by \(heir): token \(token)")
+            } else {
+                Terminal.print("now free")
             }
         }
     }

@@ -23,31 +23,29 @@ extension JobCommand {
         private static let pause: Duration = .seconds(1)
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                if follow, try await job.lookUp(loaded) == nil {
-                    Terminal.error("gaia: \(job.absence). Waiting for it; Ctrl-C ends this")
-                    while try await job.lookUp(loaded) == nil { try await Task.sleep(for: Self.pause) }
-                }
-                var request = ListLog(try await job.find(loaded))
-                var all: [StoredLogLine] = []
-                while true {
-                    let answer = try await loaded.perform(request)
-                    request.after = answer.next
-                    if json, !follow {
-                        all += answer.lines
-                    } else {
-                        for line in answer.lines {
-                            Terminal.print(json ? PrintableText(json: try PayloadCoding.encode(line)) : line.printable)
-                        }
-                    }
-                    if answer.more { continue }
-                    if answer.ended || !follow { break }
-                    try await Task.sleep(for: Self.pause)
-                }
-                if json, !follow { Terminal.print(try Terminal.json(all)) }
-                if !json, request.after == 0 { Terminal.error("the ledger has no log lines of this job") }
+            let loaded = try settings.load()
+            if follow, try await job.lookUp(loaded) == nil {
+                Terminal.error("gaia: \(job.absence). Waiting for it; Ctrl-C ends this")
+                while try await job.lookUp(loaded) == nil { try await Task.sleep(for: Self.pause) }
             }
+            var request = ListLog(try await job.find(loaded))
+            var all: [StoredLogLine] = []
+            while true {
+                let answer = try await loaded.perform(request)
+                request.after = answer.next
+                if json, !follow {
+                    all += answer.lines
+                } else {
+                    for line in answer.lines {
+                        Terminal.print(json ? PrintableText(json: try PayloadCoding.encode(line)) : line.printable)
+                    }
+                }
+                if answer.more { continue }
+                if answer.ended || !follow { break }
+                try await Task.sleep(for: Self.pause)
+            }
+            if json, !follow { Terminal.print(try Terminal.json(all)) }
+            if !json, request.after == 0 { Terminal.error("the ledger has no log lines of this job") }
         }
     }
 }

@@ -28,16 +28,13 @@ struct PauseCommand: AsyncParsableCommand {
     }
 
     func run() async throws {
-        try await report {
-            guard let scope else { return try await list() }
-            let answer = try await settings.load().perform(Pause(scope, reason: reason))
-            if json { return Terminal.print(try Terminal.json(answer)) }
-            Terminal.print("\(Pauses.text(answer.scope)) is \(answer.changed ? "" : "already ")paused")
-            if let warning = answer.warning {
-                Terminal.error("gaia: \(warning)")
-                Terminal.error(
-                    "gaia: to undo this: \(shell: "gaia resume \(scope)"); to see what is paused: gaia pause")
-            }
+        guard let scope else { return try await list() }
+        let answer = try await settings.load().perform(Pause(scope, reason: reason))
+        if json { return Terminal.print(try Terminal.json(answer)) }
+        Terminal.print("\(Pauses.text(answer.scope)) is \(answer.changed ? "" : "already ")paused")
+        if let warning = answer.warning {
+            Terminal.error("gaia: \(warning)")
+            Terminal.error("gaia: to undo this: \(shell: "gaia resume \(scope)"); to see what is paused: gaia pause")
         }
     }
 
@@ -62,11 +59,9 @@ struct ResumeCommand: AsyncParsableCommand {
     var scope: String
 
     func run() async throws {
-        try await report {
-            let request = Resume(scope)
-            let others = try await settings.load().perform(request).pauses.map { Pauses.text($0.scope) }
-            Terminal.print("\(request.name) is resumed")
-            if !others.isEmpty { Terminal.print("still paused: \(others.joined(separator: ", "))") }
-        }
+        let request = Resume(scope)
+        let others = try await settings.load().perform(request).pauses.map { Pauses.text($0.scope) }
+        Terminal.print("\(request.name) is resumed")
+        if !others.isEmpty { Terminal.print("still paused: \(others.joined(separator: ", "))") }
     }
 }

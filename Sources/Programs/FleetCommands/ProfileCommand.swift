@@ -36,22 +36,20 @@ struct ProfileTasksCommand: AsyncParsableCommand {
     }
 
     func run() async throws {
-        try await report {
-            if let output { try requireWritable(output) }
-            let body = try body(of: try await fetch())
-            guard let tasks = try? JSONDecoder().decode(ProcessTasks.self, from: body) else {
-                throw ProcessFailure(
-                    .internalError,
-                    "\(url)/\(ProfilePages.tasksPath) has an unknown format; do the process and this program have the same version?"
-                )
-            }
-            if let output {
-                do { try body.write(to: URL(fileURLWithPath: output)) } catch {
-                    throw ProcessFailure(.usage, "cannot write \(output)")
-                }
-            }
-            Terminal.print(tasks.text)
+        if let output { try requireWritable(output) }
+        let body = try body(of: try await fetch())
+        guard let tasks = try? JSONDecoder().decode(ProcessTasks.self, from: body) else {
+            throw ProcessFailure(
+                .internalError,
+                "\(url)/\(ProfilePages.tasksPath) has an unknown format; do the process and this program have the same version?"
+            )
         }
+        if let output {
+            do { try body.write(to: URL(fileURLWithPath: output)) } catch {
+                throw ProcessFailure(.usage, "cannot write \(output)")
+            }
+        }
+        Terminal.print(tasks.text)
     }
 
     private func fetch() async throws -> CurlResponse {

@@ -33,23 +33,21 @@ extension JobCommand {
         }
 
         func run() async throws {
-            try await report {
-                let settings = try settings.load()
-                try await settings.withMigratedStore("gaia job republish") { [key, subsystem, timeout] store in
-                    var isComplete = true
-                    if let key {
-                        try await Self.republish(key, subsystem, store)
-                    } else {
-                        isComplete = try await store.recordCommand("republish", on: "all lost jobs") {
-                            try await Self.compare(store, settings, within: timeout ?? .seconds(30))
-                        }
+            let settings = try settings.load()
+            try await settings.withMigratedStore("gaia job republish") { [key, subsystem, timeout] store in
+                var isComplete = true
+                if let key {
+                    try await Self.republish(key, subsystem, store)
+                } else {
+                    isComplete = try await store.recordCommand("republish", on: "all lost jobs") {
+                        try await Self.compare(store, settings, within: timeout ?? .seconds(30))
                     }
-                    if try await store.leader()?.leads != true {
-                        Terminal.print(
-                            "no dispatcher leads, and only the leader publishes jobs; start one: gaia dispatcher")
-                    }
-                    if !isComplete { throw ProcessFailure(.workFailed, "not all queues could be checked") }
                 }
+                if try await store.leader()?.leads != true {
+                    Terminal.print(
+                        "no dispatcher leads, and only the leader publishes jobs; start one: gaia dispatcher")
+                }
+                if !isComplete { throw ProcessFailure(.workFailed, "not all queues could be checked") }
             }
         }
 

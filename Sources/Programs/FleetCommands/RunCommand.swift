@@ -30,20 +30,18 @@ struct RunCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                var request = ListRuns(prefix: prefix)
-                var runs: [RunView] = []
-                repeat {
-                    let answer = try await loaded.perform(request)
-                    runs += answer.runs.prefix(limit - runs.count)
-                    request.after = answer.next
-                } while request.after != nil && runs.count < limit
-                if json { return Terminal.print(try Terminal.json(runs)) }
-                if runs.isEmpty { return Terminal.print("no runs found") }
-                let rows = runs.map { [$0.name, $0.state, $0.progress, $0.startedAt ?? "-", $0.finishedAt ?? "-"] }
-                Terminal.print(Terminal.table(["run", "state", "progress", "started", "finished"], rows))
-            }
+            let loaded = try settings.load()
+            var request = ListRuns(prefix: prefix)
+            var runs: [RunView] = []
+            repeat {
+                let answer = try await loaded.perform(request)
+                runs += answer.runs.prefix(limit - runs.count)
+                request.after = answer.next
+            } while request.after != nil && runs.count < limit
+            if json { return Terminal.print(try Terminal.json(runs)) }
+            if runs.isEmpty { return Terminal.print("no runs found") }
+            let rows = runs.map { [$0.name, $0.state, $0.progress, $0.startedAt ?? "-", $0.finishedAt ?? "-"] }
+            Terminal.print(Terminal.table(["run", "state", "progress", "started", "finished"], rows))
         }
     }
 
@@ -63,10 +61,8 @@ struct RunCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let answer = try await settings.load().perform(ShowRun(name))
-                Terminal.print(json ? try Terminal.json(answer) : Self.text(answer))
-            }
+            let answer = try await settings.load().perform(ShowRun(name))
+            Terminal.print(json ? try Terminal.json(answer) : Self.text(answer))
         }
 
         private static func text(_ answer: ShowRun.Answer) -> PrintableText {
@@ -111,10 +107,8 @@ struct RunCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let answer = try await settings.load().perform(CancelRun(name, reason: reason, all: all))
-                Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
-            }
+            let answer = try await settings.load().perform(CancelRun(name, reason: reason, all: all))
+            Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
         }
     }
 
@@ -142,18 +136,16 @@ struct RunCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let request = PlanRunRetry(name, repeating: jobs)
-                let plan = try await loaded.perform(request)
-                if json, consent.dryRun { return Terminal.print(try Terminal.json(plan)) }
-                let sentences = json && (consent.yes || !Terminal.canAsk) ? [] : plan.sentences
-                guard try consent.allows(sentences, refusal: plan.refusal, repeats: plan.needsConfirmation) else {
-                    return
-                }
-                let answer = try await loaded.perform(RetryRun(request, confirm: plan.needsConfirmation))
-                Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
+            let loaded = try settings.load()
+            let request = PlanRunRetry(name, repeating: jobs)
+            let plan = try await loaded.perform(request)
+            if json, consent.dryRun { return Terminal.print(try Terminal.json(plan)) }
+            let sentences = json && (consent.yes || !Terminal.canAsk) ? [] : plan.sentences
+            guard try consent.allows(sentences, refusal: plan.refusal, repeats: plan.needsConfirmation) else {
+                return
             }
+            let answer = try await loaded.perform(RetryRun(request, confirm: plan.needsConfirmation))
+            Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
         }
     }
 }

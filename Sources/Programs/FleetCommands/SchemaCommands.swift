@@ -23,26 +23,24 @@ struct MigrateCommand: AsyncParsableCommand {
     var revertFunctions = false
 
     func run() async throws {
-        try await report {
-            let loaded = try settings.load()
-            let definitions = try await loaded.features.definitions()
-            // Reading a large ledger takes longer than the normal statement timeout.
-            try await loaded.withStore("gaia migrate", statementTimeout: .zero) { [revertFunctions] store in
-                let schemas = loaded.features.schemas
-                let isNew = try await store.schemaStatus() == .empty
-                let applied = try await store.migrate(schemas, revertsFunctions: revertFunctions)
-                // Register the types, so that a misspelt one is rejected even before the first worker starts.
-                if !applied.isEmpty { try await store.remember(definitions) }
-                // A new ledger records where it is, so that restoring even its first backup is noticed.
-                if isNew, !applied.isEmpty { try await store.checkTimeline() }
-                for name in applied { Terminal.print("applied \(name)") }
-                if case .ahead(let names) = try await store.schemaStatus(schemas) {
-                    Terminal.print(
-                        "kept the functions of a newer program (\(names.joined(separator: ", "))); to replace them: --revert-functions"
-                    )
-                } else if applied.isEmpty {
-                    Terminal.print("the schema is up to date")
-                }
+        let loaded = try settings.load()
+        let definitions = try await loaded.features.definitions()
+        // Reading a large ledger takes longer than the normal statement timeout.
+        try await loaded.withStore("gaia migrate", statementTimeout: .zero) { [revertFunctions] store in
+            let schemas = loaded.features.schemas
+            let isNew = try await store.schemaStatus() == .empty
+            let applied = try await store.migrate(schemas, revertsFunctions: revertFunctions)
+            // Register the types, so that a misspelt one is rejected even before the first worker starts.
+            if !applied.isEmpty { try await store.remember(definitions) }
+            // A new ledger records where it is, so that restoring even its first backup is noticed.
+            if isNew, !applied.isEmpty { try await store.checkTimeline() }
+            for name in applied { Terminal.print("applied \(name)") }
+            if case .ahead(let names) = try await store.schemaStatus(schemas) {
+                Terminal.print(
+                    "kept the functions of a newer program (\(names.joined(separator: ", "))); to replace them: --revert-functions"
+                )
+            } else if applied.isEmpty {
+                Terminal.print("the schema is up to date")
             }
         }
     }
@@ -76,19 +74,17 @@ struct TopologyCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let types = try await FleetTypes(loaded, "gaia topology")
-                types.warn()
-                let topology = loaded.features.topology(subsystems: types.subsystems)
-                try await AMQPSession.withConnection(try loaded.amqp("gaia topology")) { session in
-                    try await session.declare(topology)
-                }
-                Terminal.print(
-                    "declared \(topology.exchanges.count) exchanges, \(topology.queues.count) queues, "
-                        + "\(topology.bindings.count) bindings"
-                )
+            let loaded = try settings.load()
+            let types = try await FleetTypes(loaded, "gaia topology")
+            types.warn()
+            let topology = loaded.features.topology(subsystems: types.subsystems)
+            try await AMQPSession.withConnection(try loaded.amqp("gaia topology")) { session in
+                try await session.declare(topology)
             }
+            Terminal.print(
+                "declared \(topology.exchanges.count) exchanges, \(topology.queues.count) queues, "
+                    + "\(topology.bindings.count) bindings"
+            )
         }
     }
 
@@ -104,15 +100,13 @@ struct TopologyCommand: AsyncParsableCommand {
         @OptionGroup var subsystems: SubsystemOptions
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let types = try await FleetTypes(loaded, "gaia topology")
-                types.warn()
-                let definitions = BrokerDefinitions(
-                    virtualHost: virtualHost, subsystems: types.subsystems + subsystems.others,
-                    additions: loaded.features.addedTopology)
-                Terminal.print(PrintableText(json: definitions.topology))
-            }
+            let loaded = try settings.load()
+            let types = try await FleetTypes(loaded, "gaia topology")
+            types.warn()
+            let definitions = BrokerDefinitions(
+                virtualHost: virtualHost, subsystems: types.subsystems + subsystems.others,
+                additions: loaded.features.addedTopology)
+            Terminal.print(PrintableText(json: definitions.topology))
         }
     }
 

@@ -28,31 +28,29 @@ struct WorkerCommand: AsyncParsableCommand {
     var name: String?
 
     func run() async throws {
-        try await report {
-            let loaded = try settings.load()
-            let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
-            MetricsSystem.bootstrap(registry)
-            try await loaded.withHandlers(registry, name: name) { configuration, definitions, subsystems in
-                let exporter = try loaded.tracing("worker", configuration.name, registry)
-                let start = ProcessStart()
-                let worker = Worker(
-                    configuration, definitions: definitions, subsystems: subsystems, logger: loaded.logger,
-                    metrics: registry,
-                    onReady: {
-                        start.ready()
-                        monitor.stage = .serving
-                        StartUpCode.release()
-                    })
-                registry.collect(worker.metrics)
-                monitor.add(worker.health)
-                let pages = ProfilePages.all(worker: worker)
-                let admin = try loaded.admin("worker", configuration.name, registry, monitor, pages: pages)
-                // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
-                let services: [(any Service)?] =
-                    try [exporter, worker]
-                    + FleetProcess("worker", configuration.name, loaded, worker.store, start).services() + [admin]
-                try await serve(services.compactMap(\.self), logger: loaded.logger)
-            }
+        let loaded = try settings.load()
+        let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
+        MetricsSystem.bootstrap(registry)
+        try await loaded.withHandlers(registry, name: name) { configuration, definitions, subsystems in
+            let exporter = try loaded.tracing("worker", configuration.name, registry)
+            let start = ProcessStart()
+            let worker = Worker(
+                configuration, definitions: definitions, subsystems: subsystems, logger: loaded.logger,
+                metrics: registry,
+                onReady: {
+                    start.ready()
+                    monitor.stage = .serving
+                    StartUpCode.release()
+                })
+            registry.collect(worker.metrics)
+            monitor.add(worker.health)
+            let pages = ProfilePages.all(worker: worker)
+            let admin = try loaded.admin("worker", configuration.name, registry, monitor, pages: pages)
+            // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
+            let services: [(any Service)?] =
+                try [exporter, worker]
+                + FleetProcess("worker", configuration.name, loaded, worker.store, start).services() + [admin]
+            try await serve(services.compactMap(\.self), logger: loaded.logger)
         }
     }
 }
@@ -69,31 +67,29 @@ struct DispatcherCommand: AsyncParsableCommand {
     var name: String?
 
     func run() async throws {
-        try await report {
-            let loaded = try settings.load()
-            let configuration = try await loaded.dispatcher(name: name)
-            if try loaded.settings(HTTPSettings.self).listen != nil {
-                loaded.logger.info("http.listen is set, but a dispatcher does not use it: gaia web serves the HTTP API")
-            }
-            let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
-            let exporter = try loaded.tracing("dispatcher", configuration.name, registry)
-            let start = ProcessStart()
-            let dispatcher = Dispatcher(configuration, logger: loaded.logger, metrics: registry) {
-                start.ready()
-                monitor.stage = .serving
-                StartUpCode.release()
-            }
-            registry.collect(dispatcher.metrics)
-            monitor.add(dispatcher.health)
-            // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
-            var services: [any Service] = exporter.map { [$0] } ?? []
-            services += [FeaturesOffWarning(loaded, dispatcher.store, start), dispatcher]
-            services += try FleetProcess("dispatcher", configuration.name, loaded, dispatcher.store, start).services()
-            let pages = ProfilePages.all(dispatcher: dispatcher)
-            if let admin = try loaded.admin("dispatcher", configuration.name, registry, monitor, pages: pages) {
-                services.append(admin)
-            }
-            try await serve(services, logger: loaded.logger)
+        let loaded = try settings.load()
+        let configuration = try await loaded.dispatcher(name: name)
+        if try loaded.settings(HTTPSettings.self).listen != nil {
+            loaded.logger.info("http.listen is set, but a dispatcher does not use it: gaia web serves the HTTP API")
         }
+        let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
+        let exporter = try loaded.tracing("dispatcher", configuration.name, registry)
+        let start = ProcessStart()
+        let dispatcher = Dispatcher(configuration, logger: loaded.logger, metrics: registry) {
+            start.ready()
+            monitor.stage = .serving
+            StartUpCode.release()
+        }
+        registry.collect(dispatcher.metrics)
+        monitor.add(dispatcher.health)
+        // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
+        var services: [any Service] = exporter.map { [$0] } ?? []
+        services += [FeaturesOffWarning(loaded, dispatcher.store, start), dispatcher]
+        services += try FleetProcess("dispatcher", configuration.name, loaded, dispatcher.store, start).services()
+        let pages = ProfilePages.all(dispatcher: dispatcher)
+        if let admin = try loaded.admin("dispatcher", configuration.name, registry, monitor, pages: pages) {
+            services.append(admin)
+        }
+        try await serve(services, logger: loaded.logger)
     }
 }

@@ -30,20 +30,17 @@ extension JobCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let document: RawJSON
-                do { document = try RawJSON(payload) } catch { throw ProcessFailure(.usage, "--payload: \(error)") }
-                if let flaw = StepLimit.flaw(inName: name) { throw ProcessFailure(.usage, flaw) }
-                let loaded = try settings.load()
-                let identity = try await JobCommand.target(job, subsystem, to: "signal", loaded)
-                let answer = try await loaded.perform(
-                    SignalJob(JobSignal(name, to: identity, payload: document, key: key)))
-                if json { return Terminal.print(try Terminal.json(answer)) }
-                Terminal.print(
-                    answer.status == .sent
-                        ? "the signal '\(name)' was sent to \(answer.job)"
-                        : "\(answer.job) already has the signal '\(name)'; to send another, give it a new --key")
-            }
+            let document: RawJSON
+            do { document = try RawJSON(payload) } catch { throw ProcessFailure(.usage, "--payload: \(error)") }
+            if let flaw = StepLimit.flaw(inName: name) { throw ProcessFailure(.usage, flaw) }
+            let loaded = try settings.load()
+            let identity = try await JobCommand.target(job, subsystem, to: "signal", loaded)
+            let answer = try await loaded.perform(SignalJob(JobSignal(name, to: identity, payload: document, key: key)))
+            if json { return Terminal.print(try Terminal.json(answer)) }
+            Terminal.print(
+                answer.status == .sent
+                    ? "the signal '\(name)' was sent to \(answer.job)"
+                    : "\(answer.job) already has the signal '\(name)'; to send another, give it a new --key")
         }
     }
 }

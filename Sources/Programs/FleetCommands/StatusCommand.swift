@@ -22,12 +22,10 @@ struct StatusCommand: AsyncParsableCommand {
     var check = false
 
     func run() async throws {
-        try await report {
-            let document = try await settings.load().perform(ShowStatus(quick: quick))
-            let status = try PayloadCoding.decode(StatusView.self, from: Array(document.text.utf8))
-            Terminal.print(json ? try Terminal.json(document) : status.text)
-            guard check, status.isBad else { return }
-            throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
-        }
+        let document = try await settings.load().perform(ShowStatus(quick: quick))
+        let status = try PayloadCoding.decode(StatusView.self, from: Array(document.text.utf8))
+        Terminal.print(json ? try Terminal.json(document) : status.text)
+        guard check, status.isBad else { return }
+        throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
     }
 }

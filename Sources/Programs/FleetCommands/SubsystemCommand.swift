@@ -106,25 +106,23 @@ struct SubsystemCommand: AsyncParsableCommand {
         @OptionGroup var options: Options
 
         func run() async throws {
-            try await report {
-                let (name, wanted) = (options.name, options.workers ?? .swift)
-                let loaded = try await options.apply("add") { current in
-                    guard let current, current != wanted else { return wanted }
-                    throw ProcessFailure(
-                        .refused,
-                        "\(name) exists, and \(current.text) workers serve it; to take it from them: "
-                            + "\(shell: "gaia subsystem set \(name) --\(wanted.rawValue)")")
+            let (name, wanted) = (options.name, options.workers ?? .swift)
+            let loaded = try await options.apply("add") { current in
+                guard let current, current != wanted else { return wanted }
+                throw ProcessFailure(
+                    .refused,
+                    "\(name) exists, and \(current.text) workers serve it; to take it from them: "
+                        + "\(shell: "gaia subsystem set \(name) --\(wanted.rawValue)")")
+            }
+            let remedy = "its queues are not declared; run: gaia topology apply"
+            do {
+                let topology = FleetBroker.topology(subsystems: [name])
+                if try await FleetBroker.provide(topology, loaded.amqp("gaia subsystem"), logger: loaded.logger) {
+                    return
                 }
-                let remedy = "its queues are not declared; run: gaia topology apply"
-                do {
-                    let topology = FleetBroker.topology(subsystems: [name])
-                    if try await FleetBroker.provide(topology, loaded.amqp("gaia subsystem"), logger: loaded.logger) {
-                        return
-                    }
-                    Terminal.error("gaia: \(remedy)")
-                } catch {
-                    Terminal.error("gaia: \("\(error)"); \(remedy)")
-                }
+                Terminal.error("gaia: \(remedy)")
+            } catch {
+                Terminal.error("gaia: \("\(error)"); \(remedy)")
             }
         }
     }
@@ -151,14 +149,12 @@ struct SubsystemCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                guard changesWorkers else { return try await options.applyMode(options.settings.load()) }
-                _ = try await options.apply("set") { [name = options.name, wanted = options.workers] current in
-                    guard let current else {
-                        throw ProcessFailure(.notFound, "there is no subsystem '\(name)'; use gaia subsystem add")
-                    }
-                    return wanted ?? current
+            guard changesWorkers else { return try await options.applyMode(options.settings.load()) }
+            _ = try await options.apply("set") { [name = options.name, wanted = options.workers] current in
+                guard let current else {
+                    throw ProcessFailure(.notFound, "there is no subsystem '\(name)'; use gaia subsystem add")
                 }
+                return wanted ?? current
             }
         }
     }
@@ -186,32 +182,30 @@ struct SubsystemCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let (workers, fair, defaults) = try await loaded.withMigratedStore("gaia subsystem") { store in
-                    (
-                        try await SubsystemCommand.workers(loaded.features, store),
-                        try await store.subsystemRecords().filter { $0.mode == .fair }.map(\.name),
-                        try await loaded.features.remoteWorkers?.subsystems(in: store) ?? [:]
-                    )
-                }
-                let views = workers.sorted { $0.key < $1.key }.map { name, workers in
-                    View(
-                        name: name, mode: workers == .pull || fair.contains(name) ? "fair" : "fifo", workers: workers,
-                        attempts: defaults[name]?.attemptsMax,
-                        claimLimit: defaults[name]?.claimLimit?.milliseconds, repeatable: defaults[name]?.isRepeatable)
-                }
-                if json { return Terminal.print(try Terminal.json(views)) }
-                let rows = views.map { view -> [String] in
-                    [
-                        view.name, view.mode, view.workers.text, view.attempts.map { String($0) } ?? "",
-                        view.claimLimit.map { Backoff.text(.milliseconds($0)) } ?? "",
-                        view.repeatable.map { $0 ? "yes" : "no" } ?? "",
-                    ]
-                }
-                Terminal.print(
-                    Terminal.table(["subsystem", "mode", "workers", "attempts", "claim limit", "repeatable"], rows))
+            let loaded = try settings.load()
+            let (workers, fair, defaults) = try await loaded.withMigratedStore("gaia subsystem") { store in
+                (
+                    try await SubsystemCommand.workers(loaded.features, store),
+                    try await store.subsystemRecords().filter { $0.mode == .fair }.map(\.name),
+                    try await loaded.features.remoteWorkers?.subsystems(in: store) ?? [:]
+                )
             }
+            let views = workers.sorted { $0.key < $1.key }.map { name, workers in
+                View(
+                    name: name, mode: workers == .pull || fair.contains(name) ? "fair" : "fifo", workers: workers,
+                    attempts: defaults[name]?.attemptsMax,
+                    claimLimit: defaults[name]?.claimLimit?.milliseconds, repeatable: defaults[name]?.isRepeatable)
+            }
+            if json { return Terminal.print(try Terminal.json(views)) }
+            let rows = views.map { view -> [String] in
+                [
+                    view.name, view.mode, view.workers.text, view.attempts.map { String($0) } ?? "",
+                    view.claimLimit.map { Backoff.text(.milliseconds($0)) } ?? "",
+                    view.repeatable.map { $0 ? "yes" : "no" } ?? "",
+                ]
+            }
+            Terminal.print(
+                Terminal.table(["subsystem", "mode", "workers", "attempts", "claim limit", "repeatable"], rows))
         }
     }
 
@@ -229,22 +223,20 @@ struct SubsystemCommand: AsyncParsableCommand {
         var name: String
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                if loaded.features.subsystems.contains(name) || loaded.features.offSubsystems[name] != nil {
-                    throw ProcessFailure(.refused, "\(name) is built into gaia and cannot be removed")
-                }
-                try await loaded.withMigratedStore("gaia subsystem") { [name] store in
-                    guard try await store.knownTypes().subsystems.contains(name) else {
-                        throw ProcessFailure(.notFound, "there is no subsystem '\(name)'; see: gaia subsystem list")
-                    }
-                    try await store.recordCommand("remove subsystem", on: name) {
-                        try await Self.deleteQueues(of: name, store, try loaded.amqp("gaia subsystem"))
-                        _ = try await store.forget(type: name)
-                    }
-                }
-                Terminal.print("\(name) was removed")
+            let loaded = try settings.load()
+            if loaded.features.subsystems.contains(name) || loaded.features.offSubsystems[name] != nil {
+                throw ProcessFailure(.refused, "\(name) is built into gaia and cannot be removed")
             }
+            try await loaded.withMigratedStore("gaia subsystem") { [name] store in
+                guard try await store.knownTypes().subsystems.contains(name) else {
+                    throw ProcessFailure(.notFound, "there is no subsystem '\(name)'; see: gaia subsystem list")
+                }
+                try await store.recordCommand("remove subsystem", on: name) {
+                    try await Self.deleteQueues(of: name, store, try loaded.amqp("gaia subsystem"))
+                    _ = try await store.forget(type: name)
+                }
+            }
+            Terminal.print("\(name) was removed")
         }
 
         private static func deleteQueues(of name: String, _ store: FleetStore, _ amqp: AMQPConfiguration) async throws {

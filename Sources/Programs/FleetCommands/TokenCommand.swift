@@ -36,24 +36,22 @@ struct TokenCommand: AsyncParsableCommand {
         func validate() throws { try rights.requireSome() }
 
         func run() async throws {
-            try await report {
-                let (loaded, secret) = (try settings.load(), AccessSecret.random())
-                let grants = try rights.grants(loaded.features)
-                try await loaded.withMigratedStore("gaia token") { store in
-                    for grant in grants { try await loaded.features.grants.check(grant, in: store) }
-                    try await store.recordCommand("add token", on: name) {
-                        guard
-                            try await store.addToken(name, secret: secret, grants: grants, limits: limits.value) != nil
-                        else {
-                            throw ProcessFailure(
-                                .refused,
-                                "there is already a token '\(name)'; choose another name, or change it with 'gaia token set' or 'gaia token rotate'"
-                            )
-                        }
+            let (loaded, secret) = (try settings.load(), AccessSecret.random())
+            let grants = try rights.grants(loaded.features)
+            try await loaded.withMigratedStore("gaia token") { store in
+                for grant in grants { try await loaded.features.grants.check(grant, in: store) }
+                try await store.recordCommand("add token", on: name) {
+                    guard
+                        try await store.addToken(name, secret: secret, grants: grants, limits: limits.value) != nil
+                    else {
+                        throw ProcessFailure(
+                            .refused,
+                            "there is already a token '\(name)'; choose another name, or change it with 'gaia token set' or 'gaia token rotate'"
+                        )
                     }
                 }
-                Terminal.print("\(secret)")
             }
+            Terminal.print("\(secret)")
         }
     }
 
@@ -78,19 +76,17 @@ struct TokenCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let grants = rights.isEmpty ? nil : try rights.grants(loaded.features)
-                let changed = TokenLimits(
-                    lifetime: neverExpires ? .zero : limits.expires, rate: limits.rate, quota: limits.quota)
-                try await loaded.withMigratedStore("gaia token") { store in
-                    for grant in grants ?? [] { try await loaded.features.grants.check(grant, in: store) }
-                    try await store.change("set token", name) {
-                        try await store.setToken(name, grants: grants, limits: changed)
-                    }
+            let loaded = try settings.load()
+            let grants = rights.isEmpty ? nil : try rights.grants(loaded.features)
+            let changed = TokenLimits(
+                lifetime: neverExpires ? .zero : limits.expires, rate: limits.rate, quota: limits.quota)
+            try await loaded.withMigratedStore("gaia token") { store in
+                for grant in grants ?? [] { try await loaded.features.grants.check(grant, in: store) }
+                try await store.change("set token", name) {
+                    try await store.setToken(name, grants: grants, limits: changed)
                 }
-                Terminal.print("the token \(name) was changed")
             }
+            Terminal.print("the token \(name) was changed")
         }
     }
 
@@ -102,19 +98,17 @@ struct TokenCommand: AsyncParsableCommand {
         @Flag(help: "Print JSON.") var json = false
 
         func run() async throws {
-            try await report {
-                let tokens = try await settings.load().withMigratedStore("gaia token") { try await $0.tokens() }
-                if json { return Terminal.print(try Terminal.json(tokens.map(Self.document))) }
-                if tokens.isEmpty { return Terminal.print("there are no tokens; create one with: gaia token add") }
-                let rows = tokens.map { token -> [String] in
-                    [
-                        token.name, token.grants.map(\.description).joined(separator: " "),
-                        token.expiresAt?.iso8601 ?? "never", token.rate.map { "\($0)/s" } ?? "none",
-                        token.quota.map { "\($0)/day, \(token.requestsToday) used" } ?? "none", token.principal,
-                    ]
-                }
-                Terminal.print(Terminal.table(["token", "grants", "expires", "rate", "quota", "principal"], rows))
+            let tokens = try await settings.withLedger("gaia token") { try await $0.tokens() }
+            if json { return Terminal.print(try Terminal.json(tokens.map(Self.document))) }
+            if tokens.isEmpty { return Terminal.print("there are no tokens; create one with: gaia token add") }
+            let rows = tokens.map { token -> [String] in
+                [
+                    token.name, token.grants.map(\.description).joined(separator: " "),
+                    token.expiresAt?.iso8601 ?? "never", token.rate.map { "\($0)/s" } ?? "none",
+                    token.quota.map { "\($0)/day, \(token.requestsToday) used" } ?? "none", token.principal,
+                ]
             }
+            Terminal.print(Terminal.table(["token", "grants", "expires", "rate", "quota", "principal"], rows))
         }
 
         private static func document(_ token: StoredToken) -> JSONValue {
@@ -141,15 +135,13 @@ struct TokenCommand: AsyncParsableCommand {
         var keep: Duration = .seconds(3_600)
 
         func run() async throws {
-            try await report {
-                let secret = AccessSecret.random()
-                try await settings.load().withMigratedStore("gaia token") { store in
-                    try await store.change("rotate token", name) {
-                        try await store.rotateToken(name, secret: secret, keeping: keep)
-                    }
+            let secret = AccessSecret.random()
+            try await settings.withLedger("gaia token") { store in
+                try await store.change("rotate token", name) {
+                    try await store.rotateToken(name, secret: secret, keeping: keep)
                 }
-                Terminal.print("\(secret)")
             }
+            Terminal.print("\(secret)")
         }
     }
 
@@ -163,12 +155,10 @@ struct TokenCommand: AsyncParsableCommand {
         @Argument(help: "The token's name.") var name: String
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia token") { store in
-                    try await store.change("remove token", name) { try await store.removeToken(name) }
-                }
-                Terminal.print("the token \(name) was removed")
+            try await settings.withLedger("gaia token") { store in
+                try await store.change("remove token", name) { try await store.removeToken(name) }
             }
+            Terminal.print("the token \(name) was removed")
         }
     }
 
@@ -186,19 +176,17 @@ struct TokenCommand: AsyncParsableCommand {
         func validate() throws { try rights.requireSome() }
 
         func run() async throws {
-            try await report {
-                let loaded = try settings.load()
-                let (jwt, grants) = (try loaded.jwt(), try rights.grants(loaded.features))
-                if let grant = grants.first(where: { $0 != .all && !loaded.features.grants.isForUsers($0) }) {
-                    throw ProcessFailure(
-                        .usage, "a user's JWT cannot have the grant \(grant); use a token from: gaia token add")
-                }
-                guard let secret = jwt.secret else {
-                    throw ConfigurationError("set jwt.secret (GAIA_JWT_SECRET) or jwt.secret_file, as for gaia web")
-                }
-                Terminal.print(
-                    "\(JWT.signed(user: user, grants: grants, lifetime: expires, secret: secret, settings: jwt))")
+            let loaded = try settings.load()
+            let (jwt, grants) = (try loaded.jwt(), try rights.grants(loaded.features))
+            if let grant = grants.first(where: { $0 != .all && !loaded.features.grants.isForUsers($0) }) {
+                throw ProcessFailure(
+                    .usage, "a user's JWT cannot have the grant \(grant); use a token from: gaia token add")
             }
+            guard let secret = jwt.secret else {
+                throw ConfigurationError("set jwt.secret (GAIA_JWT_SECRET) or jwt.secret_file, as for gaia web")
+            }
+            Terminal.print(
+                "\(JWT.signed(user: user, grants: grants, lifetime: expires, secret: secret, settings: jwt))")
         }
     }
 
@@ -211,13 +199,11 @@ struct TokenCommand: AsyncParsableCommand {
         @Option(help: ArgumentHelp("The claim sub of the JWTs.", valueName: "id"), transform: userID) var user: String
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia token") { store in
-                    // Activity must not keep the user's id.
-                    try await store.recordCommand("revoke JWTs", on: "a user") { try await store.revokeUser(user) }
-                }
-                Terminal.print("the JWTs that \(user) has got until now are refused")
+            try await settings.withLedger("gaia token") { store in
+                // Activity must not keep the user's id.
+                try await store.recordCommand("revoke JWTs", on: "a user") { try await store.revokeUser(user) }
             }
+            Terminal.print("the JWTs that \(user) has got until now are refused")
         }
     }
 }

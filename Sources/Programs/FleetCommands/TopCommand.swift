@@ -25,27 +25,25 @@ struct TopCommand: AsyncParsableCommand {
     var once = false
 
     func run() async throws {
-        try await report {
-            let loaded = try settings.load()
-            let amqp = try loaded.amqp("gaia top")
-            let run = TopRun(
-                amqp: amqp, database: try loaded.database("gaia top"),
-                management: try loaded.management(fallback: amqp), known: loaded.features.subsystems,
-                parts: try loaded.statusParts(),
-                interval: interval)
-            var status: Int32 = 0
-            if once {
-                let columns = ProcessInfo.processInfo.environment["COLUMNS"].flatMap(Int.init) ?? 100
-                let (text, isComplete) = await run.once(columns: min(max(columns, 40), 1_000))
-                Terminal.print(PrintableText(lines: text))
-                if !isComplete { status = ProcessFailure.Status.unavailable.rawValue }
-            } else {
-                do { try await run.draw() } catch let error as Screen.TerminalError {
-                    throw ProcessFailure(.usage, "\(error)")
-                }
+        let loaded = try settings.load()
+        let amqp = try loaded.amqp("gaia top")
+        let run = TopRun(
+            amqp: amqp, database: try loaded.database("gaia top"),
+            management: try loaded.management(fallback: amqp), known: loaded.features.subsystems,
+            parts: try loaded.statusParts(),
+            interval: interval)
+        var status: Int32 = 0
+        if once {
+            let columns = ProcessInfo.processInfo.environment["COLUMNS"].flatMap(Int.init) ?? 100
+            let (text, isComplete) = await run.once(columns: min(max(columns, 40), 1_000))
+            Terminal.print(PrintableText(lines: text))
+            if !isComplete { status = ProcessFailure.Status.unavailable.rawValue }
+        } else {
+            do { try await run.draw() } catch let error as Screen.TerminalError {
+                throw ProcessFailure(.usage, "\(error)")
             }
-            // Exit at once: the watches may still wait for a server that hangs, and they have nothing to clean up.
-            _exit(status)
         }
+        // Exit at once: the watches may still wait for a server that hangs, and they have nothing to clean up.
+        _exit(status)
     }
 }

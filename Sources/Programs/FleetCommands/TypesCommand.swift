@@ -25,27 +25,25 @@ struct TypesCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let fleet = try await FleetTypes(settings.load(), "gaia types")
-                fleet.warn()
-                if let type {
-                    guard let record = fleet.types.first(where: { $0.type.name == type }) else {
-                        throw ProcessFailure(.notFound, missing(type, fleet))
-                    }
-                    Terminal.print(PrintableText(json: record.schema))
-                } else if json {
-                    Terminal.print(PrintableText(json: fleet.catalog))
-                } else {
-                    Terminal.print(
-                        Terminal.table(
-                            ["type", "queue", "attempts", "timeout", "description"],
-                            fleet.types.map {
-                                [
-                                    $0.type.name, FleetBroker.jobsQueue($0.type.subsystem), "\($0.attemptsMax)",
-                                    "\(Int($0.timeout.inSeconds)) s", $0.summary,
-                                ]
-                            }))
+            let fleet = try await FleetTypes(settings.load(), "gaia types")
+            fleet.warn()
+            if let type {
+                guard let record = fleet.types.first(where: { $0.type.name == type }) else {
+                    throw ProcessFailure(.notFound, missing(type, fleet))
                 }
+                Terminal.print(PrintableText(json: record.schema))
+            } else if json {
+                Terminal.print(PrintableText(json: fleet.catalog))
+            } else {
+                Terminal.print(
+                    Terminal.table(
+                        ["type", "queue", "attempts", "timeout", "description"],
+                        fleet.types.map {
+                            [
+                                $0.type.name, FleetBroker.jobsQueue($0.type.subsystem), "\($0.attemptsMax)",
+                                "\(Int($0.timeout.inSeconds)) s", $0.summary,
+                            ]
+                        }))
             }
         }
 
@@ -70,15 +68,13 @@ struct TypesCommand: AsyncParsableCommand {
         var type: String
 
         func run() async throws {
-            try await report {
-                try await settings.load().withMigratedStore("gaia types") { [type] store in
-                    guard try await store.knownTypes().types.contains(type) else {
-                        throw ProcessFailure(.notFound, "there is no type '\(type)'; to see all: gaia types")
-                    }
-                    try await store.recordCommand("remove type", on: type) { _ = try await store.forget(type: type) }
+            try await settings.withLedger("gaia types") { [type] store in
+                guard try await store.knownTypes().types.contains(type) else {
+                    throw ProcessFailure(.notFound, "there is no type '\(type)'; to see all: gaia types")
                 }
-                Terminal.print("\(type) was removed")
+                try await store.recordCommand("remove type", on: type) { _ = try await store.forget(type: type) }
             }
+            Terminal.print("\(type) was removed")
         }
     }
 
@@ -105,25 +101,23 @@ struct TypesCommand: AsyncParsableCommand {
         var json = false
 
         func run() async throws {
-            try await report {
-                let before = try schemas(inFile: old)
-                let after: [String: JSONValue]
-                if let new {
-                    after = try schemas(inFile: new)
-                } else {
-                    let fleet = try await FleetTypes(settings.load(), "gaia types")
-                    fleet.warn()
-                    after = try schemas(Array(fleet.catalog.utf8), from: "the fleet's list of types")
-                }
-                let names = Array(before.keys) + Array(after.keys)
-                for subsystem in subsystems where !names.contains(where: { $0.hasPrefix(subsystem + ".") }) {
-                    throw ProcessFailure(.notFound, "neither release has a type of the subsystem '\(subsystem)'")
-                }
-                let changes = TypeChange.all(from: before, to: after)
-                Terminal.print(json ? try Terminal.json(changes) : text(changes, after))
-                if changes.contains(where: { $0.verdict == .breaks }) {
-                    throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
-                }
+            let before = try schemas(inFile: old)
+            let after: [String: JSONValue]
+            if let new {
+                after = try schemas(inFile: new)
+            } else {
+                let fleet = try await FleetTypes(settings.load(), "gaia types")
+                fleet.warn()
+                after = try schemas(Array(fleet.catalog.utf8), from: "the fleet's list of types")
+            }
+            let names = Array(before.keys) + Array(after.keys)
+            for subsystem in subsystems where !names.contains(where: { $0.hasPrefix(subsystem + ".") }) {
+                throw ProcessFailure(.notFound, "neither release has a type of the subsystem '\(subsystem)'")
+            }
+            let changes = TypeChange.all(from: before, to: after)
+            Terminal.print(json ? try Terminal.json(changes) : text(changes, after))
+            if changes.contains(where: { $0.verdict == .breaks }) {
+                throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
             }
         }
 

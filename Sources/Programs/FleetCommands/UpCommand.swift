@@ -26,7 +26,7 @@ struct UpCommand: AsyncParsableCommand {
     @OptionGroup var settings: SettingsOptions
 
     func run() async throws {
-        try await report { try await settings.load().runAll() }
+        try await settings.load().runAll()
     }
 }
 

@@ -22,29 +22,27 @@ struct WebCommand: AsyncParsableCommand {
     var name: String?
 
     func run() async throws {
-        try await report {
-            let loaded = try settings.load()
-            let configuration = try loaded.http(name: name)
-            raiseDescriptorLimit()
-            let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
-            let exporter = try loaded.tracing("web", configuration.name, registry)
-            let start = ProcessStart()
-            let web = try loaded.web(configuration, registry) {
-                start.ready(on: $0)
-                monitor.stage = .serving
-                StartUpCode.release()
-            }
-            registry.collect(web.metrics)
-            monitor.add(web.health)
-            let admin = try loaded.admin("web", configuration.name, registry, monitor, pages: ProfilePages.all())
-            let beside = try FleetProcess("web", configuration.name, loaded, web.store, start).services()
-            // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
-            var services: [any Service] = exporter.map { [$0] } ?? []
-            services.append(FeaturesOffWarning(loaded, web.store, start))
-            services += web.services + beside
-            if let admin { services.append(admin) }
-            try await serve(services, logger: loaded.logger)
+        let loaded = try settings.load()
+        let configuration = try loaded.http(name: name)
+        raiseDescriptorLimit()
+        let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
+        let exporter = try loaded.tracing("web", configuration.name, registry)
+        let start = ProcessStart()
+        let web = try loaded.web(configuration, registry) {
+            start.ready(on: $0)
+            monitor.stage = .serving
+            StartUpCode.release()
         }
+        registry.collect(web.metrics)
+        monitor.add(web.health)
+        let admin = try loaded.admin("web", configuration.name, registry, monitor, pages: ProfilePages.all())
+        let beside = try FleetProcess("web", configuration.name, loaded, web.store, start).services()
+        // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
+        var services: [any Service] = exporter.map { [$0] } ?? []
+        services.append(FeaturesOffWarning(loaded, web.store, start))
+        services += web.services + beside
+        if let admin { services.append(admin) }
+        try await serve(services, logger: loaded.logger)
     }
 }
 

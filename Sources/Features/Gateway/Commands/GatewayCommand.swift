@@ -28,17 +28,15 @@ struct GatewayCommand: AsyncParsableCommand {
     var name: String?
 
     func run() async throws {
-        try await report {
-            let loaded = try settings.load()
-            let configuration = try loaded.gateway(name: name, listen: GatewaySettings.listenDefault, jwt: loaded.jwt())
-            let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
-            let services = try loaded.gatewayServices(configuration, monitor) {
-                monitor.stage = .serving
-                StartUpCode.release()
-            }
-            let admin = try loaded.admin("gateway", configuration.name, registry, monitor, pages: ProfilePages.all())
-            try await serve(services + (admin.map { [$0] } ?? []), logger: loaded.logger)
+        let loaded = try settings.load()
+        let configuration = try loaded.gateway(name: name, listen: GatewaySettings.listenDefault, jwt: loaded.jwt())
+        let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
+        let services = try loaded.gatewayServices(configuration, monitor) {
+            monitor.stage = .serving
+            StartUpCode.release()
         }
+        let admin = try loaded.admin("gateway", configuration.name, registry, monitor, pages: ProfilePages.all())
+        try await serve(services + (admin.map { [$0] } ?? []), logger: loaded.logger)
     }
 }
 

@@ -104,18 +104,15 @@ struct RouteCommand: AsyncParsableCommand {
             let route = GatewayRoute(
                 host: match.host, prefix: match.prefix, target: target, wait: wait ?? .seconds(30), isPublic: isPublic,
                 stripsPrefix: stripPrefix, healthPath: healthPath)
-            try await report {
-                let loaded = try settings.load()
-                try route.check(loaded.features)
-                try await loaded.withMigratedStore("gaia route") { store in
-                    try await store.recordCommand("add route", on: route.name) { try await route.add(to: store) }
-                }
-                Terminal.print("\(route.name) goes to \(route.targetText)")
-                if !isPublic { Terminal.print("clients need the grant \(route.grant.description)") }
-                for name in route.jobs where loaded.features.isShared(String(name.prefix { $0 != "." })) {
-                    Terminal.print(
-                        "\(name) does not keep users apart: tokens also need enqueue:\(name), and users get 403")
-                }
+            let loaded = try settings.load()
+            try route.check(loaded.features)
+            try await loaded.withMigratedStore("gaia route") { store in
+                try await store.recordCommand("add route", on: route.name) { try await route.add(to: store) }
+            }
+            Terminal.print("\(route.name) goes to \(route.targetText)")
+            if !isPublic { Terminal.print("clients need the grant \(route.grant.description)") }
+            for name in route.jobs where loaded.features.isShared(String(name.prefix { $0 != "." })) {
+                Terminal.print("\(name) does not keep users apart: tokens also need enqueue:\(name), and users get 403")
             }
         }
     }

@@ -71,32 +71,29 @@ struct MCPCommand: AsyncParsableCommand {
     }
 
     func run() async throws {
-        try await report {
-            let loaded = try settings.load()
-            let (url, token) = try credential()
-            let host = ProcessInfo.processInfo.hostName
-            var profile = PullProfile(
-                name: try SessionName.reserve(name, host: host), host: host, subsystems: [SessionTask.type.subsystem])
-            (profile.lesson, profile.capabilities, profile.hours, profile.zone) = (lesson, capability, hours, zone)
-            let curl = CurlMulti()
-            let client = PullClient(urls: [url], token: token, curl: curl, patience: Self.patience)
-            let session = CodingSession(profile, kind: kind, client: client, logger: loaded.logger)
-            let context = MCPContext(client: profile.name, project: project) { method, path, body in
-                do { return try await client.send(path, body, method: method) } catch is CurlError {
-                    throw MCPTool.Failure(
-                        "The fleet is not available. Go on with your work, and repeat this call later.")
-                }
+        let loaded = try settings.load()
+        let (url, token) = try credential()
+        let host = ProcessInfo.processInfo.hostName
+        var profile = PullProfile(
+            name: try SessionName.reserve(name, host: host), host: host, subsystems: [SessionTask.type.subsystem])
+        (profile.lesson, profile.capabilities, profile.hours, profile.zone) = (lesson, capability, hours, zone)
+        let curl = CurlMulti()
+        let client = PullClient(urls: [url], token: token, curl: curl, patience: Self.patience)
+        let session = CodingSession(profile, kind: kind, client: client, logger: loaded.logger)
+        let context = MCPContext(client: profile.name, project: project) { method, path, body in
+            do { return try await client.send(path, body, method: method) } catch is CurlError {
+                throw MCPTool.Failure("The fleet is not available. Go on with your work, and repeat this call later.")
             }
-            let others = loaded.features.on.compactMap { $0.tools(context) }
-            do {
-                try await serve(
-                    [MCPService(session: session, others: others, logger: loaded.logger)], logger: loaded.logger)
-            } catch {
-                await curl.close()
-                throw error
-            }
-            await curl.close()
         }
+        let others = loaded.features.on.compactMap { $0.tools(context) }
+        do {
+            try await serve(
+                [MCPService(session: session, others: others, logger: loaded.logger)], logger: loaded.logger)
+        } catch {
+            await curl.close()
+            throw error
+        }
+        await curl.close()
     }
 }
 

@@ -24,21 +24,19 @@ extension UsabilityCommand {
         private static let kindsMax = 20
 
         func run() async throws {
-            try await report {
-                let data: Data
-                do { data = try Data(contentsOf: URL(filePath: file), options: .alwaysMapped) } catch {
-                    throw ProcessFailure(.notFound, "cannot read \(file); it must be a regular file that you can read")
-                }
-                do {
-                    let log = try EventLog(data, label: label) { showProgress("reading", $0, data.count) }
-                    let result = try Evaluation(log.events, budget: budget, progress: showProgress)
-                    Progress.shared.clear()
-                    describe(log, result)
-                    compare(result, \.episodes)
-                    listKinds(result)
-                } catch let error as InvalidLog {
-                    throw ProcessFailure(.refused, "\(file): \(error)")
-                }
+            let data: Data
+            do { data = try Data(contentsOf: URL(filePath: file), options: .alwaysMapped) } catch {
+                throw ProcessFailure(.notFound, "cannot read \(file); it must be a regular file that you can read")
+            }
+            do {
+                let log = try EventLog(data, label: label) { showProgress("reading", $0, data.count) }
+                let result = try Evaluation(log.events, budget: budget, progress: showProgress)
+                Progress.shared.clear()
+                describe(log, result)
+                compare(result, \.episodes)
+                listKinds(result)
+            } catch let error as InvalidLog {
+                throw ProcessFailure(.refused, "\(file): \(error)")
             }
         }
 
@@ -139,27 +137,25 @@ extension UsabilityCommand {
         }
 
         func run() async throws {
-            try await report {
-                // A real log must survive a mix-up of this command with `evaluate`.
-                let descriptor = open(file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o666)
-                guard descriptor >= 0 else {
-                    let reason = String(cString: strerror(errno))
-                    throw ProcessFailure(.refused, "cannot create \(file): \(reason); choose another path")
-                }
-                let output = FileHandle(fileDescriptor: descriptor)
-                var count = 0
-                for number in 1...classes {
-                    showProgress("simulating", number - 1, classes)
-                    // One class each hour from 5 January 2026.
-                    let start = Date(timeIntervalSince1970: 1_767_571_200 + 3_600 * Double(number))
-                    let room = SimulatedClass(id: "class-\(number)", start: start, seed: seed)
-                    let events = (1...learners).flatMap { room.events(of: "learner-\(number)-\($0)") }
-                    try output.write(contentsOf: Data(events.map { try PayloadCoding.encode($0) + "\n" }.joined().utf8))
-                    count += events.count
-                }
-                try output.close()
-                Terminal.error("wrote \(Terminal.grouped(count)) events to \(file)")
+            // A real log must survive a mix-up of this command with `evaluate`.
+            let descriptor = open(file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o666)
+            guard descriptor >= 0 else {
+                let reason = String(cString: strerror(errno))
+                throw ProcessFailure(.refused, "cannot create \(file): \(reason); choose another path")
             }
+            let output = FileHandle(fileDescriptor: descriptor)
+            var count = 0
+            for number in 1...classes {
+                showProgress("simulating", number - 1, classes)
+                // One class each hour from 5 January 2026.
+                let start = Date(timeIntervalSince1970: 1_767_571_200 + 3_600 * Double(number))
+                let room = SimulatedClass(id: "class-\(number)", start: start, seed: seed)
+                let events = (1...learners).flatMap { room.events(of: "learner-\(number)-\($0)") }
+                try output.write(contentsOf: Data(events.map { try PayloadCoding.encode($0) + "\n" }.joined().utf8))
+                count += events.count
+            }
+            try output.close()
+            Terminal.error("wrote \(Terminal.grouped(count)) events to \(file)")
         }
     }
 }
