@@ -47,8 +47,7 @@ struct MemoryCommand: AsyncParsableCommand {
         var replaced = false
         @Option(name: .long, help: "The most memories to show, up to 100.")
         var limit = 20
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func parameters(_ user: User, query: String? = nil) -> SearchParameters {
             var search = SearchParameters(user: user.name, query: query)
@@ -57,7 +56,7 @@ struct MemoryCommand: AsyncParsableCommand {
         }
 
         func print(_ memories: [Memory], or output: some Encodable, _ user: User) throws {
-            if json { return Terminal.print("\(try PayloadCoding.encode(output))") }
+            if format.json { return Terminal.print("\(try PayloadCoding.encode(output))") }
             if memories.isEmpty {
                 return Terminal.print(
                     "no memories were found for the user \(user.name) of the principal \(user.principal); for those of a token, add --principal token:NAME"
@@ -129,7 +128,7 @@ struct MemoryCommand: AsyncParsableCommand {
             try await user.withMemories { store, principal in
                 let page = try await store.list(filter.parameters(user), after: after, as: principal)
                 try filter.print(page.memories, or: page, user)
-                if let next = page.next, !filter.json { Terminal.print("there are more: add --after \(next)") }
+                if let next = page.next, !filter.format.json { Terminal.print("there are more: add --after \(next)") }
             }
         }
     }
@@ -153,7 +152,7 @@ struct MemoryCommand: AsyncParsableCommand {
                 (search.mode, search.similarityMin) = (mode, minSimilarity)
                 let output = try await store.search(search, as: principal)
                 try filter.print(output.memories, or: output, user)
-                if let notice = output.notice, !filter.json { Terminal.error("\(notice)") }
+                if let notice = output.notice, !filter.format.json { Terminal.error("\(notice)") }
             }
         }
     }
@@ -217,21 +216,16 @@ struct MemoryCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the embedding models, and how many memories wait for their vectors.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             try await settings.withMemories { store in
                 let models = try await store.modelProgress()
-                if json { return Terminal.print(try Terminal.json(models)) }
-                let rows = models.map {
+                let empty: PrintableText = "there is no model; the one in memory.model is added when gaia web starts"
+                try format.printTable(["model", "dimensions", "state", "vectors", "waiting"], models, empty: empty) {
                     [$0.name, "\($0.dimensions)", $0.isReady ? "ready" : "filling"]
                         + [$0.vectors, $0.waiting].map(Terminal.grouped)
                 }
-                Terminal.print(
-                    rows.isEmpty
-                        ? "there is no model; the one in memory.model is added when gaia web starts"
-                        : Terminal.table(["model", "dimensions", "state", "vectors", "waiting"], rows))
             }
         }
     }

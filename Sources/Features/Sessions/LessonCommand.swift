@@ -76,14 +76,12 @@ struct LessonCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the lessons and count their tasks.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             try await settings.withLedger("gaia lesson") { store in
                 let lessons = try await store.lessons()
-                Terminal.print(
-                    json ? try Terminal.json(lessons) : lessons.isEmpty ? "there are no lessons" : table(lessons))
+                try format.print(lessons, or: lessons.isEmpty ? "there are no lessons" : table(lessons))
             }
         }
     }
@@ -98,8 +96,7 @@ struct LessonCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The lesson's name.")
         var name: String
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         private struct View: Encodable {
             let lesson: LessonRecord
@@ -110,7 +107,7 @@ struct LessonCommand: AsyncParsableCommand {
             try await settings.withLedger("gaia lesson") { store in
                 let view = View(
                     lesson: try await find(name, store), tasks: try await store.tasks(ofLesson: name, atMost: pageSize))
-                if json { return Terminal.print(try Terminal.json(view)) }
+                if format.json { return Terminal.print(try Terminal.json(view)) }
                 Terminal.print(table([view.lesson]))
                 if view.tasks.isEmpty { return }
                 let rows = view.tasks.map { [$0.key, $0.stage, $0.title, $0.detail] }

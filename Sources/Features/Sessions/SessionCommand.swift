@@ -20,13 +20,12 @@ struct SessionCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the live sessions and what they do.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             try await settings.withLedger("gaia session") { store in
                 let sessions = try await store.sessions()
-                if json { return Terminal.print(try Terminal.json(sessions)) }
+                if format.json { return Terminal.print(try Terminal.json(sessions)) }
                 if sessions.isEmpty { return Terminal.print("no session is registered") }
                 let rows = sessions.map { session -> [String] in
                     let more = session.jobs.count > 1 ? " and \(session.jobs.count - 1) more" : ""
@@ -47,14 +46,13 @@ struct SessionCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The session's name.")
         var name: String
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             try await settings.withLedger("gaia session") { store in
                 let found = try await store.sessions(named: name)
                 guard let session = found.first else { throw missing(name) }
-                Terminal.print(json ? try Terminal.json(session) : session.text)
+                try format.print(session, or: session.text)
             }
         }
     }

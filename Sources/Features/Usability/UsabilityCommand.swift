@@ -74,14 +74,12 @@ struct UsabilityCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the classes, and how many learners struggle.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             try await settings.withUsability { store in
                 let classes = try await store.classes()
-                if json { return Terminal.print(try Terminal.json(classes)) }
-                Terminal.print(classes.isEmpty ? "there are no classes" : table(classes))
+                try format.print(classes, or: classes.isEmpty ? "there are no classes" : table(classes))
             }
         }
     }

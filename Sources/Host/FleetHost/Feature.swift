@@ -22,7 +22,7 @@ import ServiceLifecycle
 ///               └─ commands, settings ▶ gaia
 /// ```
 ///
-/// To write a command, use ``SettingsOptions``, ``Terminal`` and `withStore`. To fail, throw a `ProcessFailure`.
+/// To write a command, use ``SettingsOptions``, ``OutputFormat`` and ``Terminal``. To fail, throw a `ProcessFailure`.
 ///
 /// A feature implements only the requirements that it needs.
 package protocol Feature: Sendable {

@@ -22,17 +22,13 @@ struct BacklogCommand: AsyncParsableCommand {
         var subsystem: String?
         @Option(name: .long, help: "Only this subject.")
         var subject: String?
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
-            let views = try await settings.load().perform(ListBacklogs(subsystem: subsystem, subject: subject))
-                .backlogs
-            if json { return Terminal.print(try Terminal.json(views)) }
-            if views.isEmpty {
-                return Terminal.print("no subsystem has a backlog; to switch one: gaia subsystem set NAME --mode fair")
-            }
-            Terminal.print(BacklogView.tables(views).joined(separator: "\n\n"))
+            let request = ListBacklogs(subsystem: subsystem, subject: subject)
+            let views = try await settings.load().perform(request).backlogs
+            let empty: PrintableText = "no subsystem has a backlog; to switch one: gaia subsystem set NAME --mode fair"
+            try format.print(views, or: views.isEmpty ? empty : BacklogView.tables(views).joined(separator: "\n\n"))
         }
     }
 
@@ -51,8 +47,7 @@ struct BacklogCommand: AsyncParsableCommand {
         var subject: String
         @Option(name: .long, parsing: .unconditional, help: "From 0.01 to 1000; at first 1.")
         var weight: Double
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func validate() throws {
             guard weight.isFinite else { throw ValidationError("--weight must be from 0.01 to 1000.") }
@@ -60,8 +55,7 @@ struct BacklogCommand: AsyncParsableCommand {
 
         func run() async throws {
             let answer = try await settings.load().perform(SetWeight(weight, of: subject, in: subsystem))
-            if json { return Terminal.print(try Terminal.json(answer)) }
-            Terminal.print("'\(subject)' has the weight \(Format.weight(weight)) in \(subsystem)")
+            try format.print(answer, or: "'\(subject)' has the weight \(Format.weight(weight)) in \(subsystem)")
         }
     }
 
@@ -75,8 +69,7 @@ struct BacklogCommand: AsyncParsableCommand {
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var argument: JobArgument
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let loaded = try settings.load()
@@ -85,7 +78,7 @@ struct BacklogCommand: AsyncParsableCommand {
                     .notFound, "no job has the key '\(argument.key)'; 'gaia backlog list' shows blocked groups")
             }
             let answer = try await loaded.perform(SkipJob(job))
-            Terminal.print(json ? try Terminal.json(answer) : "\(job) was skipped, and its group goes on")
+            try format.print(answer, or: "\(job) was skipped, and its group goes on")
         }
     }
 }

@@ -21,20 +21,18 @@ struct BulkCommand: AsyncParsableCommand {
         var id: String
         @Flag(name: .long, help: "Wait for its end. Exit status 1 if it was stopped, or a job failed again.")
         var wait = false
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func perform<Request: FleetOperation>(_ request: Request) async throws where Request.Answer == BulkView {
             let loaded = try settings.load()
             var action = try await loaded.perform(request)
             if wait { action = try await loaded.follow(action, while: .running) }
-            try BulkCommand.print(action, asJSON: json)
+            try format.print(action, or: BulkCommand.text(action))
             if wait { try action.requireSuccess() }
         }
     }
 
-    private static func print(_ action: BulkView, asJSON: Bool) throws {
-        if asJSON { return Terminal.print(try Terminal.json(action)) }
+    private static func text(_ action: BulkView) -> PrintableText {
         var lines = action.findings
         let isEmpty = action.state == .ready && action.jobs == 0
         switch action.state {
@@ -48,8 +46,8 @@ struct BulkCommand: AsyncParsableCommand {
             lines.append("To go on past failures: \(shell: "gaia bulk continue \(action.id)")")
         }
         let title = isEmpty ? "No job to \(action.verb.rawValue)" : "\(action.title): \(action.state.rawValue)"
-        Terminal.print("\(action.id)  \(title)")
-        for line in lines { Terminal.print("  \(line)") }
+        let details = lines.map { PrintableText($0) }.joined(separator: "\n  ")
+        return "\(action.id)  \(title)\n  \(details)"
     }
 
     /// `gaia bulk add`
@@ -68,14 +66,13 @@ struct BulkCommand: AsyncParsableCommand {
         var all = false
         @Flag(name: .long, help: "Start it at once, without options.")
         var yes = false
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let loaded = try settings.load()
             var action = try await loaded.count(CountBulkAction(verb, filter: filter.fields, all: all))
             if yes, action.jobs > 0 { action = try await loaded.perform(StartBulkAction(action.id)) }
-            try BulkCommand.print(action, asJSON: json)
+            try format.print(action, or: BulkCommand.text(action))
             guard action.jobs == 0 else { return }
             let other = action.verb == .cancel ? ", or use gaia bulk add drop or retry for discarded jobs" : ""
             let advice = action.leavesDecisions ? "retry each match by name" : "change the filter\(other)"
@@ -108,15 +105,14 @@ struct BulkCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the actions that run or have failed, and the latest others.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let actions = try await settings.load().perform(ListBulkActions()).actions
-            if json { return Terminal.print(try Terminal.json(actions)) }
-            if actions.isEmpty { return Terminal.print("no bulk actions") }
-            let rows = actions.map { [$0.id, $0.state.rawValue, $0.progress, $0.actor, $0.createdAt, $0.filter] }
-            Terminal.print(Terminal.table(["id", "state", "progress", "by", "counted", "filter"], rows))
+            let head = ["id", "state", "progress", "by", "counted", "filter"]
+            try format.printTable(head, actions, empty: "no bulk actions") {
+                [$0.id, $0.state.rawValue, $0.progress, $0.actor, $0.createdAt, $0.filter]
+            }
         }
     }
 

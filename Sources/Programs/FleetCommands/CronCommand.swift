@@ -86,8 +86,7 @@ struct CronCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(commandName: "list", abstract: "List the schedules.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let loaded = try settings.load()
@@ -97,7 +96,7 @@ struct CronCommand: AsyncParsableCommand {
                 page = try await loaded.perform(ListSchedules(after: schedules.last?.name)).schedules
                 schedules += page
             } while page.count == ListSchedules.pageMax
-            if json { return try CronCommand.print(json: schedules) }
+            if format.json { return try CronCommand.print(json: schedules) }
             let rows = schedules.map { schedule -> [String] in
                 [
                     schedule.name, schedule.every, schedule.zone, schedule.type, schedule.catchUp, schedule.overlap,
@@ -105,13 +104,11 @@ struct CronCommand: AsyncParsableCommand {
                     Terminal.grouped(schedule.skipped), schedule.tally ?? "-",
                 ]
             }
-            Terminal.print(
-                Terminal.table(
-                    [
-                        "schedule", "every", "zone", "type", "catch up", "overlap", "state", "next", "last",
-                        "skipped", "latest runs",
-                    ],
-                    rows))
+            let head = [
+                "schedule", "every", "zone", "type", "catch up", "overlap", "state", "next", "last", "skipped",
+                "latest runs",
+            ]
+            Terminal.print(Terminal.table(head, rows))
         }
     }
 

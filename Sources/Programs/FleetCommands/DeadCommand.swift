@@ -33,8 +33,7 @@ struct DeadCommand: AsyncParsableCommand {
         var limit = 50
         @Option(name: .long, help: "How many of them to skip.")
         var offset = 0
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let loaded = try settings.load()
@@ -48,16 +47,14 @@ struct DeadCommand: AsyncParsableCommand {
                     .filter { of == nil || $0.type == of }
             }
             defer { if let next = answer.next { Terminal.error("gaia: there are more; add --offset \(next)") } }
-            if json { return Terminal.print(try Terminal.json(groups)) }
+            if format.json { return Terminal.print(try Terminal.json(groups)) }
             if groups.isEmpty {
                 if offset > 0 { return Terminal.print("no more causes") }
                 return Terminal.print(
                     isRemote ? "no discarded jobs" : "no discarded jobs and no dead-lettered messages")
             }
-            Terminal.print(
-                Terminal.table(
-                    ["group", "count", "last hour", "24 hours", "last", "type", "cause", "host", "message"],
-                    groups.flatMap(Self.rows)))
+            let head = ["group", "count", "last hour", "24 hours", "last", "type", "cause", "host", "message"]
+            Terminal.print(Terminal.table(head, groups.flatMap(Self.rows)))
         }
 
         private static func rows(_ group: ListFailures.Group) -> [[String]] {
@@ -89,8 +86,7 @@ struct DeadCommand: AsyncParsableCommand {
         var target: String
         @Option(name: .long, help: "The maximum number to show.")
         var limit = 20
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func validate() throws {
             guard (1...DeadSession.messagesMax).contains(limit) else {
@@ -102,8 +98,7 @@ struct DeadCommand: AsyncParsableCommand {
             let items = try await DeadSession.use(settings.load()) { [target, limit] session in
                 try await session.items(DeadTarget(target), atMost: limit)
             }
-            if json { return Terminal.print(try Terminal.json(items)) }
-            Terminal.print(items.map(\.text).joined(separator: "\n\n"))
+            try format.print(items, or: items.map(\.text).joined(separator: "\n\n"))
         }
     }
 

@@ -53,7 +53,7 @@ struct DeviceCommand: AsyncParsableCommand {
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The token's name.") var name: String
-        @Flag(help: "Print JSON.") var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let devices = try await settings.withLedger("gaia token") { store in
@@ -61,7 +61,7 @@ struct DeviceCommand: AsyncParsableCommand {
                 return try await store.devices(of: name)
             }
             let rows = devices.map { [$0.id, $0.kind, $0.createdAt.iso8601, $0.expiresAt.iso8601] }
-            if json {
+            if format.json {
                 let keys = ["id", "kind", "created_at", "expires_at"]
                 return Terminal.print(try Terminal.json(rows.map { Dictionary(uniqueKeysWithValues: zip(keys, $0)) }))
             }

@@ -42,8 +42,7 @@ struct DoctorCommand: AsyncParsableCommand {
     var production = false
     @Flag(name: .long, help: "List all problems that gaia doctor can find.")
     var list = false
-    @Flag(name: .long, help: "Print JSON.")
-    var json = false
+    @OptionGroup var format: OutputFormat
 
     func run() async throws {
         if list { return try listFaults() }
@@ -51,7 +50,7 @@ struct DoctorCommand: AsyncParsableCommand {
         let examination = await FleetDoctor(try await configuration(loaded), logger: loaded.logger).examine()
             .keeping { (only.isEmpty || only.contains($0)) && !without.contains($0) }
         let view = DoctorReportView(examination)
-        Terminal.print(json ? try Terminal.json(view) : view.text)
+        try format.print(view, or: view.text)
         if !examination.unreachable.isEmpty { throw ExitCode(ProcessFailure.Status.unavailable.rawValue) }
         guard examination.findings.contains(where: { strict || $0.fault.level == .error }) else { return }
         throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
@@ -69,13 +68,9 @@ struct DoctorCommand: AsyncParsableCommand {
     }
 
     private func listFaults() throws {
-        if json {
-            let faults = Fault.all.map { ["code": $0.code, "level": $0.level.rawValue, "meaning": $0.summary] }
-            return Terminal.print(try Terminal.json(faults))
-        }
-        Terminal.print(
-            Terminal.table(
-                ["code", "level", "meaning"], Fault.all.map { [$0.code, $0.level.rawValue, $0.summary] }))
+        let faults = Fault.all.map { ["code": $0.code, "level": $0.level.rawValue, "meaning": $0.summary] }
+        let rows = Fault.all.map { [$0.code, $0.level.rawValue, $0.summary] }
+        try format.print(faults, or: Terminal.table(["code", "level", "meaning"], rows))
     }
 }
 

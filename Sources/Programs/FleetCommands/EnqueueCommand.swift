@@ -65,8 +65,7 @@ struct EnqueueCommand: AsyncParsableCommand {
     var wait = false
     @Option(duration: "How long to wait for the fleet or the result.", in: .seconds(1) ... .seconds(86_400))
     var timeout: Duration = .seconds(30)
-    @Flag(name: .long, help: "Print JSON.")
-    var json = false
+    @OptionGroup var format: OutputFormat
 
     private var upstream: [Upstream] {
         after.map { Upstream($0) } + alwaysAfter.map { Upstream($0, always: true) }
@@ -116,13 +115,13 @@ struct EnqueueCommand: AsyncParsableCommand {
         guard let result else {
             let words: PrintableText =
                 "\(job.identity) \(report.status.rawValue)" + (report.message.map { ": \($0)" } ?? "")
-            Terminal.print(json ? PrintableText(json: report.document) : words)
+            Terminal.print(format.json ? PrintableText(json: report.document) : words)
             return report.isSafe
         }
         // Print the output or the error unchanged.
         let (state, detail) = (result["state"]?.string ?? "", (result["output"] ?? result["error"])?.text ?? "")
-        Terminal.print(json ? PrintableText(json: result.text) : "\(job.identity) \(state)\n\(detail)")
-        if !json, result["details_removed"] != nil { Terminal.error("gaia: retention has removed its output") }
+        Terminal.print(format.json ? PrintableText(json: result.text) : "\(job.identity) \(state)\n\(detail)")
+        if !format.json, result["details_removed"] != nil { Terminal.error("gaia: retention has removed its output") }
         return state == JobState.succeeded.rawValue
     }
 
@@ -264,14 +263,8 @@ struct EnqueueCommand: AsyncParsableCommand {
         documents += workflows
         try await flush()
         Progress.shared.clear()
-        if json {
-            Terminal.print(try Terminal.json(counts))
-        } else {
-            let text = counts.sorted { $0.key < $1.key }.map {
-                "\(Terminal.grouped($0.value)) \($0.key)" as PrintableText
-            }
-            Terminal.print(text.isEmpty ? "no jobs" : text.joined(separator: ", "))
-        }
+        let text = counts.sorted { $0.key < $1.key }.map { "\(Terminal.grouped($0.value)) \($0.key)" as PrintableText }
+        try format.print(counts, or: text.isEmpty ? "no jobs" : text.joined(separator: ", "))
         return isComplete
     }
 }

@@ -22,14 +22,13 @@ extension JobCommand {
             name: .long, help: "The subsystem, if several subsystems use the key or no worker has claimed the job yet.",
             transform: subsystemName)
         var subsystem: String?
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let answer = try await settings.load().perform(ExplainJob(key, in: subsystem))
             for note in answer.notes { Terminal.error("gaia: \(note)") }
             let found = answer.explanations
-            Terminal.print(json ? try Terminal.json(found) : found.map(\.text).joined(separator: "\n\n"))
+            try format.print(found, or: found.map(\.text).joined(separator: "\n\n"))
         }
     }
 }

@@ -18,18 +18,16 @@ struct ForgetCommand: AsyncParsableCommand {
     var id: String
     @Flag(name: .long, help: "Erase nothing, but accept new data about this person again.")
     var lift = false
-    @Flag(name: .long, help: "Print JSON.")
-    var json = false
+    @OptionGroup var format: OutputFormat
 
     func run() async throws {
         let settings = try settings.load()
         if lift {
             let answer = try await settings.perform(LiftErasure(id))
-            let text: PrintableText = answer.lifted ? "new data is accepted again" : "this id was not erased"
-            return Terminal.print(json ? try Terminal.json(answer) : text)
+            return try format.print(answer, or: answer.lifted ? "new data is accepted again" : "this id was not erased")
         }
         let answer = try await forget(settings)
-        Terminal.print(json ? try Terminal.json(answer) : Self.text(answer.stores))
+        try format.print(answer, or: Self.text(answer.stores))
         if !answer.complete { throw ProcessFailure(.refused, ForgetPerson.incomplete) }
     }
 

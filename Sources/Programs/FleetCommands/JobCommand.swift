@@ -30,8 +30,7 @@ struct JobCommand: AsyncParsableCommand {
         var after: String?
         @Option(name: .long, help: "The maximum number to list.")
         var limit = 50
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func validate() throws {
             guard (1...100_000).contains(limit) else { throw ValidationError("--limit must be from 1 to 100000") }
@@ -48,7 +47,7 @@ struct JobCommand: AsyncParsableCommand {
                 total = JobCount(jobs: max(answer.total, jobs.count), isExact: answer.isTotalExact)
             } while next != nil && jobs.count < limit
             if next == nil, after == nil { total = JobCount(jobs: jobs.count) }
-            if json {
+            if format.json {
                 if let next { Terminal.error("gaia: there can be more; add \(shell: "--after \(next)")") }
                 return Terminal.print(try Terminal.json(jobs))
             }
@@ -74,18 +73,12 @@ struct JobCommand: AsyncParsableCommand {
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let found = try await settings.load().perform(FindJobs(job.key, in: job.subsystem)).jobs
             if found.isEmpty { throw ProcessFailure(.notFound, "\(job.absence): gaia status") }
-            if json {
-                let text = found.map(\.indented).joined(separator: ",\n")
-                Terminal.print("[\(PrintableText(json: text))]")
-            } else {
-                Terminal.print(found.map { JobView($0).text }.joined(separator: "\n\n"))
-            }
+            Terminal.print(format.json ? found.jsonList : found.map { JobView($0).text }.joined(separator: "\n\n"))
         }
     }
 }
@@ -131,8 +124,7 @@ extension JobCommand {
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let tree = try await settings.withLedger("gaia job tree") {
@@ -146,7 +138,7 @@ extension JobCommand {
                 else { throw ProcessFailure(.notFound, "no job has the key '\(key)'") }
                 return try await JobTree(job, store)
             }
-            Terminal.print(json ? try Terminal.json(tree) : tree.text)
+            try format.print(tree, or: tree.text)
         }
     }
 

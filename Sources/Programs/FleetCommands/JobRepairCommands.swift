@@ -35,8 +35,7 @@ extension JobCommand {
         @OptionGroup var job: JobArgument
         @Option(name: .long, help: "Only the step with this name.")
         var step: String?
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let loaded = try settings.load()
@@ -47,10 +46,7 @@ extension JobCommand {
                 steps += answer.steps
                 request.after = answer.next
             } while request.after != nil
-            if json {
-                let text = steps.map(\.indented).joined(separator: ",\n")
-                return Terminal.print("[\(PrintableText(json: text))]")
-            }
+            if format.json { return Terminal.print(steps.jsonList) }
             if steps.isEmpty { return Terminal.print("the job has recorded no steps") }
             let lines = steps.map { JobView.line(ofStep: $0, resultMax: step == nil ? 100 : .max) }
             Terminal.print(lines.joined(separator: "\n"))

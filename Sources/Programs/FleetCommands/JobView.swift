@@ -108,3 +108,8 @@ package struct JobView {
         text.count <= 400 ? text : text.prefix(400) + "… (\(text.utf8.count) bytes, --json prints all)"
     }
 }
+
+extension [RawJSON] {
+    /// One JSON array. Numbers keep all their digits.
+    var jsonList: PrintableText { PrintableText(json: "[" + map(\.indented).joined(separator: ",\n") + "]") }
+}

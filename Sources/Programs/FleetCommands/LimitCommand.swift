@@ -58,8 +58,7 @@ struct LimitCommand: AsyncParsableCommand {
                 """)
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let answer = try await settings.load().perform(ListLimits())
@@ -69,24 +68,19 @@ struct LimitCommand: AsyncParsableCommand {
                     Terminal.error("gaia: only the first \(Terminal.grouped(limits.count)) limits are shown")
                 }
             }
-            if json { return Terminal.print(try Terminal.json(limits)) }
-            if limits.isEmpty { return Terminal.print("there are no limits; to set one: gaia limit set") }
-            Terminal.print(
-                Terminal.table(
-                    [
-                        "limit", "rate/s", "burst", "concurrency", "held", "short", "waiting", "used/s",
-                        "closed until", "why",
-                    ],
-                    limits.map { limit in
-                        [
-                            limit.name + (limit.pattern.map { " (by \($0))" } ?? ""),
-                            limit.rate.map(Self.number) ?? "-", limit.burst.map(Self.number) ?? "-",
-                            limit.concurrency.map { "\($0)" } ?? "-", "\(limit.held)", "\(limit.short)",
-                            Terminal.grouped(limit.waiting), Self.number(limit.used), limit.closedUntil ?? "-",
-                            limit.reason ?? "-",
-                        ]
-                    }))
-            for limit in limits {
+            let head = [
+                "limit", "rate/s", "burst", "concurrency", "held", "short", "waiting", "used/s", "closed until", "why",
+            ]
+            try format.printTable(head, limits, empty: "there are no limits; to set one: gaia limit set") { limit in
+                [
+                    limit.name + (limit.pattern.map { " (by \($0))" } ?? ""),
+                    limit.rate.map(Self.number) ?? "-", limit.burst.map(Self.number) ?? "-",
+                    limit.concurrency.map { "\($0)" } ?? "-", "\(limit.held)", "\(limit.short)",
+                    Terminal.grouped(limit.waiting), Self.number(limit.used), limit.closedUntil ?? "-",
+                    limit.reason ?? "-",
+                ]
+            }
+            for limit in limits where !format.json {
                 if let warning = limit.warning { Terminal.print("warning: \(limit.name) has \(warning)") }
             }
         }

@@ -18,26 +18,18 @@ struct LockCommand: AsyncParsableCommand {
                 """)
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
-            let locks = try await settings.withLedger("gaia lock list") { store in
-                try await store.locks()
+            let locks = try await settings.withLedger("gaia lock list") { try await $0.locks() }
+            let head = ["lock", "token", "holder", "worker", "since", "until", "waiters"]
+            try format.printTable(head, locks.map(LockView.init), empty: "no locks are held") { lock in
+                [
+                    lock.name, "\(lock.token)", lock.holder.isEmpty ? "-" : lock.holder, lock.worker ?? "-",
+                    lock.acquiredAt, lock.live ? lock.until ?? "-" : "gone", "\(lock.waiters)",
+                ]
             }
-            if json { return Terminal.print(try Terminal.json(locks.map(LockView.init))) }
-            if locks.isEmpty { return Terminal.print("no locks are held") }
-            Terminal.print(
-                Terminal.table(
-                    ["lock", "token", "holder", "worker", "since", "until", "waiters"],
-                    locks.map { lock in
-                        [
-                            lock.name, "\(lock.token)", lock.holder.isEmpty ? "-" : lock.holder,
-                            lock.worker ?? "-", lock.acquiredAt, lock.isLive ? lock.until ?? "-" : "gone",
-                            "\(lock.waiters)",
-                        ]
-                    }))
-            if locks.count == FleetStore.locksListedMax {
+            if !format.json, locks.count == FleetStore.locksListedMax {
                 Terminal.error("gaia: only the first \(Terminal.grouped(locks.count)) locks are shown")
             }
         }

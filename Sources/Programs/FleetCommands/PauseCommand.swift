@@ -19,8 +19,7 @@ struct PauseCommand: AsyncParsableCommand {
     var scope: String?
     @Option(name: .long, help: "The reason; it is shown with the pause.")
     var reason: String?
-    @Flag(name: .long, help: "Print JSON.")
-    var json = false
+    @OptionGroup var format: OutputFormat
 
     mutating func validate() throws {
         if scope == "list" { scope = nil }
@@ -30,7 +29,7 @@ struct PauseCommand: AsyncParsableCommand {
     func run() async throws {
         guard let scope else { return try await list() }
         let answer = try await settings.load().perform(Pause(scope, reason: reason))
-        if json { return Terminal.print(try Terminal.json(answer)) }
+        if format.json { return Terminal.print(try Terminal.json(answer)) }
         Terminal.print("\(Pauses.text(answer.scope)) is \(answer.changed ? "" : "already ")paused")
         if let warning = answer.warning {
             Terminal.error("gaia: \(warning)")
@@ -40,11 +39,9 @@ struct PauseCommand: AsyncParsableCommand {
 
     private func list() async throws {
         let pauses = try await settings.load().perform(ListPauses()).pauses
-        if json { return Terminal.print(try Terminal.json(pauses)) }
-        if pauses.isEmpty { return Terminal.print("nothing is paused") }
-        Terminal.print(
-            Terminal.table(
-                ["paused", "since", "reason"], pauses.map { [Pauses.text($0.scope), $0.since, $0.reason] }))
+        try format.printTable(["paused", "since", "reason"], pauses, empty: "nothing is paused") {
+            [Pauses.text($0.scope), $0.since, $0.reason]
+        }
     }
 }
 

@@ -22,8 +22,7 @@ struct RunCommand: AsyncParsableCommand {
         var prefix: String?
         @Option(name: .long, help: "The maximum number to list.")
         var limit = 50
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func validate() throws {
             guard (1...100_000).contains(limit) else { throw ValidationError("--limit must be from 1 to 100000") }
@@ -38,10 +37,9 @@ struct RunCommand: AsyncParsableCommand {
                 runs += answer.runs.prefix(limit - runs.count)
                 request.after = answer.next
             } while request.after != nil && runs.count < limit
-            if json { return Terminal.print(try Terminal.json(runs)) }
-            if runs.isEmpty { return Terminal.print("no runs found") }
-            let rows = runs.map { [$0.name, $0.state, $0.progress, $0.startedAt ?? "-", $0.finishedAt ?? "-"] }
-            Terminal.print(Terminal.table(["run", "state", "progress", "started", "finished"], rows))
+            try format.printTable(["run", "state", "progress", "started", "finished"], runs, empty: "no runs found") {
+                [$0.name, $0.state, $0.progress, $0.startedAt ?? "-", $0.finishedAt ?? "-"]
+            }
         }
     }
 
@@ -57,12 +55,11 @@ struct RunCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The run's name.")
         var name: String
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let answer = try await settings.load().perform(ShowRun(name))
-            Terminal.print(json ? try Terminal.json(answer) : Self.text(answer))
+            try format.print(answer, or: Self.text(answer))
         }
 
         private static func text(_ answer: ShowRun.Answer) -> PrintableText {
@@ -103,12 +100,11 @@ struct RunCommand: AsyncParsableCommand {
         var all = false
         @Option(name: .long, help: "The reason; it is part of each job's result.")
         var reason = "cancelled by an operator"
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let answer = try await settings.load().perform(CancelRun(name, reason: reason, all: all))
-            Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
+            try format.print(answer, or: "\(name): \(answer.text)")
         }
     }
 
@@ -132,20 +128,19 @@ struct RunCommand: AsyncParsableCommand {
                 valueName: "job"))
         var jobs: [String] = []
         @OptionGroup var consent: RetryConsent
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let loaded = try settings.load()
             let request = PlanRunRetry(name, repeating: jobs)
             let plan = try await loaded.perform(request)
-            if json, consent.dryRun { return Terminal.print(try Terminal.json(plan)) }
-            let sentences = json && (consent.yes || !Terminal.canAsk) ? [] : plan.sentences
+            if format.json, consent.dryRun { return Terminal.print(try Terminal.json(plan)) }
+            let sentences = format.json && (consent.yes || !Terminal.canAsk) ? [] : plan.sentences
             guard try consent.allows(sentences, refusal: plan.refusal, repeats: plan.needsConfirmation) else {
                 return
             }
             let answer = try await loaded.perform(RetryRun(request, confirm: plan.needsConfirmation))
-            Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
+            try format.print(answer, or: "\(name): \(answer.text)")
         }
     }
 }

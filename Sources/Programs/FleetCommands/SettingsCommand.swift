@@ -11,17 +11,16 @@ struct SettingsCommand: AsyncParsableCommand {
 
     @Flag(name: .long, help: "Print a settings file with all defaults.")
     var yaml = false
-    @Flag(name: .long, help: "Print JSON.")
-    var json = false
+    @OptionGroup var format: OutputFormat
 
     func validate() throws {
-        if yaml, json { throw ValidationError("give --yaml or --json, not both") }
+        if yaml, format.json { throw ValidationError("give --yaml or --json, not both") }
     }
 
     func run() async throws {
         if yaml { return Terminal.print(PrintableText(lines: String(Features.ofProgram.settingsFile.dropLast()))) }
         let settings = FleetConfiguration.descriptions(Features.ofProgram.settings)
-        if json {
+        if format.json {
             let views: [[String: String?]] = settings.map {
                 ["setting": $0.key, "variable": $0.variable, "default": $0.fallback, "meaning": $0.summary]
             }

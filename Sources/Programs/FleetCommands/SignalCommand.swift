@@ -26,8 +26,7 @@ extension JobCommand {
         var payload = "null"
         @Option(name: .long, help: "Makes a repeat harmless. Without it, the job gets a signal of this name only once.")
         var key: String?
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let document: RawJSON
@@ -36,11 +35,10 @@ extension JobCommand {
             let loaded = try settings.load()
             let identity = try await JobCommand.target(job, subsystem, to: "signal", loaded)
             let answer = try await loaded.perform(SignalJob(JobSignal(name, to: identity, payload: document, key: key)))
-            if json { return Terminal.print(try Terminal.json(answer)) }
-            Terminal.print(
-                answer.status == .sent
-                    ? "the signal '\(name)' was sent to \(answer.job)"
-                    : "\(answer.job) already has the signal '\(name)'; to send another, give it a new --key")
+            let sent: PrintableText = "the signal '\(name)' was sent to \(answer.job)"
+            let repeated: PrintableText =
+                "\(answer.job) already has the signal '\(name)'; to send another, give it a new --key"
+            try format.print(answer, or: answer.status == .sent ? sent : repeated)
         }
     }
 }

@@ -14,8 +14,7 @@ struct StatusCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Flag(name: .long, help: "Print JSON.")
-    var json = false
+    @OptionGroup var format: OutputFormat
     @Flag(name: .long, help: "Skip the counts of jobs by state, which read the whole ledger.")
     var quick = false
     @Flag(name: .long, help: "Exit with status 1 if there is an alarm of level \"bad\".")
@@ -24,7 +23,7 @@ struct StatusCommand: AsyncParsableCommand {
     func run() async throws {
         let document = try await settings.load().perform(ShowStatus(quick: quick))
         let status = try PayloadCoding.decode(StatusView.self, from: Array(document.text.utf8))
-        Terminal.print(json ? try Terminal.json(document) : status.text)
+        try format.print(document, or: status.text)
         guard check, status.isBad else { return }
         throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
     }

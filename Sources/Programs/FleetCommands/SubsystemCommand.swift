@@ -164,8 +164,7 @@ struct SubsystemCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the subsystems, their modes, and who serves them.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         private struct View: Encodable {
             let name, mode: String
@@ -196,7 +195,6 @@ struct SubsystemCommand: AsyncParsableCommand {
                     attempts: defaults[name]?.attemptsMax,
                     claimLimit: defaults[name]?.claimLimit?.milliseconds, repeatable: defaults[name]?.isRepeatable)
             }
-            if json { return Terminal.print(try Terminal.json(views)) }
             let rows = views.map { view -> [String] in
                 [
                     view.name, view.mode, view.workers.text, view.attempts.map { String($0) } ?? "",
@@ -204,8 +202,8 @@ struct SubsystemCommand: AsyncParsableCommand {
                     view.repeatable.map { $0 ? "yes" : "no" } ?? "",
                 ]
             }
-            Terminal.print(
-                Terminal.table(["subsystem", "mode", "workers", "attempts", "claim limit", "repeatable"], rows))
+            let head = ["subsystem", "mode", "workers", "attempts", "claim limit", "repeatable"]
+            try format.print(views, or: Terminal.table(head, rows))
         }
     }
 

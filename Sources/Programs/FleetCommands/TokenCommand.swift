@@ -95,11 +95,11 @@ struct TokenCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the tokens, without their secrets.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(help: "Print JSON.") var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let tokens = try await settings.withLedger("gaia token") { try await $0.tokens() }
-            if json { return Terminal.print(try Terminal.json(tokens.map(Self.document))) }
+            if format.json { return Terminal.print(try Terminal.json(tokens.map(Self.document))) }
             if tokens.isEmpty { return Terminal.print("there are no tokens; create one with: gaia token add") }
             let rows = tokens.map { token -> [String] in
                 [

@@ -35,15 +35,13 @@ struct TypesCommand: AsyncParsableCommand {
             } else if json {
                 Terminal.print(PrintableText(json: fleet.catalog))
             } else {
-                Terminal.print(
-                    Terminal.table(
-                        ["type", "queue", "attempts", "timeout", "description"],
-                        fleet.types.map {
-                            [
-                                $0.type.name, FleetBroker.jobsQueue($0.type.subsystem), "\($0.attemptsMax)",
-                                "\(Int($0.timeout.inSeconds)) s", $0.summary,
-                            ]
-                        }))
+                let rows = fleet.types.map { record -> [String] in
+                    [
+                        record.type.name, FleetBroker.jobsQueue(record.type.subsystem), "\(record.attemptsMax)",
+                        "\(Int(record.timeout.inSeconds)) s", record.summary,
+                    ]
+                }
+                Terminal.print(Terminal.table(["type", "queue", "attempts", "timeout", "description"], rows))
             }
         }
 
@@ -97,8 +95,7 @@ struct TypesCommand: AsyncParsableCommand {
             help: ArgumentHelp("Compare only the types of this subsystem; can be repeated.", valueName: "name"),
             transform: subsystemName)
         var subsystems: [String] = []
-        @Flag(name: .long, help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let before = try schemas(inFile: old)
@@ -115,7 +112,7 @@ struct TypesCommand: AsyncParsableCommand {
                 throw ProcessFailure(.notFound, "neither release has a type of the subsystem '\(subsystem)'")
             }
             let changes = TypeChange.all(from: before, to: after)
-            Terminal.print(json ? try Terminal.json(changes) : text(changes, after))
+            try format.print(changes, or: text(changes, after))
             if changes.contains(where: { $0.verdict == .breaks }) {
                 throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
             }

@@ -121,8 +121,7 @@ struct RouteCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(commandName: "list", abstract: "List the routes.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         private struct Row: Encodable {
             let prefix: String
@@ -138,12 +137,10 @@ struct RouteCommand: AsyncParsableCommand {
                         prefix: $0.prefix, host: $0.host, grant: $0.isPublic ? nil : $0.grant.description,
                         target: $0.targetText, options: $0.optionsText)
                 }
-                if json { return Terminal.print(try Terminal.json(rows)) }
-                if rows.isEmpty { return Terminal.print("there are no routes; add one with: gaia route add") }
-                let cells: [[String]] = rows.map {
+                let head = ["prefix", "host", "target", "grant", "options"]
+                try format.printTable(head, rows, empty: "there are no routes; add one with: gaia route add") {
                     [$0.prefix, $0.host ?? "any", $0.target, $0.grant ?? "none", $0.options]
                 }
-                Terminal.print(Terminal.table(["prefix", "host", "target", "grant", "options"], cells))
             }
         }
     }

@@ -15,8 +15,7 @@ struct ServiceCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the instances of all services, with their health.")
 
         @OptionGroup var settings: SettingsOptions
-        @Flag(help: "Print JSON.")
-        var json = false
+        @OptionGroup var format: OutputFormat
 
         private struct Row: Encodable {
             let service, name, address, health: String
@@ -28,7 +27,7 @@ struct ServiceCommand: AsyncParsableCommand {
             try await settings.withLedger("gaia service") { store in
                 let services = try await store.services()
                 let all = services.flatMap { service in service.instances.map { ($0, service.health(of: $0)) } }
-                if json {
+                if format.json {
                     let rows = all.map {
                         Row(
                             service: $0.service, name: $0.name, address: $0.address, health: $1, port: $0.port,
