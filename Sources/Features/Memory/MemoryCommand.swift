@@ -17,7 +17,7 @@ struct MemoryCommand: AsyncParsableCommand {
 
     struct User: ParsableArguments {
         @OptionGroup var settings: SettingsOptions
-        @Option(name: .long, help: "Who has stored them, such as token:tutor or user:ada.")
+        @Option(help: "Who has stored them, such as token:tutor or user:ada.")
         var principal = MemoryStore.defaultPrincipal
         @Argument(help: ArgumentHelp("Whose memories.", valueName: "user"))
         var name: String
@@ -39,13 +39,13 @@ struct MemoryCommand: AsyncParsableCommand {
     }
 
     struct Filter: ParsableArguments {
-        @Option(name: .long, help: "Only memories of this type.")
+        @Option(help: "Only memories of this type.")
         var type: String?
-        @Option(name: .long, help: "Only memories with this tag; can be repeated.")
+        @Option(help: "Only memories with this tag; can be repeated.")
         var tag: [String] = []
-        @Flag(name: .long, help: "Also memories that were replaced.")
+        @Flag(help: "Also memories that were replaced.")
         var replaced = false
-        @Option(name: .long, help: "The most memories to show, up to 100.")
+        @Option(help: "The most memories to show, up to 100.")
         var limit = 20
         @OptionGroup var format: OutputFormat
 
@@ -82,20 +82,20 @@ struct MemoryCommand: AsyncParsableCommand {
         @OptionGroup var user: User
         @Argument(help: "One fact or event.")
         var content: String
-        @Option(name: .long, help: "Such as preference; default: fact.")
+        @Option(help: "Such as preference; default: fact.")
         var type: String?
-        @Option(name: .long, help: "A tag; can be repeated.")
+        @Option(help: "A tag; can be repeated.")
         var tag: [String] = []
-        @Option(name: .long, help: "Where it comes from.")
+        @Option(help: "Where it comes from.")
         var source: String?
-        @Option(name: .long, help: "The language for stemming; default: memory.language.")
+        @Option(help: "The language for stemming; default: memory.language.")
         var language: String?
-        @Option(name: .long, help: ArgumentHelp("A memory that is no longer true.", valueName: "id"))
+        @Option(help: ArgumentHelp("A memory that is no longer true.", valueName: "id"))
         var replaces: Int64?
-        @Option(name: .long, help: "The session that it belongs to.")
+        @Option(help: "The session that it belongs to.")
         var session: String?
         @Option(
-            name: .long, help: ArgumentHelp("When it happened; default: now.", valueName: "timestamp"),
+            help: ArgumentHelp("When it happened; default: now.", valueName: "timestamp"),
             transform: { text in
                 guard let time = RFC3339.date(text) else {
                     throw ValidationError("give a time such as 2026-01-31T08:00:00Z")
@@ -121,7 +121,7 @@ struct MemoryCommand: AsyncParsableCommand {
 
         @OptionGroup var user: User
         @OptionGroup var filter: Filter
-        @Option(name: .long, help: ArgumentHelp("Continue after this memory.", valueName: "id"))
+        @Option(help: ArgumentHelp("Continue after this memory.", valueName: "id"))
         var after: Int64?
 
         func run() async throws {
@@ -140,9 +140,9 @@ struct MemoryCommand: AsyncParsableCommand {
         @OptionGroup var user: User
         @Argument(help: "A question, or some words.")
         var query: String
-        @Option(name: .long, help: "How to search.")
+        @Option(help: "How to search.")
         var mode = SearchParameters.Mode.fused
-        @Option(name: .long, help: "Leave out memories that are less similar, from -1 to 1.")
+        @Option(help: "Leave out memories that are less similar, from -1 to 1.")
         var minSimilarity: Double?
         @OptionGroup var filter: Filter
 
@@ -162,11 +162,11 @@ struct MemoryCommand: AsyncParsableCommand {
             commandName: "context", abstract: "Print a user's best memories as text for a prompt.")
 
         @OptionGroup var user: User
-        @Option(name: .long, help: "The topic; without it, the newest memories.")
+        @Option(help: "The topic; without it, the newest memories.")
         var about: String?
-        @Option(name: .long, help: "The most tokens.")
+        @Option(help: "The most tokens.")
         var budget = MemoryContext.budgetDefault
-        @Option(name: .long, help: "Leave out memories that are less similar; default: memory.min_similarity.")
+        @Option(help: "Leave out memories that are less similar; default: memory.min_similarity.")
         var minSimilarity: Double?
 
         func validate() throws {
@@ -239,7 +239,7 @@ struct MemoryCommand: AsyncParsableCommand {
         var model: String
         @Argument(help: "Its dimensions.")
         var dimensions: Int32
-        @Flag(name: .long, help: "Also if it is the newest model.")
+        @Flag(help: "Also if it is the newest model.")
         var force = false
 
         func run() async throws {

@@ -37,7 +37,7 @@ struct LessonCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The name that its tasks use.", transform: shortName)
         var name: String
-        @Option(name: .long, help: "What it is about.")
+        @Option(help: "What it is about.")
         var title: String?
 
         func run() async throws {
@@ -126,7 +126,7 @@ struct LessonCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The lesson's name.")
         var name: String
-        @Flag(name: .long, help: "Also cancel its tasks that wait or run.")
+        @Flag(help: "Also cancel its tasks that wait or run.")
         var cancel = false
 
         func run() async throws {

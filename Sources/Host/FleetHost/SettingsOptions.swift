@@ -9,8 +9,7 @@ import Logging
 
 /// The options of every command that needs settings.
 package struct SettingsOptions: ParsableArguments {
-    @Option(
-        name: .long, help: ArgumentHelp("The YAML file with the settings; default: GAIA_CONFIG.", valueName: "file"))
+    @Option(help: ArgumentHelp("The YAML file with the settings; default: GAIA_CONFIG.", valueName: "file"))
     package var config: String?
 
     package init() {}

@@ -20,7 +20,7 @@ struct BacklogCommand: AsyncParsableCommand {
         @Argument(
             help: "Only this subsystem, with more subjects and groups, and its weights.", transform: subsystemName)
         var subsystem: String?
-        @Option(name: .long, help: "Only this subject.")
+        @Option(help: "Only this subject.")
         var subject: String?
         @OptionGroup var format: OutputFormat
 
@@ -45,7 +45,7 @@ struct BacklogCommand: AsyncParsableCommand {
         var subsystem: String
         @Argument(help: "The subject, or '' for the jobs without one.")
         var subject: String
-        @Option(name: .long, parsing: .unconditional, help: "From 0.01 to 1000; at first 1.")
+        @Option(parsing: .unconditional, help: "From 0.01 to 1000; at first 1.")
         var weight: Double
         @OptionGroup var format: OutputFormat
 

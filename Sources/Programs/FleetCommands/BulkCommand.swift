@@ -19,7 +19,7 @@ struct BulkCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The action's id.")
         var id: String
-        @Flag(name: .long, help: "Wait for its end. Exit status 1 if it was stopped, or a job failed again.")
+        @Flag(help: "Wait for its end. Exit status 1 if it was stopped, or a job failed again.")
         var wait = false
         @OptionGroup var format: OutputFormat
 
@@ -62,9 +62,9 @@ struct BulkCommand: AsyncParsableCommand {
         @Argument(help: "retry, cancel or drop.")
         var verb: String
         @OptionGroup var filter: JobFilterOptions
-        @Flag(name: .long, help: "Cancel clean-up jobs too.")
+        @Flag(help: "Cancel clean-up jobs too.")
         var all = false
-        @Flag(name: .long, help: "Start it at once, without options.")
+        @Flag(help: "Start it at once, without options.")
         var yes = false
         @OptionGroup var format: OutputFormat
 
@@ -86,11 +86,11 @@ struct BulkCommand: AsyncParsableCommand {
             commandName: "start", abstract: "Start an action within an hour of its count.")
 
         @OptionGroup var target: Target
-        @Option(name: .long, help: "Act on at most this many jobs.")
+        @Option(help: "Act on at most this many jobs.")
         var limit: Int?
-        @Flag(name: .long, help: "Go on with a retry if jobs fail again.")
+        @Flag(help: "Go on with a retry if jobs fail again.")
         var pastFailures = false
-        @Option(name: .long, help: "The reason of a cancellation; it is part of each job's result.")
+        @Option(help: "The reason of a cancellation; it is part of each job's result.")
         var reason: String?
 
         func run() async throws {

@@ -31,17 +31,17 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The schedule's name.")
         var name: String
-        @Option(name: .long, help: "The cron expression.")
+        @Option(help: "The cron expression.")
         var every: String
-        @Option(name: .long, help: "The job type.")
+        @Option(help: "The job type.")
         var type: String
-        @Option(name: .long, help: "The payload as JSON.")
+        @Option(help: "The payload as JSON.")
         var payload = "{}"
-        @Option(name: .long, help: "The time zone, such as Europe/Berlin.")
+        @Option(help: "The time zone, such as Europe/Berlin.")
         var zone = "UTC"
-        @Option(name: .long, help: "What to do with ticks that were missed while no dispatcher ran: skip, last or all.")
+        @Option(help: "What to do with ticks that were missed while no dispatcher ran: skip, last or all.")
         var catchUp = CronCatchUp.last.rawValue
-        @Option(name: .long, help: "What a tick does while an earlier run has not ended: allow, skip or wait.")
+        @Option(help: "What a tick does while an earlier run has not ended: allow, skip or wait.")
         var overlap = CronOverlap.allow.rawValue
         @OptionGroup(title: "Options of each job") var options: JobOptions
 
@@ -120,7 +120,7 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The schedule's name.")
         var name: String
-        @Flag(name: .long, help: "Print JSON, with all skipped ticks that the ledger has.")
+        @Flag(help: "Print JSON, with all skipped ticks that the ledger has.")
         var json = false
 
         private static let ticksMax = 50
@@ -162,9 +162,9 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The schedule's name.")
         var name: String
-        @Option(name: .long, help: "Names the run; default: random.")
+        @Option(help: "Names the run; default: random.")
         var id: String?
-        @Flag(name: .long, help: "Create the job even if an earlier one has not ended.")
+        @Flag(help: "Create the job even if an earlier one has not ended.")
         var force = false
 
         func run() async throws {

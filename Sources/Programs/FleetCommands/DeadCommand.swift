@@ -29,9 +29,9 @@ struct DeadCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A type, to list only its causes; or a cause, to list its subgroups.")
         var of: String?
-        @Option(name: .long, help: "The maximum number of causes or subgroups.")
+        @Option(help: "The maximum number of causes or subgroups.")
         var limit = 50
-        @Option(name: .long, help: "How many of them to skip.")
+        @Option(help: "How many of them to skip.")
         var offset = 0
         @OptionGroup var format: OutputFormat
 
@@ -84,7 +84,7 @@ struct DeadCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A group, a key, or SUBSYSTEM/KEY.")
         var target: String
-        @Option(name: .long, help: "The maximum number to show.")
+        @Option(help: "The maximum number to show.")
         var limit = 20
         @OptionGroup var format: OutputFormat
 
@@ -116,7 +116,6 @@ struct DeadCommand: AsyncParsableCommand {
         @Argument(help: "A group, a key, or SUBSYSTEM/KEY.")
         var target: String
         @Option(
-            name: .long,
             help:
                 "How many messages must succeed before the others follow (default: 1). With 0, the command does not wait."
         )
@@ -154,7 +153,7 @@ struct DeadCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A group, a key, or SUBSYSTEM/KEY.")
         var target: String
-        @Flag(name: .long, help: "Drop them. Without this flag, the command only shows what it would drop.")
+        @Flag(help: "Drop them. Without this flag, the command only shows what it would drop.")
         var yes = false
 
         func run() async throws {

@@ -31,16 +31,15 @@ struct DoctorCommand: AsyncParsableCommand {
 
     @OptionGroup var settings: SettingsOptions
     @OptionGroup var subsystems: SubsystemOptions
-    @Option(name: .long, parsing: .upToNextOption, help: ArgumentHelp("Report only these problems.", valueName: "code"))
+    @Option(parsing: .upToNextOption, help: ArgumentHelp("Report only these problems.", valueName: "code"))
     var only: [Fault] = []
-    @Option(
-        name: .long, parsing: .upToNextOption, help: ArgumentHelp("Do not report these problems.", valueName: "code"))
+    @Option(parsing: .upToNextOption, help: ArgumentHelp("Do not report these problems.", valueName: "code"))
     var without: [Fault] = []
-    @Flag(name: .long, help: "Treat warnings as errors.")
+    @Flag(help: "Treat warnings as errors.")
     var strict = false
-    @Flag(name: .long, help: "Check a development fleet (gaia up) by the rules for production.")
+    @Flag(help: "Check a development fleet (gaia up) by the rules for production.")
     var production = false
-    @Flag(name: .long, help: "List all problems that gaia doctor can find.")
+    @Flag(help: "List all problems that gaia doctor can find.")
     var list = false
     @OptionGroup var format: OutputFormat
 

@@ -31,37 +31,32 @@ struct EnqueueCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Option(name: .long, help: "The job type, such as api.request.v1; 'gaia types' lists them.")
+    @Option(help: "The job type, such as api.request.v1; 'gaia types' lists them.")
     var type: String?
-    @Option(name: .long, help: "The idempotency key; default: a random one.")
+    @Option(help: "The idempotency key; default: a random one.")
     var key: String?
-    @Option(name: .long, help: "The payload as JSON, or @FILE; default: {}.")
+    @Option(help: "The payload as JSON, or @FILE; default: {}.")
     var payload: String?
     @Option(
         duration: "How long the job waits before it runs; needs a running dispatcher.", in: .zero...JobDocument.delayMax
     )
     var delay: Duration?
-    @Option(
-        name: .long, help: ArgumentHelp("A job that must succeed first; you can repeat it.", valueName: "subsystem/key")
-    )
+    @Option(help: ArgumentHelp("A job that must succeed first; you can repeat it.", valueName: "subsystem/key"))
     var after: [String] = []
     @Option(
-        name: .long,
         help: ArgumentHelp(
             "Run after this job, also if it fails or is blocked; you can repeat it.", valueName: "subsystem/key"))
     var alwaysAfter: [String] = []
-    @Option(
-        name: .long,
-        help: ArgumentHelp("Run only if this job does not succeed; you can repeat it.", valueName: "subsystem/key"))
+    @Option(help: ArgumentHelp("Run only if this job does not succeed; you can repeat it.", valueName: "subsystem/key"))
     var onFailureOf: [String] = []
     @Option(
         name: .customLong("run"),
         help: ArgumentHelp("The run of the job, or of the lines of the file that name none.", valueName: "run"))
     var runName: String?
     @OptionGroup(title: "Options of a single job") var options: JobOptions
-    @Option(name: .long, help: ArgumentHelp("A file with one job per line; '-' for standard input.", valueName: "path"))
+    @Option(help: ArgumentHelp("A file with one job per line; '-' for standard input.", valueName: "path"))
     var file: String?
-    @Flag(name: .long, help: "Wait for the result and print it; for a single job.")
+    @Flag(help: "Wait for the result and print it; for a single job.")
     var wait = false
     @Option(duration: "How long to wait for the fleet or the result.", in: .seconds(1) ... .seconds(86_400))
     var timeout: Duration = .seconds(30)

@@ -19,7 +19,7 @@ extension JobCommand {
         @Argument(help: "The idempotency key, or SUBSYSTEM/KEY.")
         var key: String
         @Option(
-            name: .long, help: "The subsystem, if several subsystems use the key or no worker has claimed the job yet.",
+            help: "The subsystem, if several subsystems use the key or no worker has claimed the job yet.",
             transform: subsystemName)
         var subsystem: String?
         @OptionGroup var format: OutputFormat

@@ -16,7 +16,7 @@ struct ForgetCommand: AsyncParsableCommand {
     @OptionGroup var settings: SettingsOptions
     @Argument(help: "The person, as the subjects and payloads of jobs name them.")
     var id: String
-    @Flag(name: .long, help: "Erase nothing, but accept new data about this person again.")
+    @Flag(help: "Erase nothing, but accept new data about this person again.")
     var lift = false
     @OptionGroup var format: OutputFormat
 

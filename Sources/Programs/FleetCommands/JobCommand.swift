@@ -26,9 +26,9 @@ struct JobCommand: AsyncParsableCommand {
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var filter: JobFilterOptions
-        @Option(name: .long, help: "Continue an earlier list, which has printed this value.")
+        @Option(help: "Continue an earlier list, which has printed this value.")
         var after: String?
-        @Option(name: .long, help: "The maximum number to list.")
+        @Option(help: "The maximum number to list.")
         var limit = 50
         @OptionGroup var format: OutputFormat
 
@@ -157,10 +157,10 @@ extension JobCommand {
         @Argument(help: "The idempotency key, or SUBSYSTEM/KEY.")
         var key: String
         @Option(
-            name: .long, help: "The subsystem, if several subsystems use the key or no worker has claimed the job yet.",
+            help: "The subsystem, if several subsystems use the key or no worker has claimed the job yet.",
             transform: subsystemName)
         var subsystem: String?
-        @Option(name: .long, help: "The reason; it is part of the job's result.")
+        @Option(help: "The reason; it is part of the job's result.")
         var reason = "cancelled by an operator"
 
         func run() async throws {

@@ -2,25 +2,24 @@ import ArgumentParser
 
 /// The options that select jobs.
 struct JobFilterOptions: ParsableArguments {
-    @Option(name: .long, help: "The start of the key.")
+    @Option(help: "The start of the key.")
     var key: String?
-    @Option(name: .long, help: "The start of the subject.")
+    @Option(help: "The start of the subject.")
     var subject: String?
-    @Flag(name: .long, help: "--subject is the whole subject.")
+    @Flag(help: "--subject is the whole subject.")
     var exact = false
-    @Option(name: .long, help: "A job type or a subsystem.")
+    @Option(help: "A job type or a subsystem.")
     var type: String?
     @Option(name: .customLong("run"), help: ArgumentHelp("The run of the jobs.", valueName: "run"))
     var runName: String?
     @Option(
-        name: .long,
         help: "A state, such as running or discarded; or waiting, blocked, sleeping, awaiting-signal or awaiting-call.")
     var state: String?
-    @Option(name: .long, help: "A group of discarded jobs, from 'gaia dead list'.")
+    @Option(help: "A group of discarded jobs, from 'gaia dead list'.")
     var cause: String?
-    @Option(name: .long, help: "Jobs created from then on: a time, or an age such as 2h.")
+    @Option(help: "Jobs created from then on: a time, or an age such as 2h.")
     var from: String?
-    @Option(name: .long, help: "Jobs created before then.")
+    @Option(help: "Jobs created before then.")
     var until: String?
 
     /// See `JobFilter.fields`. An empty value stays, so that a bulk action can refuse it.

@@ -6,7 +6,6 @@ import FleetModel
 /// The options of a job, for `gaia enqueue` and `gaia cron set`.
 struct JobOptions: ParsableArguments {
     @Option(
-        name: .long,
         help: ArgumentHelp(
             "Discard the job if it has not started by then, as in 2027-01-31T08:00:00Z.", valueName: "time"))
     var expiresAt: String?
@@ -14,28 +13,26 @@ struct JobOptions: ParsableArguments {
     var expiresIn: Duration?
     @Option(duration: "How long the job may take in all.")
     var deadline: Duration?
-    @Option(name: .long, help: "The maximum number of attempts; default: that of the type.")
+    @Option(help: "The maximum number of attempts; default: that of the type.")
     var attempts: Int?
-    @Option(name: .long, help: "The time between attempts, as in 'exponential 1s 10m' or 'fixed 5s'.")
+    @Option(help: "The time between attempts, as in 'exponential 1s 10m' or 'fixed 5s'.")
     var backoff: String?
-    @Option(
-        name: .long, parsing: .unconditional, help: "From -100 to 100; higher ones start first. Needs the mode fair.")
+    @Option(parsing: .unconditional, help: "From -100 to 100; higher ones start first. Needs the mode fair.")
     var priority: Int?
-    @Option(name: .long, help: "The jobs of a group run one at a time, in order. Needs the mode fair.")
+    @Option(help: "The jobs of a group run one at a time, in order. Needs the mode fair.")
     var group: String?
     @Option(
-        name: .long,
         help: ArgumentHelp("What the group does if the job fails for good; default: block.", valueName: "block|skip"))
     var groupFailure: String?
     @Option(duration: "Replace the job that waits in the group, and start when no other has arrived for this time.")
     var debounce: Duration?
     @Option(duration: "The longest delay of a debounce; default: ten times --debounce.")
     var debounceMax: Duration?
-    @Option(name: .long, help: ArgumentHelp("A queue that gets the result.", valueName: "queue"))
+    @Option(help: ArgumentHelp("A queue that gets the result.", valueName: "queue"))
     var replyTo: String?
-    @Option(name: .long, help: "Copied into the result; default: the job's key.")
+    @Option(help: "Copied into the result; default: the job's key.")
     var correlationId: String?
-    @Option(name: .long, help: "The subject of the job, such as a customer.")
+    @Option(help: "The subject of the job, such as a customer.")
     var subject: String?
 
     var isEmpty: Bool {

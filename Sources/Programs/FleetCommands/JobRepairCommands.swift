@@ -7,7 +7,7 @@ import FleetModel
 struct JobArgument: ParsableArguments {
     @Argument(help: "The idempotency key, or SUBSYSTEM/KEY.")
     var key: String
-    @Option(name: .long, help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
+    @Option(help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
     var subsystem: String?
 
     func find(_ settings: FleetConfiguration) async throws -> JobIdentity {
@@ -33,7 +33,7 @@ extension JobCommand {
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
-        @Option(name: .long, help: "Only the step with this name.")
+        @Option(help: "Only the step with this name.")
         var step: String?
         @OptionGroup var format: OutputFormat
 
@@ -109,13 +109,13 @@ extension JobCommand {
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
-        @Option(name: .long, help: "The step that has begun and has no result.")
+        @Option(help: "The step that has begun and has no result.")
         var step: String?
         @Option(name: .customLong("as"), help: "succeeded or discarded.")
         var decision: Decision
-        @Option(name: .long, help: "The output of a job or a step that succeeded, as JSON.")
+        @Option(help: "The output of a job or a step that succeeded, as JSON.")
         var output: String?
-        @Option(name: .long, help: "How you found out; it is kept in the job's history.")
+        @Option(help: "How you found out; it is kept in the job's history.")
         var reason = ""
 
         func validate() throws {

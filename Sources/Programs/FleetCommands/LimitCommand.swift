@@ -108,13 +108,11 @@ struct LimitCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A name, or a pattern that ends in .*")
         var name: String
-        @Option(
-            name: .long, help: "Units per second, such as 50 or 50/s; 'none' removes the rate.", transform: limitRate)
+        @Option(help: "Units per second, such as 50 or 50/s; 'none' removes the rate.", transform: limitRate)
         var rate: LimitNumber?
-        @Option(
-            name: .long, help: "The largest burst in units; default: what a new rate allows in 0.1 s.")
+        @Option(help: "The largest burst in units; default: what a new rate allows in 0.1 s.")
         var burst: Double?
-        @Option(name: .long, help: "How many jobs or calls can run at once; 'none' removes this limit.")
+        @Option(help: "How many jobs or calls can run at once; 'none' removes this limit.")
         var concurrency: LimitNumber?
 
         func validate() throws {
@@ -169,7 +167,7 @@ struct LimitCommand: AsyncParsableCommand {
         @Option(
             name: .customLong("for"), duration: "How long; at most a day.", in: .milliseconds(1) ... .seconds(86_400))
         var length: Duration
-        @Option(name: .long, help: "The reason; gaia limit list shows it.")
+        @Option(help: "The reason; gaia limit list shows it.")
         var reason: String?
 
         func run() async throws {

@@ -47,7 +47,7 @@ struct LockCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The lock's name.")
         var name: String
-        @Option(name: .long, help: "Release the lock only if it has this token; 'gaia lock list' shows it.")
+        @Option(help: "Release the lock only if it has this token; 'gaia lock list' shows it.")
         var token: Int64?
 
         func run() async throws {

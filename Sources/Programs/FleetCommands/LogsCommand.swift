@@ -16,7 +16,7 @@ extension JobCommand {
         @OptionGroup var job: JobArgument
         @Flag(name: .shortAndLong, help: "Print new lines until the job has ended, also through its retries.")
         var follow = false
-        @Flag(name: .long, help: "Print JSON: a list, or with --follow one object on each line.")
+        @Flag(help: "Print JSON: a list, or with --follow one object on each line.")
         var json = false
 
         /// Workers store new lines about this often.

@@ -17,7 +17,7 @@ struct PauseCommand: AsyncParsableCommand {
     @Argument(
         help: "A type, a subsystem, or 'all' for the whole fleet. With 'list' or nothing, it lists what is paused.")
     var scope: String?
-    @Option(name: .long, help: "The reason; it is shown with the pause.")
+    @Option(help: "The reason; it is shown with the pause.")
     var reason: String?
     @OptionGroup var format: OutputFormat
 

@@ -25,9 +25,9 @@ struct ProfileTasksCommand: AsyncParsableCommand {
     @Argument(
         help: ArgumentHelp("The process's admin listener (admin.listen), such as localhost:9464.", valueName: "url"))
     var source: String
-    @Option(name: .long, help: ArgumentHelp("A file with the process's admin.token.", valueName: "file"))
+    @Option(help: ArgumentHelp("A file with the process's admin.token.", valueName: "file"))
     var tokenFile: String?
-    @Option(name: .long, help: ArgumentHelp("Write the JSON.", valueName: "file"))
+    @Option(help: ArgumentHelp("Write the JSON.", valueName: "file"))
     var output: String?
 
     private var url: String {

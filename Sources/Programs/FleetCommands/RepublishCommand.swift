@@ -22,7 +22,7 @@ extension JobCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "Only this job: the idempotency key, or SUBSYSTEM/KEY.")
         var key: String?
-        @Option(name: .long, help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
+        @Option(help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
         var subsystem: String?
         @Option(duration: "How long to wait for the workers. (default: 30s)", in: .seconds(1) ... .seconds(86_400))
         var timeout: Duration?

@@ -5,9 +5,9 @@ import FleetModel
 
 /// The options of every command that retries something. Such a command first prints what it will do.
 struct RetryConsent: ParsableArguments {
-    @Flag(name: .long, help: "Only print what it would do.")
+    @Flag(help: "Only print what it would do.")
     var dryRun = false
-    @Flag(name: .long, help: "Do not ask. Without a terminal, you need this only to repeat something.")
+    @Flag(help: "Do not ask. Without a terminal, you need this only to repeat something.")
     var yes = false
 
     /// - Returns: false for a dry run.
@@ -24,9 +24,9 @@ struct RetryConsent: ParsableArguments {
 
 /// What `gaia job retry` and `gaia dead retry` can change.
 struct JobRetryOptions: ParsableArguments {
-    @Option(name: .long, help: "A new payload, as JSON.")
+    @Option(help: "A new payload, as JSON.")
     var payload: String?
-    @Option(name: .long, help: "A JSON object; its members replace those of the payload.")
+    @Option(help: "A JSON object; its members replace those of the payload.")
     var patch: String?
     @Option(
         name: .customLong("repeat"),

@@ -18,9 +18,9 @@ struct RunCommand: AsyncParsableCommand {
             discussion: "It does not count jobs that are still only in a queue.")
 
         @OptionGroup var settings: SettingsOptions
-        @Option(name: .long, help: "The start of the name.")
+        @Option(help: "The start of the name.")
         var prefix: String?
-        @Option(name: .long, help: "The maximum number to list.")
+        @Option(help: "The maximum number to list.")
         var limit = 50
         @OptionGroup var format: OutputFormat
 
@@ -96,9 +96,9 @@ struct RunCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The run's name.")
         var name: String
-        @Flag(name: .long, help: "Cancel its clean-up jobs too.")
+        @Flag(help: "Cancel its clean-up jobs too.")
         var all = false
-        @Option(name: .long, help: "The reason; it is part of each job's result.")
+        @Option(help: "The reason; it is part of each job's result.")
         var reason = "cancelled by an operator"
         @OptionGroup var format: OutputFormat
 

@@ -95,7 +95,7 @@ struct TopologyCommand: AsyncParsableCommand {
             discussion: "You can import it again at any time.")
 
         @OptionGroup var settings: SettingsOptions
-        @Option(name: .long, help: ArgumentHelp("The fleet's virtual host.", valueName: "name"))
+        @Option(help: ArgumentHelp("The fleet's virtual host.", valueName: "name"))
         var virtualHost = "gaia"
         @OptionGroup var subsystems: SubsystemOptions
 
@@ -119,9 +119,9 @@ struct TopologyCommand: AsyncParsableCommand {
                 again removes their passwords.
                 """)
 
-        @Option(name: .long, help: ArgumentHelp("The fleet's virtual host.", valueName: "name"))
+        @Option(help: ArgumentHelp("The fleet's virtual host.", valueName: "name"))
         var virtualHost = "gaia"
-        @Option(name: .long, help: ArgumentHelp("The prefix of the user names.", valueName: "name"))
+        @Option(help: ArgumentHelp("The prefix of the user names.", valueName: "name"))
         var prefix = "gaia"
 
         func run() async throws {

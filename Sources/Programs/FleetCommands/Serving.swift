@@ -24,7 +24,7 @@ struct WorkerCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Option(name: .long, help: "The worker's name in tables, logs and RabbitMQ's management UI.")
+    @Option(help: "The worker's name in tables, logs and RabbitMQ's management UI.")
     var name: String?
 
     func run() async throws {
@@ -63,7 +63,7 @@ struct DispatcherCommand: AsyncParsableCommand {
         discussion: "Start two or three: one is the leader, and another takes over if it dies.")
 
     @OptionGroup var settings: SettingsOptions
-    @Option(name: .long, help: "The dispatcher's name in tables, logs and RabbitMQ's management UI.")
+    @Option(help: "The dispatcher's name in tables, logs and RabbitMQ's management UI.")
     var name: String?
 
     func run() async throws {

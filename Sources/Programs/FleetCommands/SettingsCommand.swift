@@ -9,7 +9,7 @@ struct SettingsCommand: AsyncParsableCommand {
         commandName: "settings", abstract: "List all settings with their environment variables and defaults.",
         discussion: "The twenty that matter most come first. Few deployments change the others.")
 
-    @Flag(name: .long, help: "Print a settings file with all defaults.")
+    @Flag(help: "Print a settings file with all defaults.")
     var yaml = false
     @OptionGroup var format: OutputFormat
 

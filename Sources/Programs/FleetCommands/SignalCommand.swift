@@ -19,12 +19,12 @@ extension JobCommand {
         @Argument(help: "The name of the signal.")
         var name: String
         @Option(
-            name: .long, help: "The subsystem, if several subsystems use the key or no worker has claimed the job yet.",
+            help: "The subsystem, if several subsystems use the key or no worker has claimed the job yet.",
             transform: subsystemName)
         var subsystem: String?
-        @Option(name: .long, help: "The payload, as JSON.")
+        @Option(help: "The payload, as JSON.")
         var payload = "null"
-        @Option(name: .long, help: "Makes a repeat harmless. Without it, the job gets a signal of this name only once.")
+        @Option(help: "Makes a repeat harmless. Without it, the job gets a signal of this name only once.")
         var key: String?
         @OptionGroup var format: OutputFormat
 

@@ -15,9 +15,9 @@ struct StatusCommand: AsyncParsableCommand {
 
     @OptionGroup var settings: SettingsOptions
     @OptionGroup var format: OutputFormat
-    @Flag(name: .long, help: "Skip the counts of jobs by state, which read the whole ledger.")
+    @Flag(help: "Skip the counts of jobs by state, which read the whole ledger.")
     var quick = false
-    @Flag(name: .long, help: "Exit with status 1 if there is an alarm of level \"bad\".")
+    @Flag(help: "Exit with status 1 if there is an alarm of level \"bad\".")
     var check = false
 
     func run() async throws {

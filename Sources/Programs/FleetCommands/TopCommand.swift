@@ -21,7 +21,7 @@ struct TopCommand: AsyncParsableCommand {
     @OptionGroup var settings: SettingsOptions
     @Option(duration: "The time between refreshes.", in: .milliseconds(500) ... .seconds(3_600))
     var interval: Duration = .seconds(1)
-    @Flag(name: .long, help: "Print one frame as plain text and exit; needs no terminal.")
+    @Flag(help: "Print one frame as plain text and exit; needs no terminal.")
     var once = false
 
     func run() async throws {

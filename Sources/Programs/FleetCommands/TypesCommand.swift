@@ -21,7 +21,7 @@ struct TypesCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A type whose schema to print.")
         var type: String?
-        @Flag(name: .long, help: "Print all schemas as one JSON object.")
+        @Flag(help: "Print all schemas as one JSON object.")
         var json = false
 
         func run() async throws {

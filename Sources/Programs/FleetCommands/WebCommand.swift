@@ -18,7 +18,7 @@ struct WebCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Option(name: .long, help: "The process's name in tables, logs and RabbitMQ's management UI.")
+    @Option(help: "The process's name in tables, logs and RabbitMQ's management UI.")
     var name: String?
 
     func run() async throws {

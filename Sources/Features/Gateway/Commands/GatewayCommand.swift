@@ -24,7 +24,7 @@ struct GatewayCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Option(name: .long, help: "The gateway's name in tables and logs.")
+    @Option(help: "The gateway's name in tables and logs.")
     var name: String?
 
     func run() async throws {

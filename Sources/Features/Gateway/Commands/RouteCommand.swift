@@ -22,8 +22,7 @@ struct RouteCommand: AsyncParsableCommand {
             help: "The beginning of the path, such as /api/chat.",
             transform: { (text: String) in text.count > 1 && text.hasSuffix("/") ? String(text.dropLast()) : text })
         var prefix: String
-        @Option(
-            name: .long, help: "Only requests for this host name.", transform: { (text: String) in text.lowercased() })
+        @Option(help: "Only requests for this host name.", transform: { (text: String) in text.lowercased() })
         var host: String?
 
         var text: String { (host ?? "") + prefix }
@@ -35,22 +34,18 @@ struct RouteCommand: AsyncParsableCommand {
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var match: Match
-        @Option(name: .long, help: ArgumentHelp("Send requests to this service.", valueName: "name"))
+        @Option(help: ArgumentHelp("Send requests to this service.", valueName: "name"))
         var service: String?
-        @Option(name: .long, help: ArgumentHelp("Run a job of this type; the body is its payload.", valueName: "type"))
+        @Option(help: ArgumentHelp("Run a job of this type; the body is its payload.", valueName: "type"))
         var job: String?
         @Option(
-            name: .long,
             help: ArgumentHelp(
                 "Run the type that the rest of the path names, if it or its subsystem is in this list.",
                 valueName: "a,b"))
         var jobs: [String] = []
-        @Option(
-            name: .long,
-            help: ArgumentHelp("Send requests to gaia web, with this in place of the prefix.", valueName: "path"))
+        @Option(help: ArgumentHelp("Send requests to gaia web, with this in place of the prefix.", valueName: "path"))
         var web: String?
         @Option(
-            name: .long,
             help: ArgumentHelp(
                 "Send all requests for the host to gaia web of another fleet, at these IP addresses with ports.",
                 valueName: "a,b"))
@@ -59,9 +54,9 @@ struct RouteCommand: AsyncParsableCommand {
         var wait: Duration?
         @Flag(name: .customLong("public"), help: "Allow requests without a token or the route's grant.")
         var isPublic = false
-        @Flag(name: .long, help: "Remove the prefix from the path that the service gets.")
+        @Flag(help: "Remove the prefix from the path that the service gets.")
         var stripPrefix = false
-        @Option(name: .long, help: ArgumentHelp("Check the service's instances with this path.", valueName: "path"))
+        @Option(help: ArgumentHelp("Check the service's instances with this path.", valueName: "path"))
         var healthPath: String?
 
         private var allowed: [String] { Set(jobs.flatMap(SettingDescription.parts)).sorted() }

@@ -24,27 +24,23 @@ struct MCPCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Option(
-        name: .long, help: "The session's name; default: from the working folder and the host.", transform: shortName)
+    @Option(help: "The session's name; default: from the working folder and the host.", transform: shortName)
     var name: String?
-    @Option(name: .long, help: "The kind of session; default: the name of the coding tool.", transform: shortName)
+    @Option(help: "The kind of session; default: the name of the coding tool.", transform: shortName)
     var kind: String?
-    @Option(name: .long, help: "The lesson whose tasks it prefers.", transform: shortName)
+    @Option(help: "The lesson whose tasks it prefers.", transform: shortName)
     var lesson: String?
-    @Option(name: .long, help: "A capability that tasks can require. You can repeat it.", transform: shortName)
+    @Option(help: "A capability that tasks can require. You can repeat it.", transform: shortName)
     var capability: [String] = []
-    @Option(
-        name: .long, help: "When it prefers a lesson, such as docs=09:00-12:00. You can repeat it.",
-        transform: parseHours)
+    @Option(help: "When it prefers a lesson, such as docs=09:00-12:00. You can repeat it.", transform: parseHours)
     var hours: [PullProfile.Hours] = []
-    @Option(name: .long, help: "The time zone of --hours, such as Europe/Berlin.", transform: shortName)
+    @Option(help: "The time zone of --hours, such as Europe/Berlin.", transform: shortName)
     var zone = "UTC"
     @Option(
-        name: .long,
         help: ArgumentHelp("Sessions with the same token and project share what their tools store.", valueName: "name"),
         transform: shortName)
     var project = "project"
-    @Option(name: .long, help: ArgumentHelp("A file with the token; it replaces GAIA_TOKEN.", valueName: "path"))
+    @Option(help: ArgumentHelp("A file with the token; it replaces GAIA_TOKEN.", valueName: "path"))
     var tokenFile: String?
 
     /// How long to repeat a request before a tool reports an error.
