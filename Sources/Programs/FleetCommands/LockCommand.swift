@@ -23,10 +23,10 @@ struct LockCommand: AsyncParsableCommand {
         func run() async throws {
             let locks = try await settings.withLedger("gaia lock list") { try await $0.locks() }
             let head = ["lock", "token", "holder", "worker", "since", "until", "waiters"]
-            try format.printTable(head, locks.map(LockView.init), empty: "no locks are held") { lock in
+            try format.printTable(head, locks, empty: "no locks are held") { lock in
                 [
                     lock.name, "\(lock.token)", lock.holder.isEmpty ? "-" : lock.holder, lock.worker ?? "-",
-                    lock.acquiredAt, lock.live ? lock.until ?? "-" : "gone", "\(lock.waiters)",
+                    lock.acquiredAt, lock.isLive ? lock.until ?? "-" : "gone", "\(lock.waiters)",
                 ]
             }
             if !format.json, locks.count == FleetStore.locksListedMax {
@@ -71,27 +71,5 @@ struct LockCommand: AsyncParsableCommand {
                 Terminal.print("now free")
             }
         }
-    }
-}
-
-/// A lock as it is printed.
-private struct LockView: Encodable {
-    let name: String
-    let token: Int64
-    let holder: String
-    let worker: String?
-    let acquiredAt: String
-    let until: String?
-    let live: Bool
-    let waiters: Int
-
-    enum CodingKeys: String, CodingKey {
-        case name, token, holder, worker, until, live, waiters
-        case acquiredAt = "acquired_at"
-    }
-
-    init(_ record: LockRecord) {
-        (name, token, holder, worker) = (record.name, record.token, record.holder, record.worker)
-        (acquiredAt, until, live, waiters) = (record.acquiredAt, record.until, record.isLive, record.waiters)
     }
 }

@@ -34,7 +34,7 @@ package struct Pauses: Sendable, Equatable {
 }
 
 /// A pause, for `gaia pause`.
-package struct PauseRecord: Sendable {
+package struct PauseRecord: Codable, Sendable {
     package let scope: String
     package let reason: String
     package let since: String

@@ -57,7 +57,7 @@ package enum LockReleaseAnswer: Sendable, Hashable {
 }
 
 /// A lock, for `gaia lock list`.
-package struct LockRecord: Sendable, Hashable {
+package struct LockRecord: Sendable, Hashable, Encodable {
     package let name: String
     package let token: Int64
     /// The job or service.
@@ -70,6 +70,12 @@ package struct LockRecord: Sendable, Hashable {
     /// Whether the holder still holds the lock.
     package let isLive: Bool
     package let waiters: Int
+
+    private enum CodingKeys: String, CodingKey {
+        case name, token, holder, worker, until, waiters
+        case acquiredAt = "acquired_at"
+        case isLive = "live"
+    }
 }
 
 /// A lock that an operator took away.

@@ -33,7 +33,7 @@ package struct JobTypeRecord: Sendable, Equatable {
 }
 
 /// Workers that run the same release, with the same types and schemas.
-package struct ReleaseRecord: Sendable, Equatable {
+package struct ReleaseRecord: Codable, Sendable, Equatable {
     /// Their setting `worker.release`.
     package let release: String?
     /// The version of GAIA Fleet.

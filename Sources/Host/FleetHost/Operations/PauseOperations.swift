@@ -79,11 +79,7 @@ package struct Resume: ChangingOperation {
 }
 
 package struct ListPauses: FleetOperation {
-    package struct Answer: Codable, Sendable {
-        package struct Pause: Codable, Sendable { package let scope, reason, since: String }
-
-        package let pauses: [Pause]
-    }
+    package struct Answer: Codable, Sendable { package let pauses: [PauseRecord] }
 
     package static let endpoint = Endpoint(
         .get, "/v1/pauses", needs: .grant(.view), .control, "List what is paused.", returns: .pauses)
@@ -91,8 +87,7 @@ package struct ListPauses: FleetOperation {
     package init() {}
 
     package func run(in context: OperationContext) async throws -> Answer {
-        Answer(
-            pauses: try await context.store.pauses().map { .init(scope: $0.scope, reason: $0.reason, since: $0.since) })
+        Answer(pauses: try await context.store.pauses())
     }
 }
 

@@ -70,11 +70,6 @@ package struct StatusView: Codable {
             case leaseMilliseconds = "lease_ms"
         }
     }
-    struct Release: Codable {
-        let release: String?
-        let version: String
-        let workers, types: [String]
-    }
     struct Leader: Codable {
         let name: String
         let term: Int64
@@ -92,7 +87,7 @@ package struct StatusView: Codable {
     let workers: [Worker]
     /// The subsystems for Swift workers that no worker serves, each with what to do.
     package let unserved: [String: String]
-    let releases: [Release]
+    let releases: [ReleaseRecord]
     let leader: Leader?
     /// Whether the database is a standby, which cannot tell if there is a leader. Then `leader` is nil.
     let standby: Bool
@@ -118,9 +113,7 @@ package struct StatusView: Codable {
             ]
         for name in names {
             let status = try await session.queueStatus(name)
-            queues.append(
-                Queue(
-                    name: name, messages: status.map { Int($0.messages) }, consumers: status.map { Int($0.consumers) }))
+            queues.append(Queue(name: name, messages: status?.messages, consumers: status?.consumers))
         }
         return queues
     }
@@ -134,9 +127,7 @@ package struct StatusView: Codable {
         }
         let counts = countsJobs ? try await store.jobCounts() : []
         let (leading, state) = (try await store.leader(), try await store.fleetState())
-        releases = try await store.releases().map {
-            Release(release: $0.release, version: $0.version, workers: $0.workers, types: $0.types)
-        }
+        releases = try await store.releases()
         var views: [BacklogView] = []
         for backlog in ledger.backlogs where !backlog.isEmpty || backlog.subsystem.isRemote && backlog.workers > 0 {
             views.append(try await BacklogView(backlog, rowsMax: 5, in: context))
