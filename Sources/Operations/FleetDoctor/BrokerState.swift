@@ -110,28 +110,3 @@ struct QueueTraits: Sendable {
         [arguments["x-\(name)"], policy[name]].compactMap { $0?.number }.min()
     }
 }
-
-extension BrokerState {
-    /// Fills the state from the management plugin alone, for when AMQP does not answer. The number of messages stays 0.
-    mutating func addAlone(_ seen: ManagementSnapshot) {
-        for name in seen.exchanges.keys { exchanges[name] = Exchange() }
-        for name in seen.queues.keys {
-            queues[name] = Queue(messages: 0, consumers: seen.consumers.count { $0.queue == name })
-        }
-        add(seen)
-    }
-
-    /// Adds what only the management plugin knows. The counts of messages and consumers stay those from AMQP, because the
-    /// plugin's are some seconds old.
-    mutating func add(_ seen: ManagementSnapshot) {
-        for (name, traits) in seen.exchanges { exchanges[name, default: Exchange()].traits = traits }
-        // Ignore a queue that was created after AMQP was asked: its counts are unknown.
-        for (name, traits) in seen.queues { queues[name]?.traits = traits }
-        bindings = seen.bindings
-        consumers = seen.consumers
-        users = seen.users
-        acceptsGuest = seen.acceptsGuest
-        server = seen.server
-        management = seen.address
-    }
-}

@@ -58,17 +58,8 @@ package struct FleetDoctor: Sendable {
         }
         if let address = configuration.management {
             do {
-                let seen = try await ManagementProbe(address, virtualHost: configuration.amqp.virtualHost).read(
-                    &notChecked)
-                if broker == nil {
-                    var alone = BrokerState(
-                        endpoints: configuration.amqp.endpoints, virtualHost: configuration.amqp.virtualHost)
-                    alone.addAlone(seen)
-                    broker = alone
-                    notChecked.append("the number of messages in queues, because AMQP does not answer")
-                } else {
-                    broker?.add(seen)
-                }
+                let probe = ManagementProbe(address: address, amqp: configuration.amqp)
+                broker = try await probe.read(addingTo: broker, &notChecked)
             } catch {
                 unreachable.append("the management plugin: \(error); check management.url (GAIA_MANAGEMENT_URL)")
             }

@@ -9,10 +9,11 @@ enum ManagementDocument {
         let running: Bool?
         let memAlarm: Bool?
         let diskFreeAlarm: Bool?
-        let memUsed: LenientNumber?
-        let memLimit: LenientNumber?
-        let diskFree: LenientNumber?
-        let diskFreeLimit: LenientNumber?
+        /// These contain text until the broker has measured a number.
+        let memUsed: ManagementValue?
+        let memLimit: ManagementValue?
+        let diskFree: ManagementValue?
+        let diskFreeLimit: ManagementValue?
         let partitions: [String]?
         /// Paths on the node's machine; missing files are marked with `(not found)`.
         let configFiles: [String]?

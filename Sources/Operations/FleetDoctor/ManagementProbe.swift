@@ -1,64 +1,54 @@
+import AMQPClient
 import FleetStatus
 import Foundation
 
-/// What the management plugin knows about one virtual host and the broker.
-struct ManagementSnapshot: Sendable {
-    var address: ManagementAddress
-    var exchanges: [String: BrokerState.Exchange.Traits]
-    var queues: [String: QueueTraits]
-    var bindings: Set<BrokerState.Binding>
-    var consumers: [BrokerState.Consumer]
-    var users: [BrokerState.User]?
-    var acceptsGuest: Bool
-    var server: BrokerState.Server
-}
-
 /// Reads the state of the broker from the management plugin.
 struct ManagementProbe: Sendable {
-    private let address: ManagementAddress
-    private let host: String
+    let address: ManagementAddress
+    let amqp: AMQPConfiguration
 
-    init(_ address: ManagementAddress, virtualHost: String) {
-        self.address = address
-        host = ManagementClient.escaped(virtualHost)
-    }
+    private var host: String { ManagementClient.escaped(amqp.virtualHost) }
 
-    /// - Parameter notChecked: receives a line for each thing that this user cannot read.
-    func read(_ notChecked: inout [String]) async throws -> ManagementSnapshot {
+    /// Adds what only the management plugin knows. The counts of messages and consumers stay those from AMQP, because the
+    /// plugin's are some seconds old.
+    ///
+    /// - Parameters:
+    ///   - known: nil if AMQP does not answer. Then the number of messages stays 0.
+    ///   - notChecked: receives a line for each thing that this user cannot read.
+    func read(addingTo known: BrokerState?, _ notChecked: inout [String]) async throws -> BrokerState {
+        var state = known ?? BrokerState(endpoints: amqp.endpoints, virtualHost: amqp.virtualHost)
         var notes: [String] = []
-        let view = try await ManagementClient.with(address) { client in
-            let server = try await readServer(client, &notes)
+        state.management = address
+        try await ManagementClient.with(address) { client in
+            state.server = try await readServer(client, &notes)
             let exchanges: [ManagementDocument.Exchange] = try await client.get("exchanges/\(host)").content
+            for exchange in exchanges {
+                let alternate = exchange.arguments.values["alternate-exchange"]?.text
+                state.exchanges[exchange.name] = BrokerState.Exchange(
+                    traits: .init(kind: exchange.type, isDurable: exchange.durable, alternate: alternate))
+            }
             let queues: [ManagementDocument.Queue] = try await client.get(
                 "queues/\(host)?columns=name,type,arguments,effective_policy_definition,members"
             ).content
-            return ManagementSnapshot(
-                address: address,
-                exchanges: Dictionary(
-                    exchanges.map {
-                        (
-                            $0.name,
-                            BrokerState.Exchange.Traits(
-                                kind: $0.type, isDurable: $0.durable,
-                                alternate: $0.arguments.values["alternate-exchange"]?.text)
-                        )
-                    }, uniquingKeysWith: { $1 }),
-                queues: Dictionary(
-                    queues.map {
-                        (
-                            $0.name,
-                            QueueTraits(
-                                kind: $0.type ?? "classic", arguments: $0.arguments.values,
-                                policy: $0.effectivePolicyDefinition?.values ?? [:],
-                                members: $0.members)
-                        )
-                    }, uniquingKeysWith: { $1 }),
-                bindings: try await readBindings(client), consumers: try await readConsumers(client),
-                users: try await readUsers(client, &notes),
-                acceptsGuest: try await client.accepts(user: "guest", password: "guest"), server: server)
+            state.bindings = try await readBindings(client)
+            let consumers = try await readConsumers(client)
+            state.consumers = consumers
+            for queue in queues {
+                if known == nil {
+                    let count = consumers.count { $0.queue == queue.name }
+                    state.queues[queue.name] = BrokerState.Queue(messages: 0, consumers: count)
+                }
+                // Ignore a queue that was created after AMQP was asked: its counts are unknown.
+                state.queues[queue.name]?.traits = QueueTraits(
+                    kind: queue.type ?? "classic", arguments: queue.arguments.values,
+                    policy: queue.effectivePolicyDefinition?.values ?? [:], members: queue.members)
+            }
+            state.users = try await readUsers(client, &notes)
+            state.acceptsGuest = try await client.accepts(user: "guest", password: "guest")
         }
         notChecked += notes
-        return view
+        if known == nil { notChecked.append("the number of messages in queues, because AMQP does not answer") }
+        return state
     }
 
     // MARK: The virtual host
@@ -142,8 +132,8 @@ extension BrokerState.Node {
     init(_ document: ManagementDocument.Node) {
         self.init(
             name: document.name, isRunning: document.running ?? true, hasMemoryAlarm: document.memAlarm ?? false,
-            hasDiskAlarm: document.diskFreeAlarm ?? false, memoryUsed: document.memUsed?.value,
-            memoryLimit: document.memLimit?.value, diskFree: document.diskFree?.value,
-            diskFreeLimit: document.diskFreeLimit?.value, partitions: document.partitions ?? [])
+            hasDiskAlarm: document.diskFreeAlarm ?? false, memoryUsed: document.memUsed?.number,
+            memoryLimit: document.memLimit?.number, diskFree: document.diskFree?.number,
+            diskFreeLimit: document.diskFreeLimit?.number, partitions: document.partitions ?? [])
     }
 }

@@ -1,6 +1,6 @@
 import Foundation
 
-/// The value of an argument or of a policy.
+/// A value whose type is not known in advance, such as that of an argument or of a policy.
 enum ManagementValue: Sendable, Hashable, Decodable {
     case text(String)
     case number(Double)
@@ -33,15 +33,6 @@ struct LenientTable: Sendable, Decodable {
     init(from decoder: any Decoder) throws {
         let container = try decoder.singleValueContainer()
         values = (try? container.decode([String: ManagementValue].self)) ?? [:]
-    }
-}
-
-/// A number, or nil: some fields contain text until the broker has measured a value.
-struct LenientNumber: Sendable, Decodable {
-    let value: Double?
-
-    init(from decoder: any Decoder) throws {
-        value = try? decoder.singleValueContainer().decode(Double.self)
     }
 }
 
