@@ -52,7 +52,7 @@ package struct FleetDoctor: Sendable {
 
         var broker: BrokerState?
         do {
-            broker = try await SessionProbe(configuration.amqp).read(for: needs.topology)
+            broker = try await SessionProbe(configuration: configuration.amqp).read(for: needs.topology)
         } catch {
             unreachable.append("the broker: \(error) (the setting is amqp.url, or GAIA_AMQP_URL)")
         }
@@ -86,16 +86,9 @@ package struct DoctorReport: Sendable {
     /// The servers and the fleet that were checked, one line each.
     package let seen: [String]
     /// Errors first.
-    package internal(set) var findings: [Finding]
+    package var findings: [Finding]
     /// What could not be checked, and why.
     package let notChecked: [String]
     /// Servers that did not answer or refused the login.
     package let unreachable: [String]
-
-    /// The same report with only the wanted faults.
-    package func keeping(_ isWanted: (Fault) -> Bool) -> DoctorReport {
-        var kept = self
-        kept.findings = findings.filter { isWanted($0.fault) }
-        return kept
-    }
 }

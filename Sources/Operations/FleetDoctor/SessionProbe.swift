@@ -2,9 +2,7 @@ import AMQPClient
 
 /// Reads the state of the broker over AMQP, without needing any permission.
 struct SessionProbe: Sendable {
-    private let configuration: AMQPConfiguration
-
-    init(_ configuration: AMQPConfiguration) { self.configuration = configuration }
+    let configuration: AMQPConfiguration
 
     /// Finds out which exchanges and queues of a topology exist, and counts the messages and consumers of the queues.
     func read(for topology: AMQPTopology) async throws -> BrokerState {

@@ -46,8 +46,8 @@ struct DoctorCommand: AsyncParsableCommand {
     func run() async throws {
         if list { return try listFaults() }
         let loaded = try settings.load()
-        let examination = await FleetDoctor(try await configuration(loaded), logger: loaded.logger).examine()
-            .keeping { (only.isEmpty || only.contains($0)) && !without.contains($0) }
+        var examination = await FleetDoctor(try await configuration(loaded), logger: loaded.logger).examine()
+        examination.findings.removeAll { without.contains($0.fault) || !(only.isEmpty || only.contains($0.fault)) }
         let view = DoctorReportView(examination)
         try format.print(view, or: view.text)
         if !examination.unreachable.isEmpty { throw ExitCode(ProcessFailure.Status.unavailable.rawValue) }
