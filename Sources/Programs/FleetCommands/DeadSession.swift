@@ -32,9 +32,23 @@ enum DeadTarget: CustomStringConvertible {
     func name(_ jobs: [JobIdentity]) -> String { keys.isEmpty ? description : jobs.first?.description ?? description }
 
     /// The text as `SUBSYSTEM/KEY`, if it has that form, and then as a key.
-    var keys: [(key: String, subsystem: String?)] {
+    private var keys: [(key: String, subsystem: String?)] {
         guard case .key(let text) = self else { return [] }
         return (JobIdentity(text).map { [($0.key, $0.subsystem)] } ?? []) + [(text, nil)]
+    }
+
+    /// The discarded jobs that it can mean, the most likely first.
+    var selections: [DiscardedSelection] {
+        if case .jobs(let name) = self { return [.group(name)] }
+        return keys.map { .job(key: $0.key, subsystem: $0.subsystem) }
+    }
+
+    func matches(_ message: DeadLetter, in group: String) -> Bool {
+        if case .messages = self { return group == description }
+        return keys.contains { key, subsystem in
+            message.key.map { ExactText($0) } == ExactText(key)
+                && (subsystem == nil || subsystem == message.identity?.subsystem)
+        }
     }
 }
 
@@ -53,11 +67,10 @@ struct DeadSession: Sendable {
     let broker: AMQPSession
 
     static func use<Value: Sendable>(
-        _ settings: FleetConfiguration, _ name: String = "gaia dead",
-        _ body: @escaping @Sendable (DeadSession) async throws -> Value
+        _ settings: FleetConfiguration, _ body: @escaping @Sendable (DeadSession) async throws -> Value
     ) async throws -> Value {
-        let amqp = try settings.amqp(name)
-        return try await settings.withMigratedStore(name) { store in
+        let amqp = try settings.amqp("gaia dead")
+        return try await settings.withMigratedStore("gaia dead") { store in
             try await AMQPSession.withConnection(amqp) { broker in
                 try await body(DeadSession(settings: settings, store: store, broker: broker))
             }
@@ -76,11 +89,6 @@ struct DeadSession: Sendable {
         return found
     }
 
-    private static func matches(_ message: DeadLetter, _ name: (key: String, subsystem: String?)) -> Bool {
-        guard let key = message.key, ExactText(name.key) == ExactText(key) else { return false }
-        return name.subsystem == nil || name.subsystem == message.identity?.subsystem
-    }
-
     func messageGroups() async throws -> [ListFailures.Group] {
         try await read().groups.map { group, members in
             ListFailures.Group(
@@ -95,43 +103,23 @@ struct DeadSession: Sendable {
         return try await found(target).prefix(limit).map { DeadItemView($0.message, group: $0.group) }
     }
 
-    func jobs(_ target: DeadTarget, atMost limit: Int, withPayloads: Bool = true)
-        async throws
-        -> [DiscardedJob]
-    {
-        for selection in selections(target) {
+    func jobs(_ target: DeadTarget, atMost limit: Int, withPayloads: Bool = true) async throws -> [DiscardedJob] {
+        for selection in target.selections {
             let jobs = try await store.discardedJobs(selection, atMost: limit, withPayloads: withPayloads)
             if !jobs.isEmpty { return jobs }
         }
         return []
     }
 
-    private func selections(_ target: DeadTarget) -> [DiscardedSelection] {
-        switch target {
-        case .jobs(let name): [.group(name)]
-        case .messages: []
-        case .key: target.keys.map { .job(key: $0.key, subsystem: $0.subsystem) }
-        }
-    }
-
     /// The messages of a target.
     ///
     /// - Throws: ``ProcessFailure`` with status 66 if there are none.
     func found(_ target: DeadTarget) async throws -> [(message: DeadLetter, group: String)] {
-        var found: [(message: DeadLetter, group: String)] = []
-        switch target {
-        case .jobs: break
-        case .messages: found = try await read().messages.filter { $0.group == target.description }
-        case .key:
-            let keys = target.keys
-            found = try await read().messages.filter { message, _ in
-                keys.contains { Self.matches(message, $0) }
-            }
-        }
-        if found.isEmpty {
-            throw ProcessFailure(
-                .notFound, "there is no discarded job, message or group '\(target)'; to see all: gaia dead list")
-        }
+        let missing = ProcessFailure(
+            .notFound, "there is no discarded job, message or group '\(target)'; to see all: gaia dead list")
+        if case .jobs = target { throw missing }
+        let found = try await read().messages.filter { target.matches($0.message, in: $0.group) }
+        if found.isEmpty { throw missing }
         return found
     }
 
