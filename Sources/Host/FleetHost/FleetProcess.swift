@@ -61,6 +61,7 @@ package struct DevelopmentFleet: Sendable {
 
 /// Runs services until SIGTERM or SIGINT, then shuts them down gracefully. A second signal ends the process at once.
 package func serve(_ services: [any Service], logger: Logger) async throws {
+    // The lifecycle library logs every step at level info; only its warnings are useful here.
     let group = ServiceGroup(
         configuration: ServiceGroupConfiguration(
             services: services.map {
@@ -68,15 +69,15 @@ package func serve(_ services: [any Service], logger: Logger) async throws {
                     service: $0, successTerminationBehavior: .gracefullyShutdownGroup,
                     failureTerminationBehavior: .gracefullyShutdownGroup)
             } + [.init(service: SecondSignal(logger: logger), successTerminationBehavior: .ignore)],
-            gracefulShutdownSignals: [.sigterm, .sigint], logger: logger.quieter))
+            gracefulShutdownSignals: [.sigterm, .sigint], logger: logger.quiet(below: .warning)))
     try await group.run()
 }
 
 extension Logger {
-    /// The lifecycle library logs every step at level info; only its warnings are useful here.
-    fileprivate var quieter: Logger {
+    /// The same logger, without the messages below a level.
+    package func quiet(below level: Level) -> Logger {
         var logger = self
-        logger.logLevel = max(logger.logLevel, .warning)
+        logger.logLevel = max(logLevel, level)
         return logger
     }
 }

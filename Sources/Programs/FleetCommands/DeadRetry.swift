@@ -10,11 +10,8 @@ import Logging
 extension DeadSession {
     /// Waits until all have succeeded.
     ///
-    /// - Parameter isRefused: returns true if a message was dead-lettered again.
-    private func awaitSuccess(
-        of identities: [JobIdentity], within limit: Duration,
-        isRefused: () async throws -> Bool
-    ) async throws {
+    /// - Parameter readyBefore: ``readyMessages()`` before they were published. If it grows, a message was dead-lettered again.
+    private func awaitSuccess(of identities: [JobIdentity], within limit: Duration, readyBefore: Int) async throws {
         var (end, done) = (ContinuousClock.now + limit, 0)
         while true {
             let states = try await store.states(of: identities)
@@ -25,7 +22,7 @@ extension DeadSession {
                     .workFailed,
                     "\(identity) \(what); see: \(shell: "gaia job show \(identity)")")
             }
-            if try await isRefused() {
+            if try await readyMessages() > readyBefore {
                 throw ProcessFailure(
                     .workFailed, "a message was dead-lettered again, so the rest was not published; see: gaia dead list"
                 )
@@ -54,33 +51,20 @@ extension DeadSession {
                 "the message \(large.key ?? "without a key") is too large to read (\(large.delivery.bodyBytes) bytes); "
                     + "publish it again from its source, then drop this one")
         }
-        var logger = settings.logger
-        logger.logLevel = max(logger.logLevel, .error)
         let publisher = AMQPPublisher(
             configuration: try settings.amqp("gaia dead retry"), publishTimeout: min(limit, .seconds(30)),
-            logger: logger)
-        try await withThrowingTaskGroup(of: Void.self) { group in
-            group.addTask { try await publisher.run() }
-            let result: Result<Int, any Error>
-            do {
-                let first = canary == 0 ? found[...] : found.prefix(canary)
-                let before = canary == 0 ? 0 : try await readyMessages()
-                var count = try await publish(first, publisher)
-                if canary > 0 {
-                    try await awaitSuccess(of: first.compactMap(\.message.identity), within: limit) {
-                        try await readyMessages() > before
-                    }
-                    count += try await publish(found.dropFirst(canary), publisher)
-                }
-                result = .success(count)
-            } catch {
-                result = .failure(error)
+            logger: settings.logger.quiet(below: .error))
+        try await publisher.runDuring {
+            defer { Progress.shared.clear() }
+            if canary > 0 {
+                let first = found.prefix(canary)
+                let before = try await readyMessages()
+                try await publish(first, publisher)
+                try await awaitSuccess(of: first.compactMap(\.message.identity), within: limit, readyBefore: before)
             }
-            await publisher.close()
-            try await group.waitForAll()
-            Progress.shared.clear()
-            Terminal.print("\(Terminal.grouped(try result.get())) messages published again")
+            try await publish(found.dropFirst(canary), publisher)
         }
+        Terminal.print("\(Terminal.grouped(found.count)) messages published again")
     }
 
     /// The number of ready messages in the dead-letter queues. It grows when new ones arrive: those that this session has read
@@ -95,9 +79,9 @@ extension DeadSession {
 
     private func publish(
         _ found: ArraySlice<(message: DeadLetter, group: String)>, _ publisher: AMQPPublisher
-    ) async throws -> Int {
+    ) async throws {
         let reasons = try await DeadLetters.retry(found.map(\.message), publisher, broker, store)
-        guard let reason = reasons.first else { return found.count }
+        guard let reason = reasons.first else { return }
         throw ProcessFailure(
             .workFailed,
             "\(reasons.count) of \(found.count) messages could not be published and stay in their queue: \(reason)")

@@ -77,8 +77,7 @@ package struct EnqueueSession: JobSender {
     }
 
     package static func open(_ configuration: FleetConfiguration, timeout: Duration) async throws -> EnqueueSession {
-        var logger = configuration.logger
-        logger.logLevel = max(logger.logLevel, .error)
+        let logger = configuration.logger.quiet(below: .error)
         let deadline = ContinuousClock.now + timeout
         var amqp = try configuration.amqp("gaia enqueue")
         // This timeout applies twice: to the connection and to the login.

@@ -84,13 +84,7 @@ extension JobCommand {
             let before = try await store.queueRecords()
             let findings = try await scan()
             let began = try await store.now()
-            let marks = try await withThrowingTaskGroup(of: Void.self) { group in
-                group.addTask { try await publisher.run() }
-                let marks = try await comparison.mark(findings, patience: .zero)
-                await publisher.close()
-                try await group.waitForAll()
-                return marks
-            }
+            let marks = try await publisher.runDuring { try await comparison.mark(findings, patience: .zero) }
             var open = Set(marks.filter { $1 == .pending }.keys)
             let end = ContinuousClock.now + limit
             while !open.isEmpty, .now < end {

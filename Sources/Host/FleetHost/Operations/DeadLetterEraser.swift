@@ -69,14 +69,9 @@ struct DeadLetterEraser {
     }
 
     private func publish(_ message: AMQPMessage) async throws -> Bool {
-        var quiet = logger
-        quiet.logLevel = max(logger.logLevel, .error)
-        let publisher = AMQPPublisher(configuration: amqp, publishTimeout: .seconds(30), logger: quiet)
-        async let running: Void = publisher.run()
-        let outcomes = await publisher.publish([message])
-        await publisher.close()
-        try await running
-        return outcomes == [.confirmed]
+        let publisher = AMQPPublisher(
+            configuration: amqp, publishTimeout: .seconds(30), logger: logger.quiet(below: .error))
+        return try await publisher.runDuring { await publisher.publish([message]) == [.confirmed] }
     }
 }
 
