@@ -292,8 +292,8 @@ extension [JobDocument] {
 /// Reads a file line by line, with only one line in memory.
 private struct LineReader {
     private let handle: FileHandle
-    private var buffer: [UInt8] = []
-    private var position = 0
+    /// What was read beyond the last line.
+    private var rest: ArraySlice<UInt8> = []
     private(set) var number = 0
     private var isAtEnd = false
     private(set) var bytesRead = 0
@@ -305,35 +305,25 @@ private struct LineReader {
     init(_ handle: FileHandle) { self.handle = handle }
 
     mutating func next() throws -> (number: Int, bytes: [UInt8])? {
-        while true {
-            if let end = buffer[position...].firstIndex(of: UInt8(ascii: "\n")) {
-                defer { position = end + 1 }
-                number += 1
-                return (number, Array(buffer[position..<end]))
-            }
-            if isAtEnd {
-                guard position < buffer.count else { return nil }
-                defer { position = buffer.count }
-                number += 1
-                return (number, Array(buffer[position...]))
-            }
-            buffer.removeFirst(position)
-            position = 0
-            guard buffer.count <= Self.lineBytesMax else {
+        var line: [UInt8] = []
+        while !isAtEnd {
+            let end = rest.firstIndex(of: UInt8(ascii: "\n")) ?? rest.endIndex
+            line += rest[..<end]
+            rest = rest[end...]
+            if rest.popFirst() != nil { break }
+            guard line.count <= Self.lineBytesMax else {
                 throw ProcessFailure(
                     .usage,
                     "line \(number + 1) is longer than \(Self.lineBytesMax) bytes; the file must have one job per line")
             }
-            let next: Data?
-            do { next = try handle.read(upToCount: Self.pieceBytes) } catch {
+            do { rest = ArraySlice(try handle.read(upToCount: Self.pieceBytes) ?? Data()) } catch {
                 throw ProcessFailure(.usage, "the file cannot be read: \(error.localizedDescription)")
             }
-            guard let piece = next, !piece.isEmpty else {
-                isAtEnd = true
-                continue
-            }
-            bytesRead += piece.count
-            buffer.append(contentsOf: piece)
+            bytesRead += rest.count
+            isAtEnd = rest.isEmpty
         }
+        if isAtEnd, line.isEmpty { return nil }
+        number += 1
+        return (number, line)
     }
 }
