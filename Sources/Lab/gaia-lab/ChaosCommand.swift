@@ -142,22 +142,20 @@ struct ChaosCommand: AsyncParsableCommand {
         var keep = false
 
         func run() async throws {
-            try await report {
-                let options = try faults.options()
-                if options.possibleFaults.contains(.nodePartition), !PrivateNetwork.isEntered {
-                    try await PrivateNetwork.enter(
-                        executable: try FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/exe"),
-                        arguments: Array(CommandLine.arguments.dropFirst()))
-                }
-                Terminal.error(
-                    "seed \(options.seed): \(Terminal.grouped(options.jobs)) jobs, \(options.workers) workers, "
-                        + "\(options.dispatchers) dispatchers, \(options.nodes) broker node(s), "
-                        + "\(ChaosPlan(options).injections.count) faults")
-                let result = try await ChaosCommand.perform(options, keep: keep)
-                Terminal.print(result.text(verbose: verbose))
-                if let failure = result.failure { throw failure }
-                if !result.violations.isEmpty { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
+            let options = try faults.options()
+            if options.possibleFaults.contains(.nodePartition), !PrivateNetwork.isEntered {
+                try await PrivateNetwork.enter(
+                    executable: try FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/exe"),
+                    arguments: Array(CommandLine.arguments.dropFirst()))
             }
+            Terminal.error(
+                "seed \(options.seed): \(Terminal.grouped(options.jobs)) jobs, \(options.workers) workers, "
+                    + "\(options.dispatchers) dispatchers, \(options.nodes) broker node(s), "
+                    + "\(ChaosPlan(options).injections.count) faults")
+            let result = try await ChaosCommand.perform(options, keep: keep)
+            Terminal.print(result.text(verbose: verbose))
+            if let failure = result.failure { throw failure }
+            if !result.violations.isEmpty { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
         }
     }
 
@@ -169,7 +167,7 @@ struct ChaosCommand: AsyncParsableCommand {
         @OptionGroup var faults: FaultOptions
 
         func run() async throws {
-            try await report { Terminal.print(PrintableText(lines: ChaosPlan(try faults.options()).text)) }
+            Terminal.print(PrintableText(lines: ChaosPlan(try faults.options()).text))
         }
     }
 
@@ -181,18 +179,16 @@ struct ChaosCommand: AsyncParsableCommand {
         @Option(name: .long) var name: String
 
         func run() async throws {
-            try await report {
-                let environment = ProcessInfo.processInfo.environment
-                guard let target = environment["GAIA_CHAOS_TARGET"], let token = environment["GAIA_TOKEN"] else {
-                    throw ProcessFailure(.usage, "this command is only for internal use by './gaia chaos run'")
-                }
-                let session = ChaosSession(name: name, target: target, urls: urls, token: token)
-                let working = Task { try await session.run() }
-                try await onSignal("\(name) stops") {
-                    working.cancel()
-                } during: {
-                    try await working.value
-                }
+            let environment = ProcessInfo.processInfo.environment
+            guard let target = environment["GAIA_CHAOS_TARGET"], let token = environment["GAIA_TOKEN"] else {
+                throw ProcessFailure(.usage, "this command is only for internal use by './gaia chaos run'")
+            }
+            let session = ChaosSession(name: name, target: target, urls: urls, token: token)
+            let working = Task { try await session.run() }
+            try await onSignal("\(name) stops") {
+                working.cancel()
+            } during: {
+                try await working.value
             }
         }
     }
@@ -209,18 +205,16 @@ struct ChaosCommand: AsyncParsableCommand {
         var probes = false
 
         func run() async throws {
-            try await report {
-                guard let target = ProcessInfo.processInfo.environment["GAIA_CHAOS_TARGET"] else {
-                    throw ProcessFailure(.usage, "this command is only for internal use by './gaia chaos run'")
-                }
-                let loaded = try FleetConfiguration(environment: ProcessInfo.processInfo.environment)
-                let subsystem = ChaosSubsystem(target: target)
-                let worker = Worker(
-                    try WorkerConfiguration(loaded, name: name),
-                    definitions: probes ? [subsystem.probe] : subsystem.definitions(isOldRelease: oldRelease),
-                    logger: loaded.logger)
-                try await withCleanup({ try await serve([worker], logger: loaded.logger) }, cleanup: subsystem.close)
+            guard let target = ProcessInfo.processInfo.environment["GAIA_CHAOS_TARGET"] else {
+                throw ProcessFailure(.usage, "this command is only for internal use by './gaia chaos run'")
             }
+            let loaded = try FleetConfiguration(environment: ProcessInfo.processInfo.environment)
+            let subsystem = ChaosSubsystem(target: target)
+            let worker = Worker(
+                try WorkerConfiguration(loaded, name: name),
+                definitions: probes ? [subsystem.probe] : subsystem.definitions(isOldRelease: oldRelease),
+                logger: loaded.logger)
+            try await withCleanup({ try await serve([worker], logger: loaded.logger) }, cleanup: subsystem.close)
         }
     }
 }

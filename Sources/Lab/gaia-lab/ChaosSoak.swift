@@ -34,31 +34,29 @@ extension ChaosCommand {
         func validate() throws { try checkCounts(rate) }
 
         func run() async throws {
-            try await report {
-                if let plot { try Plot.prepare(plot) }
-                if let json { try requireWritable(json) }
-                var options = fleet.options()
-                options.jobs = Int(length.components.seconds) * rate
-                options.faults = []
-                options.length = length
-                options.hasPoison = false
-                Terminal.error(
-                    "seed \(fleet.seed): \(length.text), \(rate) jobs/s, \(fleet.workers) workers, "
-                        + "\(fleet.dispatchers) dispatchers")
-                let result = try await ChaosCommand.perform(options, keep: false)
-                Terminal.print(result.text(verbose: false) + "\n\n" + result.footprint.text)
-                if let json {
-                    try JSONEncoder().encode(result.footprint).write(to: URL(fileURLWithPath: json))
-                }
-                if let plot { try await picture(result.footprint).write(to: plot) }
-                if let failure = result.failure { throw failure }
-                let trends = result.footprint.trends
-                guard !trends.isEmpty else {
-                    throw ProcessFailure(.internalError, "the run was too short to check for leaks")
-                }
-                if trends.contains(where: { !$0.isFlat }) || !result.violations.isEmpty {
-                    throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
-                }
+            if let plot { try Plot.prepare(plot) }
+            if let json { try requireWritable(json) }
+            var options = fleet.options()
+            options.jobs = Int(length.components.seconds) * rate
+            options.faults = []
+            options.length = length
+            options.hasPoison = false
+            Terminal.error(
+                "seed \(fleet.seed): \(length.text), \(rate) jobs/s, \(fleet.workers) workers, "
+                    + "\(fleet.dispatchers) dispatchers")
+            let result = try await ChaosCommand.perform(options, keep: false)
+            Terminal.print(result.text(verbose: false) + "\n\n" + result.footprint.text)
+            if let json {
+                try JSONEncoder().encode(result.footprint).write(to: URL(fileURLWithPath: json))
+            }
+            if let plot { try await picture(result.footprint).write(to: plot) }
+            if let failure = result.failure { throw failure }
+            let trends = result.footprint.trends
+            guard !trends.isEmpty else {
+                throw ProcessFailure(.internalError, "the run was too short to check for leaks")
+            }
+            if trends.contains(where: { !$0.isFlat }) || !result.violations.isEmpty {
+                throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
             }
         }
 

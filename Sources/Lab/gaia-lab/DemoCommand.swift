@@ -41,25 +41,23 @@ struct DemoCommand: AsyncParsableCommand {
     }
 
     func run() async throws {
-        try await report {
-            let directory = "\(Stack.defaultDirectory())-demo-\(ProcessInfo.processInfo.processIdentifier)"
-            let stages = StageTimes()
-            Terminal.error(
-                "GAIA Fleet demo: \(Terminal.grouped(jobs)) HTTP jobs, a tenth of them published twice, one worker killed halfway\n"
-            )
-            Progress.shared.show("starting RabbitMQ and PostgreSQL …")
-            // Ctrl-C must clean up too: stop the servers and remove the files.
-            let isCorrect = try await endingOnSignal {
-                let stack = try await Stack.up(directory: directory)
-                stages.end("RabbitMQ and PostgreSQL started")
-                return try await withCleanup {
-                    try await run(stack, stages)
-                } cleanup: {
-                    try await stack.down(remove: true)
-                }
+        let directory = "\(Stack.defaultDirectory())-demo-\(ProcessInfo.processInfo.processIdentifier)"
+        let stages = StageTimes()
+        Terminal.error(
+            "GAIA Fleet demo: \(Terminal.grouped(jobs)) HTTP jobs, a tenth of them published twice, one worker killed halfway\n"
+        )
+        Progress.shared.show("starting RabbitMQ and PostgreSQL …")
+        // Ctrl-C must clean up too: stop the servers and remove the files.
+        let isCorrect = try await endingOnSignal {
+            let stack = try await Stack.up(directory: directory)
+            stages.end("RabbitMQ and PostgreSQL started")
+            return try await withCleanup {
+                try await run(stack, stages)
+            } cleanup: {
+                try await stack.down(remove: true)
             }
-            if !isCorrect { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
         }
+        if !isCorrect { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
     }
 
     private func run(_ stack: Stack, _ stages: StageTimes) async throws -> Bool {

@@ -52,17 +52,14 @@ struct StackCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await report {
-                Progress.shared.show("starting RabbitMQ and PostgreSQL in \(stack.directory) …")
-                let running = try await Stack.up(
-                    Stack.Options(directory: stack.directory, detached: true, nodes: nodes))
-                Progress.shared.clear()
-                if json {
-                    Terminal.print(try Terminal.json(running.addresses))
-                } else {
-                    for (name, value) in running.environment.sorted(by: { $0.key < $1.key }) {
-                        Terminal.print("\(shell: "export \(name)=\(value)")")
-                    }
+            Progress.shared.show("starting RabbitMQ and PostgreSQL in \(stack.directory) …")
+            let running = try await Stack.up(Stack.Options(directory: stack.directory, detached: true, nodes: nodes))
+            Progress.shared.clear()
+            if json {
+                Terminal.print(try Terminal.json(running.addresses))
+            } else {
+                for (name, value) in running.environment.sorted(by: { $0.key < $1.key }) {
+                    Terminal.print("\(shell: "export \(name)=\(value)")")
                 }
             }
         }
@@ -76,7 +73,7 @@ struct StackCommand: AsyncParsableCommand {
         var remove = false
 
         func run() async throws {
-            try await report { try await Stack.down(directory: stack.directory, remove: remove) }
+            try await Stack.down(directory: stack.directory, remove: remove)
         }
     }
 
@@ -88,23 +85,21 @@ struct StackCommand: AsyncParsableCommand {
         @OptionGroup var stack: StackOptions
 
         func run() async throws {
-            try await report {
-                let status = try Stack.status(directory: stack.directory)
-                var rows = status.nodes.map { node in
-                    (status.nodes.count == 1 ? "RabbitMQ" : "RabbitMQ \(node.name)", node.processID)
-                }
-                if rows.isEmpty { rows = [("RabbitMQ", nil)] }
-                rows.append(("PostgreSQL", status.databaseProcessID))
-                let width = rows.map(\.0.count).max() ?? 0
-                for (name, process) in rows {
-                    let state = process.map { "runs, process \($0)" } ?? "does not run"
-                    Terminal.print("\(name.padding(toLength: width, withPad: " ", startingAt: 0))  \(state)")
-                }
-                guard status.isRunning else {
-                    throw ProcessFailure(
-                        .unavailable,
-                        "Start the servers: \(CommandName.lab) \(shell: "stack up --directory \(stack.directory)")")
-                }
+            let status = try Stack.status(directory: stack.directory)
+            var rows = status.nodes.map { node in
+                (status.nodes.count == 1 ? "RabbitMQ" : "RabbitMQ \(node.name)", node.processID)
+            }
+            if rows.isEmpty { rows = [("RabbitMQ", nil)] }
+            rows.append(("PostgreSQL", status.databaseProcessID))
+            let width = rows.map(\.0.count).max() ?? 0
+            for (name, process) in rows {
+                let state = process.map { "runs, process \($0)" } ?? "does not run"
+                Terminal.print("\(name.padding(toLength: width, withPad: " ", startingAt: 0))  \(state)")
+            }
+            guard status.isRunning else {
+                throw ProcessFailure(
+                    .unavailable,
+                    "Start the servers: \(CommandName.lab) \(shell: "stack up --directory \(stack.directory)")")
             }
         }
     }
@@ -175,52 +170,50 @@ struct DevelopCommand: AsyncParsableCommand {
     }
 
     func run() async throws {
-        try await report {
-            let given = try settings.load()
-            var start = try lastStart()
-            // The terminal can still have the variables that the last start has printed.
-            let hasOwnURLs = ["GAIA_AMQP_URL", "GAIA_DATABASE_URL"].allSatisfy {
-                start.servers[$0] != nil && start.servers[$0] == ProcessInfo.processInfo.environment[$0]
-            }
-            guard hasOwnURLs || given.amqpURL == nil && given.databaseURL == nil else {
-                guard stack.directory == Stack.defaultDirectory() else {
-                    throw ProcessFailure(
-                        .usage,
-                        "--directory is for private servers, but amqp.url or database.url names others; "
-                            + "remove the option, or unset GAIA_AMQP_URL and GAIA_DATABASE_URL")
-                }
-                let (loaded, exports) = try load(adding: [:], to: given)
-                return try await loaded.runAll(saying: ["Using the servers of amqp.url and database.url."] + exports)
-            }
-            let isOurs = try !Stack.status(directory: stack.directory).isRunning
-            Progress.shared.show("starting RabbitMQ and PostgreSQL in \(stack.directory) …")
-            let servers = try await Stack.up(directory: stack.directory)
-            Progress.shared.clear()
-            try lockUntilExit()
-            do {
-                let (loaded, exports) = try load(adding: servers.environment, to: given)
-                var introduction = exports
-                if let url = servers.broker.managementURL {
-                    introduction.append(
-                        "RabbitMQ's management UI: \(url) (user \(PrivateBroker.user), password \(servers.broker.password))"
-                    )
-                }
-                start.servers = servers.environment
-                if start.access.port == 0 || !Ports.isFree(start.access.port) {
-                    if start.access.port != 0 {
-                        introduction.insert("Port \(start.access.port) is in use, so GAIA_URL has changed.", at: 0)
-                    }
-                    start.access.port = try Ports(count: 1).numbers[0]
-                }
-                try await loaded.runAll(saying: introduction, access: start.access) { token in
-                    start.access.token = token
-                    try save(start)
-                }
-            } catch {
-                if isOurs { try await servers.down() }
-                throw error
-            }
-            if isOurs { try await servers.down() }
+        let given = try settings.load()
+        var start = try lastStart()
+        // The terminal can still have the variables that the last start has printed.
+        let hasOwnURLs = ["GAIA_AMQP_URL", "GAIA_DATABASE_URL"].allSatisfy {
+            start.servers[$0] != nil && start.servers[$0] == ProcessInfo.processInfo.environment[$0]
         }
+        guard hasOwnURLs || given.amqpURL == nil && given.databaseURL == nil else {
+            guard stack.directory == Stack.defaultDirectory() else {
+                throw ProcessFailure(
+                    .usage,
+                    "--directory is for private servers, but amqp.url or database.url names others; "
+                        + "remove the option, or unset GAIA_AMQP_URL and GAIA_DATABASE_URL")
+            }
+            let (loaded, exports) = try load(adding: [:], to: given)
+            return try await loaded.runAll(saying: ["Using the servers of amqp.url and database.url."] + exports)
+        }
+        let isOurs = try !Stack.status(directory: stack.directory).isRunning
+        Progress.shared.show("starting RabbitMQ and PostgreSQL in \(stack.directory) …")
+        let servers = try await Stack.up(directory: stack.directory)
+        Progress.shared.clear()
+        try lockUntilExit()
+        do {
+            let (loaded, exports) = try load(adding: servers.environment, to: given)
+            var introduction = exports
+            if let url = servers.broker.managementURL {
+                introduction.append(
+                    "RabbitMQ's management UI: \(url) (user \(PrivateBroker.user), password \(servers.broker.password))"
+                )
+            }
+            start.servers = servers.environment
+            if start.access.port == 0 || !Ports.isFree(start.access.port) {
+                if start.access.port != 0 {
+                    introduction.insert("Port \(start.access.port) is in use, so GAIA_URL has changed.", at: 0)
+                }
+                start.access.port = try Ports(count: 1).numbers[0]
+            }
+            try await loaded.runAll(saying: introduction, access: start.access) { token in
+                start.access.token = token
+                try save(start)
+            }
+        } catch {
+            if isOurs { try await servers.down() }
+            throw error
+        }
+        if isOurs { try await servers.down() }
     }
 }

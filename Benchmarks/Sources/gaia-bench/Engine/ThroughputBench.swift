@@ -151,12 +151,10 @@ struct ManyTypesWorker: AsyncParsableCommand {
     @Option var name: String?
 
     func run() async throws {
-        try await report {
-            let loaded = try FleetConfiguration(environment: ProcessInfo.processInfo.environment)
-            let worker = Worker(
-                try WorkerConfiguration(loaded, name: name),
-                definitions: Self.types.map { NoopParameters.definition.renamed($0) }, logger: loaded.logger)
-            try await serve([worker], logger: loaded.logger)
-        }
+        let loaded = try FleetConfiguration(environment: ProcessInfo.processInfo.environment)
+        let worker = Worker(
+            try WorkerConfiguration(loaded, name: name),
+            definitions: Self.types.map { NoopParameters.definition.renamed($0) }, logger: loaded.logger)
+        try await serve([worker], logger: loaded.logger)
     }
 }

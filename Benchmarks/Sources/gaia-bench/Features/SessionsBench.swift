@@ -81,20 +81,18 @@ struct SessionHost: AsyncParsableCommand {
     func validate() throws { try checkCounts(sessions, lessons) }
 
     func run() async throws {
-        try await report {
-            guard let token = ProcessInfo.processInfo.environment["GAIA_TOKEN"] else {
-                throw ProcessFailure(.usage, "this command is only for internal use by './gaia bench sessions'")
-            }
-            // A heartbeat must not wait for the connection of a long poll.
-            let curl = CurlMulti(
-                maxConnections: 2 * sessions, maxConnectionsPerHost: 2 * sessions, maxInFlight: 2 * sessions)
-            let client = PullClient(urls: [url], token: token, curl: curl)
-            try await withThrowingTaskGroup(of: Void.self) { group in
-                for number in 0..<sessions { group.addTask { try await session(number, client).run() } }
-                for try await _ in group {}
-            }
-            await curl.close()
+        guard let token = ProcessInfo.processInfo.environment["GAIA_TOKEN"] else {
+            throw ProcessFailure(.usage, "this command is only for internal use by './gaia bench sessions'")
         }
+        // A heartbeat must not wait for the connection of a long poll.
+        let curl = CurlMulti(
+            maxConnections: 2 * sessions, maxConnectionsPerHost: 2 * sessions, maxInFlight: 2 * sessions)
+        let client = PullClient(urls: [url], token: token, curl: curl)
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            for number in 0..<sessions { group.addTask { try await session(number, client).run() } }
+            for try await _ in group {}
+        }
+        await curl.close()
     }
 
     private func session(_ number: Int, _ client: PullClient) -> PullLoop {

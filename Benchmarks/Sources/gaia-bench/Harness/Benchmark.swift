@@ -30,20 +30,18 @@ extension Benchmark {
     func panels(of contents: Report.Contents) -> [Plot.Panel] { contents.panels }
 
     func run() async throws {
-        try await report {
-            if let path = output.plot { try Plot.prepare(path) }
-            let report = Report()
-            try await measure(report)
-            let contents = report.contents
-            Terminal.print(output.json ? try Terminal.json(contents) : contents.text)
-            if let path = output.plot {
-                let drawn = panels(of: contents)
-                let plot = Plot(title: Self._commandName, axis: axis, panels: drawn)
-                if !drawn.isEmpty { try await plot.write(to: path) }
-                Terminal.error(drawn.isEmpty ? "single values are not plotted" : "plot written to \(path)")
-            }
-            if let fault = contents.faults.first { throw failure(fault) }
+        if let path = output.plot { try Plot.prepare(path) }
+        let report = Report()
+        try await measure(report)
+        let contents = report.contents
+        Terminal.print(output.json ? try Terminal.json(contents) : contents.text)
+        if let path = output.plot {
+            let drawn = panels(of: contents)
+            let plot = Plot(title: Self._commandName, axis: axis, panels: drawn)
+            if !drawn.isEmpty { try await plot.write(to: path) }
+            Terminal.error(drawn.isEmpty ? "single values are not plotted" : "plot written to \(path)")
         }
+        if let fault = contents.faults.first { throw failure(fault) }
     }
 }
 
