@@ -79,10 +79,8 @@ struct LessonCommand: AsyncParsableCommand {
         @OptionGroup var format: OutputFormat
 
         func run() async throws {
-            try await settings.withLedger("gaia lesson") { store in
-                let lessons = try await store.lessons()
-                try format.print(lessons, or: lessons.isEmpty ? "there are no lessons" : table(lessons))
-            }
+            let lessons = try await settings.withLedger("gaia lesson") { try await $0.lessons() }
+            try format.print(lessons, or: lessons.isEmpty ? "there are no lessons" : table(lessons))
         }
     }
 

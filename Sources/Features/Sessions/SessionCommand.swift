@@ -23,20 +23,18 @@ struct SessionCommand: AsyncParsableCommand {
         @OptionGroup var format: OutputFormat
 
         func run() async throws {
-            try await settings.withLedger("gaia session") { store in
-                let sessions = try await store.sessions()
-                if format.json { return Terminal.print(try Terminal.json(sessions)) }
-                if sessions.isEmpty { return Terminal.print("no session is registered") }
-                let rows = sessions.map { session -> [String] in
-                    let more = session.jobs.count > 1 ? " and \(session.jobs.count - 1) more" : ""
-                    let work = (session.jobs.first?.summary ?? "") + more
-                    return [session.name, session.kind, session.host, session.lesson ?? "", session.statusText, work]
-                }
-                Terminal.print(Terminal.table(["session", "kind", "host", "lesson", "status", "works on"], rows))
-                let asking = sessions.filter { $0.question != nil && $0.answer == nil }
-                for session in asking { Terminal.print("\n\(session.name) asks: \(session.question ?? "")") }
-                if !asking.isEmpty { Terminal.print("To answer: gaia session answer NAME TEXT") }
+            let sessions = try await settings.withLedger("gaia session") { try await $0.sessions() }
+            if format.json { return Terminal.print(try Terminal.json(sessions)) }
+            if sessions.isEmpty { return Terminal.print("no session is registered") }
+            let rows = sessions.map { session -> [String] in
+                let more = session.jobs.count > 1 ? " and \(session.jobs.count - 1) more" : ""
+                let work = (session.jobs.first?.summary ?? "") + more
+                return [session.name, session.kind, session.host, session.lesson ?? "", session.statusText, work]
             }
+            Terminal.print(Terminal.table(["session", "kind", "host", "lesson", "status", "works on"], rows))
+            let asking = sessions.filter { $0.question != nil && $0.answer == nil }
+            for session in asking { Terminal.print("\n\(session.name) asks: \(session.question ?? "")") }
+            if !asking.isEmpty { Terminal.print("To answer: gaia session answer NAME TEXT") }
         }
     }
 
@@ -49,11 +47,9 @@ struct SessionCommand: AsyncParsableCommand {
         @OptionGroup var format: OutputFormat
 
         func run() async throws {
-            try await settings.withLedger("gaia session") { store in
-                let found = try await store.sessions(named: name)
-                guard let session = found.first else { throw missing(name) }
-                try format.print(session, or: session.text)
-            }
+            let found = try await settings.withLedger("gaia session") { try await $0.sessions(named: name) }
+            guard let session = found.first else { throw missing(name) }
+            try format.print(session, or: session.text)
         }
     }
 

@@ -125,17 +125,15 @@ struct RouteCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await settings.withLedger("gaia route") { store in
-                let routes = try await store.gatewayState().routes
-                let rows = routes.map {
-                    Row(
-                        prefix: $0.prefix, host: $0.host, grant: $0.isPublic ? nil : $0.grant.description,
-                        target: $0.targetText, options: $0.optionsText)
-                }
-                let head = ["prefix", "host", "target", "grant", "options"]
-                try format.printTable(head, rows, empty: "there are no routes; add one with: gaia route add") {
-                    [$0.prefix, $0.host ?? "any", $0.target, $0.grant ?? "none", $0.options]
-                }
+            let routes = try await settings.withLedger("gaia route") { try await $0.gatewayState().routes }
+            let rows = routes.map {
+                Row(
+                    prefix: $0.prefix, host: $0.host, grant: $0.isPublic ? nil : $0.grant.description,
+                    target: $0.targetText, options: $0.optionsText)
+            }
+            let head = ["prefix", "host", "target", "grant", "options"]
+            try format.printTable(head, rows, empty: "there are no routes; add one with: gaia route add") {
+                [$0.prefix, $0.host ?? "any", $0.target, $0.grant ?? "none", $0.options]
             }
         }
     }

@@ -24,27 +24,24 @@ struct ServiceCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await settings.withLedger("gaia service") { store in
-                let services = try await store.services()
-                let all = services.flatMap { service in service.instances.map { ($0, service.health(of: $0)) } }
-                if format.json {
-                    let rows = all.map {
-                        Row(
-                            service: $0.service, name: $0.name, address: $0.address, health: $1, port: $0.port,
-                            weight: $0.weight, metadata: $0.metadata)
-                    }
-                    return Terminal.print(try Terminal.json(rows))
+            let services = try await settings.withLedger("gaia service") { try await $0.services() }
+            let all = services.flatMap { service in service.instances.map { ($0, service.health(of: $0)) } }
+            if format.json {
+                let rows = all.map {
+                    Row(
+                        service: $0.service, name: $0.name, address: $0.address, health: $1, port: $0.port,
+                        weight: $0.weight, metadata: $0.metadata)
                 }
-                if all.isEmpty { return Terminal.print("no service is registered") }
-                let rows = all.map { instance, health -> [String] in
-                    let metadata = instance.metadata.map { "\($0)=\($1)" }.sorted().joined(separator: " ")
-                    return [
-                        instance.service, instance.name, instance.endpoint, health, String(instance.weight), metadata,
-                    ]
-                }
-                Terminal.print(
-                    Terminal.table(["service", "instance", "address", "health", "weight", "metadata"], rows))
+                return Terminal.print(try Terminal.json(rows))
             }
+            if all.isEmpty { return Terminal.print("no service is registered") }
+            let rows = all.map { instance, health -> [String] in
+                let metadata = instance.metadata.map { "\($0)=\($1)" }.sorted().joined(separator: " ")
+                return [
+                    instance.service, instance.name, instance.endpoint, health, String(instance.weight), metadata,
+                ]
+            }
+            Terminal.print(Terminal.table(["service", "instance", "address", "health", "weight", "metadata"], rows))
         }
     }
 
