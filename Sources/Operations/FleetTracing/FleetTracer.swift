@@ -27,9 +27,9 @@ package final class FleetTracer: Tracer {
         let isSampled = parent?.isSampled ?? (UInt64(truncatingIfNeeded: trace) >> 1 < threshold)
         let own = TraceContext(trace: trace, span: .random(in: 1 ... .max), isSampled: isSampled)
         context.trace = own
-        return FleetSpan(
-            context, own, parent: parent?.span, name: operationName, kind: kind,
-            start: isSampled ? instant().nanosecondsSinceEpoch : 0, queue: isSampled ? queue : nil)
+        let start = isSampled ? instant().nanosecondsSinceEpoch : 0
+        let data = SpanData(own: own, parent: parent?.span, kind: kind, name: operationName, start: start)
+        return FleetSpan(context, data, queue: isSampled ? queue : nil)
     }
 
     /// Does nothing: spans are sent automatically, at the latest when the process shuts down.
@@ -52,37 +52,17 @@ package final class FleetTracer: Tracer {
 
 /// An operation in a trace. If it is not sampled, it records nothing and only passes on its context.
 package final class FleetSpan: Tracing.Span {
-    private struct State {
-        var name: String
-        var attributes: SpanAttributes = [:]
-        var status: SpanStatus?
-        var events: [SpanEvent] = []
-        var links: [SpanLink] = []
-        var isEnded = false
-    }
-
     /// The maximum number of attributes, of events and of links. These are OpenTelemetry's default limits; the rest is dropped.
     static let partsMax = 128
 
     package let context: ServiceContext
-    private let own: TraceContext
-    private let parent: UInt64?
-    private let kind: SpanKind
-    private let start: UInt64
     private let queue: SpanQueue?
-    private let state: Mutex<State>
+    private let state: Mutex<SpanData>
 
-    fileprivate init(
-        _ context: ServiceContext, _ own: TraceContext, parent: UInt64?, name: String, kind: SpanKind, start: UInt64,
-        queue: SpanQueue?
-    ) {
+    fileprivate init(_ context: ServiceContext, _ data: SpanData, queue: SpanQueue?) {
         self.context = context
-        self.own = own
-        self.parent = parent
-        self.kind = kind
-        self.start = start
         self.queue = queue
-        state = Mutex(State(name: name))
+        state = Mutex(data)
     }
 
     package var isRecording: Bool { queue != nil }
@@ -120,33 +100,33 @@ package final class FleetSpan: Tracing.Span {
     /// Only the first call has an effect.
     package func end<Instant: TracerInstant>(at instant: @autoclosure () -> Instant) {
         guard let queue else { return }
-        let end = max(instant().nanosecondsSinceEpoch, start)
-        let ended = state.withLock { state -> EndedSpan? in
-            if state.isEnded { return nil }
-            state.isEnded = true
-            return EndedSpan(
-                own: own, parent: parent, name: state.name, kind: kind, start: start, end: end,
-                attributes: state.attributes, status: state.status, events: state.events, links: state.links)
+        let now = instant().nanosecondsSinceEpoch
+        let ended = state.withLock { data -> SpanData? in
+            guard data.end == nil else { return nil }
+            data.end = max(now, data.start)
+            return data
         }
         if let ended { queue.add(ended) }
     }
 
-    private func change(_ change: (inout State) -> Void) {
+    private func change(_ change: (inout SpanData) -> Void) {
         guard isRecording else { return }
-        state.withLock { if !$0.isEnded { change(&$0) } }
+        state.withLock { if $0.end == nil { change(&$0) } }
     }
 }
 
-/// A finished span, ready to be sent.
-struct EndedSpan: Sendable {
+/// What a span has recorded.
+struct SpanData: Sendable {
     let own: TraceContext
     let parent: UInt64?
-    let name: String
     let kind: SpanKind
+    var name: String
     /// Nanoseconds since 1970.
-    let start, end: UInt64
-    let attributes: SpanAttributes
-    let status: SpanStatus?
-    let events: [SpanEvent]
-    let links: [SpanLink]
+    let start: UInt64
+    /// Nil until the span has ended.
+    var end: UInt64?
+    var attributes: SpanAttributes = [:]
+    var status: SpanStatus?
+    var events: [SpanEvent] = []
+    var links: [SpanLink] = []
 }

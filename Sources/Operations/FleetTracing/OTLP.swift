@@ -13,7 +13,7 @@ enum OTLP {
         }
     }
 
-    static func document(_ spans: [EndedSpan], _ resource: Resource) throws -> Data {
+    static func document(_ spans: [SpanData], _ resource: Resource) throws -> Data {
         let encoder = JSONEncoder()
         encoder.outputFormatting = [.withoutEscapingSlashes]
         return try encoder.encode(
@@ -70,7 +70,7 @@ enum OTLP {
         let links: [Link]?
         let status: Status?
 
-        init(_ span: EndedSpan) {
+        init(_ span: SpanData) {
             traceId = span.own.traceText
             spanId = TraceContext.text(span.own.span)
             parentSpanId = span.parent.map { TraceContext.text($0) }
@@ -85,7 +85,7 @@ enum OTLP {
                 case .consumer: 5
                 }
             startTimeUnixNano = "\(span.start)"
-            endTimeUnixNano = "\(span.end)"
+            endTimeUnixNano = "\(span.end ?? span.start)"
             let all = Attribute.all(span.attributes)
             attributes = Array(all.prefix(FleetSpan.partsMax))
             droppedAttributesCount = all.count > attributes.count ? all.count - attributes.count : nil

@@ -98,7 +98,7 @@ package final class SpanExporter: Service {
     /// Sends a batch, and retries until the collector accepts or rejects it.
     ///
     /// - Returns: false if the task was cancelled before that.
-    private func deliver(_ batch: [EndedSpan]) async -> Bool {
+    private func deliver(_ batch: [SpanData]) async -> Bool {
         let body: [UInt8]
         do { body = Array(try OTLP.document(batch, resource)) } catch {
             lose(batch.count, "they cannot be encoded as JSON: \(error)")

@@ -4,7 +4,7 @@ import Synchronization
 
 /// A bounded queue of finished spans that wait to be sent.
 final class SpanQueue: Sendable {
-    private let spans = Mutex<[EndedSpan]>([])
+    private let spans = Mutex<[SpanData]>([])
     private let wakeUp = AsyncSignal()
     private let limit: Int
     private let batch: Int
@@ -19,7 +19,7 @@ final class SpanQueue: Sendable {
         self.dropped = dropped
     }
 
-    func add(_ span: EndedSpan) {
+    func add(_ span: SpanData) {
         let count = spans.withLock { spans -> Int? in
             guard spans.count < limit else { return nil }
             spans.append(span)
@@ -33,10 +33,10 @@ final class SpanQueue: Sendable {
     func wait(atMost pause: Duration) async { await wakeUp.wait(atMost: pause) }
 
     /// Returns spans that could not be sent yet.
-    func putBack(_ batch: [EndedSpan]) { spans.withLock { $0.insert(contentsOf: batch, at: 0) } }
+    func putBack(_ batch: [SpanData]) { spans.withLock { $0.insert(contentsOf: batch, at: 0) } }
 
     /// Removes the oldest spans, at most one batch.
-    func take() -> [EndedSpan] {
+    func take() -> [SpanData] {
         spans.withLock { spans in
             let taken = Array(spans.prefix(batch))
             spans.removeFirst(taken.count)
