@@ -1,7 +1,6 @@
 import CoreMetrics
 import CurlClient
 import FleetModel
-import Foundation
 import Logging
 import ServiceLifecycle
 import Tracing
@@ -43,7 +42,6 @@ package final class SpanExporter: Service {
     private let configuration: TracingConfiguration
     private let queue: SpanQueue
     private let http: CurlMulti
-    private let resource: OTLP.Resource
     private let sent, refused, dropped: Counter
     private let logger: Logger
 
@@ -58,7 +56,6 @@ package final class SpanExporter: Service {
         queue = SpanQueue(limit: configuration.queueMax, batch: configuration.batchMax, dropped: dropped)
         tracer = FleetTracer(ratio: configuration.ratio, queue: queue)
         http = CurlMulti(CurlConfiguration(maxConnections: 1, userAgent: "gaia"))
-        resource = OTLP.Resource(configuration.resource)
     }
 
     package func run() async throws {
@@ -89,43 +86,25 @@ package final class SpanExporter: Service {
         }
     }
 
-    private enum Answer {
-        case taken
-        case later(Duration?, String)
-        case never(String)
-    }
-
     /// Sends a batch, and retries until the collector accepts or rejects it.
     ///
     /// - Returns: false if the task was cancelled before that.
     private func deliver(_ batch: [SpanData]) async -> Bool {
-        let body: [UInt8]
-        do { body = Array(try OTLP.document(batch, resource)) } catch {
-            lose(batch.count, "they cannot be encoded as JSON: \(error)")
-            return true
-        }
+        let body = OTLP.document(batch, resource: configuration.resource)
         let retryLoop = RetryLoop(initial: .seconds(1), cap: .seconds(30))
         var failures = 0
-        while true {
-            // Send in a separate task, so that cancellation does not interrupt a request that the collector may already have
-            // accepted.
-            switch await Task(operation: { await post(body, batch.count) }).value {
-            case .taken: return true
-            case .never(let reason):
-                lose(batch.count, reason)
-                return true
-            case .later(let wanted, let reason):
-                failures += 1
-                if failures % 10 == 1 {
-                    logger.warning("cannot send spans to the collector at \(configuration.url), will retry: \(reason)")
-                }
-                // The collector can ask for a longer pause, up to 5 minutes.
-                let pause = min(max(retryLoop.pause(afterFailure: failures), wanted ?? .zero), .seconds(300))
-                do { try await Task.sleep(for: pause) } catch {
-                    return false
-                }
+        // Send in a separate task, so that cancellation does not interrupt a request that the collector may already have accepted.
+        while let retry = await Task(operation: { await post(body, batch.count) }).value {
+            failures += 1
+            if failures % 10 == 1 {
+                logger.warning(
+                    "cannot send spans to the collector at \(configuration.url), will retry: \(retry.reason)")
             }
+            // The collector can ask for a longer pause, up to 5 minutes.
+            let pause = min(max(retryLoop.pause(afterFailure: failures), retry.pause ?? .zero), .seconds(300))
+            do { try await Task.sleep(for: pause) } catch { return false }
         }
+        return true
     }
 
     private func lose(_ count: Int, _ reason: String) {
@@ -133,7 +112,8 @@ package final class SpanExporter: Service {
         logger.warning("the collector at \(configuration.url) did not accept \(count) spans: \(reason)")
     }
 
-    private func post(_ body: [UInt8], _ count: Int) async -> Answer {
+    /// - Returns: why and when to send the spans again; nil if the collector has accepted or rejected them.
+    private func post(_ body: [UInt8], _ count: Int) async -> (reason: String, pause: Duration?)? {
         var headers = [(name: "Content-Type", value: "application/json")]
         if let token = configuration.token { headers.append(("Authorization", "Bearer \(token)")) }
         let response: CurlResponse
@@ -146,8 +126,9 @@ package final class SpanExporter: Service {
             switch error.kind {
             case .badURL, .badRequest, .protocolNotAllowed, .addressRefused, .tooLarge, .tooManyRedirects,
                 .badAnswer:
-                return .never("\(error)")
-            default: return .later(nil, "\(error)")
+                lose(count, "\(error)")
+                return nil
+            default: return ("\(error)", nil)
             }
         }
         switch response.status {
@@ -155,9 +136,9 @@ package final class SpanExporter: Service {
             let rejected = min(OTLP.rejected(in: response.body), count)
             sent.increment(by: count - rejected)
             if rejected > 0 { lose(rejected, "it rejected them") }
-            return .taken
-        case 429, 502, 503, 504: return .later(response.retryAfter, "it answered with status \(response.status)")
-        default: return .never("it answered with status \(response.status)")
+        case 429, 502, 503, 504: return ("it answered with status \(response.status)", response.retryAfter)
+        default: lose(count, "it answered with status \(response.status)")
         }
+        return nil
     }
 }
