@@ -75,7 +75,7 @@ enum FrameName {
 
     /// - Parameter text: starts with the opening bracket.
     private static func afterSpecialisation(_ text: Substring) -> Substring? {
-        guard let end = closing(text, "<", ">") else { return nil }
+        guard let end = outside("<", ">", in: text).first else { return nil }
         let after = text[text.index(after: end)...]
         return after.hasPrefix(" of ") ? after.dropFirst(4) : nil
     }
@@ -100,16 +100,7 @@ enum FrameName {
 
     /// The text after the first ` in ` outside brackets.
     private static func outerFunction(_ text: Substring) -> Substring? {
-        var depth = 0
-        var index = text.startIndex
-        while index < text.endIndex {
-            let character = text[index]
-            if character == "(" || character == "<" { depth += 1 }
-            if character == ")" || (character == ">" && !text[..<index].hasSuffix("-")) { depth -= 1 }
-            if depth == 0, text[index...].hasPrefix(" in ") { return text[index...].dropFirst(4) }
-            index = text.index(after: index)
-        }
-        return nil
+        outside("(<", ")>", in: text).first { text[$0...].hasPrefix(" in ") }.map { text[$0...].dropFirst(4) }
     }
 
     /// `Module.Type<T>.name(label: Type, Type) async -> Type` as `Module.Type.name(label:_:)`.
@@ -117,11 +108,11 @@ enum FrameName {
         var name = ""
         var rest = text.hasPrefix("static ") ? text.dropFirst("static ".count) : text
         while let character = rest.first {
-            if character == "<", name.last != ".", let end = closing(rest, "<", ">") {
+            if character == "<", name.last != ".", let end = outside("<", ">", in: rest).first {
                 rest = rest[rest.index(after: end)...]
                 continue
             }
-            if character == "(", let end = closing(rest, "(", ")") {
+            if character == "(", let end = outside("(", ")", in: rest).first {
                 let within = rest[rest.index(after: rest.startIndex)..<end]
                 rest = rest[rest.index(after: end)...]
                 if within.hasPrefix("extension in ") {
@@ -149,43 +140,25 @@ enum FrameName {
 
     private static func labels(_ parameters: Substring) -> String {
         if parameters.isEmpty { return "" }
-        var labels = ""
-        var depth = 0
-        var part = ""
-        func end(_ part: String) {
-            let label = part.drop { $0 == " " }.prefix { $0 != ":" && $0 != " " && $0 != "(" && $0 != "<" }
-            let hasLabel = part.drop { $0 == " " }.dropFirst(label.count).first == ":"
-            labels += hasLabel ? "\(label):" : "_:"
-        }
-        var last: Character = " "
-        for character in parameters {
-            if "(<[".contains(character) { depth += 1 }
-            if ")]".contains(character) || (character == ">" && last != "-") { depth -= 1 }
-            if character == ",", depth == 0 {
-                end(part)
-                part = ""
-            } else {
-                part.append(character)
-            }
-            last = character
-        }
-        end(part)
-        return labels
+        let commas = outside("(<[", ")>]", in: parameters).filter { parameters[$0] == "," }
+        let starts = [parameters.startIndex] + commas.map { parameters.index(after: $0) }
+        return starts.map { start -> String in
+            let parameter = parameters[start...].drop { $0 == " " }
+            let label = parameter.prefix { !": (<,".contains($0) }
+            return parameter.dropFirst(label.count).first == ":" ? "\(label):" : "_:"
+        }.joined()
     }
 
-    /// The index of the bracket that closes the first one. Ignores the `>` of arrows.
-    private static func closing(_ text: Substring, _ open: Character, _ close: Character) -> Substring.Index? {
+    /// The places that are outside these brackets, and those of the outermost closing brackets. Ignores the `>` of arrows.
+    private static func outside(_ opening: String, _ closing: String, in text: Substring) -> [Substring.Index] {
         var depth = 0
         var last: Character = " "
-        for index in text.indices {
+        return text.indices.filter { index in
             let character = text[index]
-            if character == open { depth += 1 }
-            if character == close, !(close == ">" && last == "-") {
-                depth -= 1
-                if depth == 0 { return index }
-            }
+            if opening.contains(character) { depth += 1 }
+            if closing.contains(character), character != ">" || last != "-" { depth -= 1 }
             last = character
+            return depth == 0
         }
-        return nil
     }
 }
