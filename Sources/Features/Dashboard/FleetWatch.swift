@@ -27,17 +27,21 @@ final class FleetWatch: Sendable {
     private static let firstWait: Duration = .milliseconds(200)
 
     private let servers: DoctorConfiguration
+    private let status: StatusWatch
     private let state: Mutex<State>
-    private let start = ContinuousClock.now
     private let wasRead = Atomic(false)
     private let hasData = AsyncSignal()
 
     init(_ servers: DoctorConfiguration) {
         self.servers = servers
-        state = Mutex(State(snapshot: FleetSnapshot(known: servers.subsystems, startedAt: 0)))
+        let status = StatusWatch(
+            amqp: servers.amqp, database: servers.database, management: servers.management, known: servers.subsystems,
+            parts: servers.parts, interval: Self.interval, isDetailed: true)
+        self.status = status
+        state = Mutex(State(snapshot: status.current.snapshot))
     }
 
-    private var now: Double { (ContinuousClock.now - start) / .seconds(1) }
+    private var now: Double { status.now }
 
     func read() async -> State {
         if !wasRead.exchange(true, ordering: .relaxed) { await hasData.wait(atMost: Self.firstWait) }
@@ -47,30 +51,15 @@ final class FleetWatch: Sendable {
     }
 
     func run() async {
-        let management = servers.management.map { ManagementStats.Client($0, virtualHost: servers.amqp.virtualHost) }
-        let broker = BrokerWatch(servers.amqp, management, subsystems: servers.subsystems, interval: Self.interval)
-        let ledger = LedgerWatch(
-            database: servers.database, interval: Self.interval, parts: servers.parts, isDetailed: true)
         await withDiscardingTaskGroup { group in
-            group.addTask {
-                await ledger.run { answer in
-                    if case .success(let content) = answer { broker.add(content.subsystems) }
-                    self.update {
-                        $0.snapshot.ledger.note(answer, at: self.now)
-                        if case .success(let content) = answer { $0.history.add(content, at: self.now) }
-                    }
-                } then: {
-                    await self.readLastHour($0)
-                }
-            }
-            group.addTask { await broker.run { self.note($0) } }
+            group.addTask { await self.status.run { await self.readLastHour($0) } }
+            group.addTask { for await _ in self.status.changes { self.noteQueues() } }
             group.addTask { await self.examine() }
         }
     }
 
-    private func note(_ answer: Result<BrokerSnapshot, WatchFault>) {
+    private func noteQueues() {
         update { state in
-            state.snapshot.broker.note(answer, at: now)
             for queue in state.snapshot.broker.content?.queues ?? [] {
                 let isUnserved = queue.consumers == 0 && queue.ready != 0
                 state.unservedSince[queue.name] = isUnserved ? state.unservedSince[queue.name] ?? now : nil
@@ -102,6 +91,7 @@ final class FleetWatch: Sendable {
 
     private func update(_ change: (inout State) -> Void) {
         let isComplete = state.withLock { state in
+            (state.snapshot, state.history) = status.current
             change(&state)
             return state.lastHour.seenAt != nil && state.snapshot.broker.seenAt != nil
         }

@@ -108,6 +108,9 @@ package struct FleetFrame: Sendable {
         self.interval = interval
     }
 
+    /// Whether both servers have answered.
+    package var isComplete: Bool { ledgerAge != nil && brokerAge != nil }
+
     /// Finished jobs per second in the whole fleet; nil if no worker reports it.
     package var ended: Double? {
         let known = subsystems.compactMap { $0.rates?.ended }

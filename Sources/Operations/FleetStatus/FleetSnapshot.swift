@@ -124,24 +124,17 @@ package struct LastAnswer<Content: Sendable>: Sendable {
 
     package mutating func failed(_ fault: String) { self.fault = fault }
 
-    package mutating func note(_ answer: Result<Content, WatchFault>, at now: Double) {
-        switch answer {
-        case .success(let content): saw(content, at: now)
-        case .failure(let fault): failed(fault.description)
-        }
-    }
-
     /// Seconds since the last answer; nil if there was none.
     package func age(at now: Double) -> Double? { seenAt.map { max(0, now - $0) } }
 }
 
-/// Everything that the watches know about the fleet.
+/// Everything that a ``StatusWatch`` knows about the fleet.
 package struct FleetSnapshot: Sendable {
     package var ledger = LastAnswer<LedgerSnapshot>()
     package var broker = LastAnswer<BrokerSnapshot>()
     /// Subsystems that are shown even if no worker serves them.
     package var known: [String]
-    /// When the watches started.
+    /// When the watch started.
     package var startedAt: Double
 
     package init(known: [String], startedAt: Double) { (self.known, self.startedAt) = (known, startedAt) }

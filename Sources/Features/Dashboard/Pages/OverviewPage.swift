@@ -13,8 +13,7 @@ extension DashboardPages {
         let state = await dashboard.watch.use().read()
         let frame = state.frame
         let problems = Self.problems(state)
-        let isSeen = frame.ledgerAge != nil && frame.brokerAge != nil
-        let health: HTML = isSeen ? .badge("No alarms", .good) : .badge("Connecting", .note)
+        let health: HTML = frame.isComplete ? .badge("No alarms", .good) : .badge("Connecting", .note)
         let leader: HTML =
             "\(with: frame.overview?.leader, { "<span class='hint'>Leader: \($0.name, max: 100)</span>" })"
         let workers = HTML.section(

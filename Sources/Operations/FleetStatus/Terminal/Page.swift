@@ -305,8 +305,7 @@ package struct Page: Sendable {
 
     private var alarmLines: [StyledLine] {
         if frame.alarms.isEmpty {
-            let isSeen = frame.ledgerAge != nil && frame.brokerAge != nil
-            return [StyledLine(isSeen ? "✓ no problems" : "connecting …", isSeen ? .good : .dim)]
+            return [StyledLine(frame.isComplete ? "✓ no problems" : "connecting …", frame.isComplete ? .good : .dim)]
         }
         return frame.alarms.flatMap { alarm -> [StyledLine] in
             let (mark, style): (String, Style) =

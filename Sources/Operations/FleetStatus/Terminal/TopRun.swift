@@ -1,42 +1,28 @@
-import AMQPClient
 import Dispatch
 import Foundation
-import PostgresClient
 import UnixSignals
 
 /// `gaia top`, from its start to its end.
 package struct TopRun: Sendable {
     private enum Event: Sendable {
-        case ledger(Result<LedgerSnapshot, WatchFault>)
-        case broker(Result<BrokerSnapshot, WatchFault>)
         case keys([TopKey])
         /// The terminal was closed.
         case hangUp
         case signal(UnixSignal)
-        /// Redraws once a second, because the displayed ages grow even without new data.
-        case tick
+        /// The watch has news, or a second has passed: the displayed ages grow even without new data.
+        case change
     }
 
-    private let amqp: AMQPConfiguration
-    private let database: PostgresConfiguration
-    private let management: ManagementAddress?
-    /// Subsystems that are always shown.
-    private let known: [String]
-    private let parts: StatusParts
-    private let interval: Duration
+    private let watch: StatusWatch
 
-    package init(
-        amqp: AMQPConfiguration, database: PostgresConfiguration, management: ManagementAddress?, known: [String],
-        parts: StatusParts, interval: Duration
-    ) {
-        (self.amqp, self.database, self.management) = (amqp, database, management)
-        (self.known, self.parts, self.interval) = (known, parts, interval)
+    package init(_ watch: StatusWatch) { self.watch = watch }
+
+    private var seconds: Double { watch.interval / .seconds(1) }
+
+    private var frame: FleetFrame {
+        let (snapshot, history) = watch.current
+        return FleetFrame(snapshot, history, now: watch.now, interval: seconds)
     }
-
-    private static let start = ContinuousClock.now
-    private static var now: Double { (.now - start) / .seconds(1) }
-
-    private var seconds: Double { interval / .seconds(1) }
 
     private static var clock: String {
         let parts = Calendar.current.dateComponents([.hour, .minute, .second], from: Date())
@@ -50,7 +36,7 @@ package struct TopRun: Sendable {
         let screen = try Screen(environment: ProcessInfo.processInfo.environment)
         defer { screen.close() }
         await withEvents(hasKeys: true) { events in
-            var (snapshot, history, state) = (FleetSnapshot(known: known, startedAt: Self.now), History(), TopState())
+            var state = TopState()
             var page: Page?
             for await event in events {
                 switch event {
@@ -58,9 +44,8 @@ package struct TopRun: Sendable {
                     for key in keys where !state.press(key, on: page) { return }
                 case .signal(.sigwinch), .signal(.sigcont): screen.forget()
                 case .signal, .hangUp: return
-                case .ledger, .broker, .tick: Self.note(event, &snapshot, &history)
+                case .change: break
                 }
-                let frame = FleetFrame(snapshot, history, now: Self.now, interval: seconds)
                 let next = Page(frame, state, Screen.size, clock: Self.clock)
                 screen.draw(next)
                 page = next
@@ -76,34 +61,21 @@ package struct TopRun: Sendable {
     /// - Returns: the text, and whether both servers have answered.
     package func once(columns: Int) async -> (text: String, isComplete: Bool) {
         await withEvents(hasKeys: false) { events in
-            var (snapshot, history) = (FleetSnapshot(known: known, startedAt: Self.now), History())
-            var count = 0
-            for await event in events {
-                Self.note(event, &snapshot, &history)
-                if case .ledger(.success) = event { count += 1 }
+            var snapshotTimes: Set<Double> = []
+            for await _ in events {
+                let snapshot = watch.current.snapshot
+                if let time = snapshot.ledger.seenAt { snapshotTimes.insert(time) }
                 let hasFailed = snapshot.ledger.fault != nil || snapshot.broker.fault != nil
-                let isDone = count >= Self.snapshotsForOnce && snapshot.broker.seenAt != nil
-                guard isDone || hasFailed || Self.now - snapshot.startedAt > 10 + 3 * seconds else { continue }
-                break
+                let isDone = snapshotTimes.count >= Self.snapshotsForOnce && snapshot.broker.seenAt != nil
+                if isDone || hasFailed || watch.now > 10 + 3 * seconds { break }
             }
-            let frame = FleetFrame(snapshot, history, now: Self.now, interval: seconds)
+            let frame = self.frame
             let rows = 24 + frame.workers.count + frame.subsystems.count + 4 * frame.alarms.count
             let page = Page(frame, TopState(), Page.Size(columns: columns, rows: rows), clock: Self.clock)
             // Leave out the footer, which lists keys.
             var lines = page.lines.dropLast().map(\.text).map { String($0.reversed().drop { $0 == " " }.reversed()) }
             while lines.last == "" { lines.removeLast() }
-            let isComplete = snapshot.ledger.seenAt != nil && snapshot.broker.seenAt != nil
-            return (lines.joined(separator: "\n"), isComplete)
-        }
-    }
-
-    private static func note(_ event: Event, _ snapshot: inout FleetSnapshot, _ history: inout History) {
-        switch event {
-        case .ledger(let answer):
-            snapshot.ledger.note(answer, at: now)
-            if case .success(let content) = answer { history.add(content, at: now) }
-        case .broker(let answer): snapshot.broker.note(answer, at: now)
-        case .keys, .hangUp, .signal, .tick: break
+            return (lines.joined(separator: "\n"), frame.isComplete)
         }
     }
 
@@ -118,41 +90,17 @@ package struct TopRun: Sendable {
         let (events, tell) = AsyncStream.makeStream(of: Event.self, bufferingPolicy: .bufferingNewest(Self.eventsMax))
         let signals = await UnixSignalsSequence(trapping: .sigterm, .sigint, .sighup, .sigwinch, .sigcont)
         let keyboard = hasKeys ? Keyboard { tell.yield($0.map { .keys($0) } ?? .hangUp) } : nil
-        let tasks =
-            watching(tell) + [
-                Task { for await signal in signals { tell.yield(.signal(signal)) } }
-            ]
+        // Nobody waits for their end: a server that hangs must not delay the exit, and they have nothing to clean up.
+        let tasks: [Task<Void, Never>] = [
+            Task { await watch.run() },
+            Task { for await _ in watch.changes { tell.yield(.change) } },
+            Task { while (try? await Task.sleep(for: .seconds(1))) != nil { tell.yield(.change) } },
+            Task { for await signal in signals { tell.yield(.signal(signal)) } },
+        ]
         let value = await body(events)
         for task in tasks { task.cancel() }
         keyboard?.close()
         return value
-    }
-
-    /// The tasks that poll both servers. Nobody waits for their end: a server that hangs must not delay the exit, and they have
-    /// nothing to clean up.
-    private func watching(_ tell: AsyncStream<Event>.Continuation) -> [Task<Void, Never>] {
-        let broker = BrokerWatch(
-            amqp, management.map { ManagementStats.Client($0, virtualHost: amqp.virtualHost) }, subsystems: known,
-            interval: interval)
-        let ledger = LedgerWatch(database: database, interval: interval, parts: parts)
-        return [
-            Task {
-                await ledger.run { snapshot in
-                    if case .success(let content) = snapshot {
-                        broker.add(content.subsystems)
-                    }
-                    tell.yield(.ledger(snapshot))
-                }
-            },
-            Task { await broker.run { tell.yield(.broker($0)) } },
-            Task {
-                while !Task.isCancelled {
-                    // Cancellation also ends the sleep, and then the loop.
-                    try? await Task.sleep(for: .seconds(1))
-                    tell.yield(.tick)
-                }
-            },
-        ]
     }
 }
 
