@@ -1,8 +1,7 @@
 /// The values at which something becomes an alarm or a fault.
 package struct Thresholds: Sendable {
-    /// A server counts as silent if its last answer is older than this many refreshes and this many seconds.
-    static let silentRefreshes = 3.0
-    static let silentSeconds = 3.0
+    /// A server counts as silent if its last answer is older than three refreshes and three seconds.
+    static func silentSeconds(interval: Double) -> Double { max(3 * interval, 3) }
     static let overdueSeconds = 60.0
     /// A lease is late if less than this share of it is left.
     static let leaseShare = 0.4

@@ -1,27 +1,25 @@
 import FleetStore
 
 /// A frame laid out for a terminal of a given size. It never has more or longer lines than the terminal.
-package struct Page: Sendable {
-    package struct Size: Sendable, Equatable {
-        package var columns, rows: Int
-
-        package init(columns: Int, rows: Int) { (self.columns, self.rows) = (columns, rows) }
+struct Page: Sendable {
+    struct Size: Sendable, Equatable {
+        var columns, rows: Int
 
         /// The minimum size.
         static let least = Size(columns: 40, rows: 8)
     }
 
-    package private(set) var lines: [StyledLine] = []
+    private(set) var lines: [StyledLine] = []
     /// The maximum scroll offset, and the number of visible rows in the list.
-    package private(set) var offsetMax = 0
-    package private(set) var listed = 0
+    private(set) var offsetMax = 0
+    private(set) var listed = 0
 
     private let frame: FleetFrame
     private let state: TopState
     private let size: Size
 
     /// - Parameter clock: the formatted time of day.
-    package init(_ frame: FleetFrame, _ state: TopState, _ size: Size, clock: String) {
+    init(_ frame: FleetFrame, _ state: TopState, _ size: Size, clock: String) {
         (self.frame, self.state, self.size) = (frame, state, size)
         guard size.columns >= Size.least.columns, size.rows >= Size.least.rows else {
             let text = "gaia top needs \(Size.least.columns) columns and \(Size.least.rows) rows"
@@ -31,9 +29,11 @@ package struct Page: Sendable {
         addHead(clock)
         switch state.view {
         case .overview: addOverview()
-        case .queues: addList("QUEUES", queues, frame.queues.count)
-        case .workers: addList("WORKERS", workers, frame.workers.count)
-        case .alarms: addAlarms()
+        case .queues: addList(queues)
+        case .workers: addList(workers)
+        case .alarms:
+            lines.append(StyledLine())
+            scroll(alarmLines)
         case .help: lines += (Self.help + frame.help).map { StyledLine($0) }
         }
         lines = lines.prefix(size.rows - 1).map { $0.cut(to: size.columns) }
@@ -50,7 +50,7 @@ package struct Page: Sendable {
     private mutating func addHead(_ clock: String) {
         var bar = StyledLine(" gaia top ", .inverse)
         for view in TopView.allCases where view != .help {
-            bar.append(view == state.view ? "[\(view.title)]" : " \(view.title) ", .inverse)
+            bar.append(view == state.view ? "[\(view.rawValue)]" : " \(view.rawValue) ", .inverse)
         }
         lines.append(
             bar.with(right: StyledLine("\(clock) ", .inverse), in: width, .inverse).filled(to: width, .inverse))
@@ -106,9 +106,7 @@ package struct Page: Sendable {
         let keys = state.view == .help ? "q quit  ? back" : "q quit  tab view  j/k scroll  ? help"
         var ages = StyledLine()
         for (name, age) in [("ledger", frame.ledgerAge), ("broker", frame.brokerAge)] {
-            let isOld =
-                (age ?? .infinity)
-                > max(Thresholds.silentRefreshes * frame.interval, Thresholds.silentSeconds)
+            let isOld = (age ?? .infinity) > Thresholds.silentSeconds(interval: frame.interval)
             if !ages.pieces.isEmpty { ages.append("  ") }
             ages.append("\(name) \(age.map { "\(Format.span($0)) ago" } ?? "never seen")", isOld ? .bad : .dim)
         }
@@ -136,24 +134,17 @@ package struct Page: Sendable {
             lines += alarms.prefix(share - 1)
             lines.append(StyledLine("press a for all alarms", .dim))
         }
-        if left > 2 {
-            lines.append(StyledLine())
-            addList("WORKERS", workers, frame.workers.count)
-        }
-    }
-
-    private mutating func addAlarms() {
-        lines.append(StyledLine())
-        scroll(alarmLines, alarmLines.count)
+        if left > 2 { addList(workers) }
     }
 
     /// A table whose rows scroll.
-    private mutating func addList(_ title: String, _ grid: Grid, _ count: Int) {
-        if state.view != .overview { lines.append(StyledLine()) }
+    private mutating func addList(_ grid: Grid) {
+        lines.append(StyledLine())
         let table = grid.lines(width: width)
         lines.append(table.head)
         let top = lines.count - 1
-        scroll(table.rows, count)
+        let count = table.rows.count
+        scroll(table.rows)
         if count > listed {
             let first = min(state.offset, offsetMax)
             let place = StyledLine("\(first + 1)–\(first + listed) of \(count)", .dim)
@@ -163,9 +154,9 @@ package struct Page: Sendable {
         if count == 0 { lines.append(StyledLine("none", .dim)) }
     }
 
-    private mutating func scroll(_ rows: [StyledLine], _ count: Int) {
-        listed = min(count, max(0, left))
-        offsetMax = count - listed
+    private mutating func scroll(_ rows: [StyledLine]) {
+        listed = min(rows.count, max(0, left))
+        offsetMax = rows.count - listed
         let first = min(state.offset, offsetMax)
         lines += rows[first..<first + listed]
     }
@@ -237,7 +228,7 @@ package struct Page: Sendable {
                 .init("REPORT", rank: 4), .init("SERVES", .left, rank: 6, least: 20),
             ] + notice,
             rows: frame.workers.map { row in
-                let cells = [Self.name(row), Self.host(row), Self.state(row)] + Self.load(row) + Self.lease(row)
+                let cells = Self.identity(row) + Self.load(row) + Self.lease(row)
                 return cells + (hasNotices ? [Self.notice(row)] : [])
             })
     }
@@ -246,12 +237,13 @@ package struct Page: Sendable {
         row.hasLapsed ? .bad : row.isGone ? .dim : .plain
     }
 
-    private static func name(_ row: FleetFrame.WorkerRow) -> Grid.Cell {
-        .init(row.record.name, style(row) == .plain ? .strong : style(row))
-    }
-
-    private static func host(_ row: FleetFrame.WorkerRow) -> Grid.Cell {
-        .init(row.record.host, style(row) == .plain ? .dim : style(row))
+    /// The name, the host and the state.
+    private static func identity(_ row: FleetFrame.WorkerRow) -> [Grid.Cell] {
+        let isPlain = style(row) == .plain
+        return [
+            .init(row.record.name, isPlain ? .strong : style(row)), .init(row.record.host, isPlain ? .dim : style(row)),
+            Self.state(row),
+        ]
     }
 
     private static func state(_ row: FleetFrame.WorkerRow) -> Grid.Cell {

@@ -21,7 +21,7 @@ package final class Screen: Sendable {
     /// Switches to the alternate screen.
     ///
     /// - Throws: ``TerminalError`` if there is no suitable terminal.
-    package init(environment: [String: String]) throws {
+    init(environment: [String: String]) throws {
         let refused =
             "gaia top needs a terminal; in a script, use gaia status or gaia top --once"
         guard isatty(STDIN_FILENO) == 1, isatty(STDOUT_FILENO) == 1 else { throw TerminalError(description: refused) }
@@ -67,19 +67,15 @@ package final class Screen: Sendable {
     private static let leave = "\(escape)0m\(escape)?7h\(escape)?25h\(escape)?1049l"
 
     /// Restores the terminal. You can call it more than once.
-    package func close() {
-        let wasOpen = state.withLock { state in
-            defer { state.isOpen = false }
-            return state.isOpen
-        }
-        guard wasOpen else { return }
+    func close() {
+        guard state.withLock({ exchange(&$0.isOpen, with: false) }) else { return }
         Self.write(Self.leave)
         var settings = before
         tcsetattr(STDIN_FILENO, TCSAFLUSH, &settings)
     }
 
     /// The current size; 80 × 24 if it is unknown.
-    package static var size: Page.Size {
+    static var size: Page.Size {
         var size = winsize()
         guard ioctl(STDOUT_FILENO, UInt(TIOCGWINSZ), &size) == 0, size.ws_col > 0, size.ws_row > 0 else {
             return Page.Size(columns: 80, rows: 24)
@@ -88,16 +84,16 @@ package final class Screen: Sendable {
     }
 
     /// Redraws all lines next time. Call it after a resize, or when another program may have written to the terminal.
-    package func forget() { state.withLock { $0.shown = [] } }
+    func forget() { state.withLock { $0.shown = [] } }
 
     /// Draws the changed lines in one write, as a synchronized update if the terminal supports it.
-    package func draw(_ page: Page) {
+    func draw(_ page: Page) {
         let text = state.withLock { state -> String? in
             guard state.isOpen else { return nil }
             let lines = page.lines.map { ANSIStyle.text($0, hasColours: hasColours) }
-            var text = state.shown.count == lines.count ? "" : "\(Self.escape)2J"
-            let known = state.shown.count == lines.count ? state.shown : []
-            for (row, line) in lines.enumerated() where !known.indices.contains(row) || known[row] != line {
+            let isKnown = state.shown.count == lines.count
+            var text = isKnown ? "" : "\(Self.escape)2J"
+            for (row, line) in lines.enumerated() where !isKnown || state.shown[row] != line {
                 // Clear the line before writing it. After a line that fills the width, the cursor is on its last character, and
                 // clearing would delete it.
                 text += "\(Self.escape)\(row + 1);1H\(Self.escape)K\(line)"
@@ -109,15 +105,7 @@ package final class Screen: Sendable {
     }
 
     /// Ignores errors: if the terminal was closed, a signal or the end of the input ends the program.
-    private static func write(_ text: String) {
-        var bytes = Array(text.utf8)[...]
-        while !bytes.isEmpty {
-            let count = bytes.withUnsafeBytes { Glibc.write(STDOUT_FILENO, $0.baseAddress, $0.count) }
-            if count < 0, errno == EINTR { continue }
-            if count <= 0 { return }
-            bytes = bytes.dropFirst(count)
-        }
-    }
+    private static func write(_ text: String) { try? FileHandle.standardOutput.write(contentsOf: Data(text.utf8)) }
 }
 
 /// Converts styles to ANSI escape codes.

@@ -1,22 +1,22 @@
 import FleetModel
 
 /// The style of a piece of text. Never use colour alone to convey something: a terminal may have no colours.
-package enum Style: Sendable {
+enum Style: Sendable {
     case plain, strong, dim, good, warning, bad
     /// Foreground and background colours swapped.
     case inverse
 }
 
 /// One line of a screen.
-package struct StyledLine: Sendable, Equatable {
-    package struct Piece: Sendable, Equatable {
-        package var text: String
-        package var style: Style
+struct StyledLine: Sendable, Equatable {
+    struct Piece: Sendable, Equatable {
+        var text: String
+        var style: Style
     }
 
-    package private(set) var pieces: [Piece] = []
+    private(set) var pieces: [Piece] = []
 
-    package init() {}
+    init() {}
     init(_ text: String, _ style: Style = .plain) { append(text, style) }
 
     /// - Parameter text: any text; control characters are escaped.
@@ -26,7 +26,7 @@ package struct StyledLine: Sendable, Equatable {
 
     mutating func append(_ other: StyledLine) { pieces += other.pieces }
 
-    package var text: String { pieces.map(\.text).joined() }
+    var text: String { pieces.map(\.text).joined() }
     var width: Int { pieces.reduce(0) { $0 + Columns.width($1.text) } }
 
     /// The line cut to a width, with … at the end if something was cut.

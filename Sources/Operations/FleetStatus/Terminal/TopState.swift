@@ -1,25 +1,15 @@
 /// The views of `gaia top`.
-package enum TopView: Int, Sendable, CaseIterable {
+enum TopView: String, Sendable, CaseIterable {
     case overview, queues, workers, alarms, help
-
-    var title: String {
-        switch self {
-        case .overview: "overview"
-        case .queues: "queues"
-        case .workers: "workers"
-        case .alarms: "alarms"
-        case .help: "help"
-        }
-    }
 }
 
 /// The actions that keys trigger.
-package enum TopKey: Sendable, Equatable {
+enum TopKey: Sendable, Equatable {
     case quit, nextView, help, up, down, pageUp, pageDown, first, last
     case view(TopView)
 
     /// Parses the input of a terminal. It can contain several keys, and an arrow key sends three bytes. Unknown keys are ignored.
-    package static func read(_ bytes: [UInt8]) -> [TopKey] {
+    static func read(_ bytes: [UInt8]) -> [TopKey] {
         var keys: [TopKey] = []
         var rest = bytes[...]
         while let first = rest.first {
@@ -78,19 +68,16 @@ package enum TopKey: Sendable, Equatable {
 }
 
 /// The current view and its scroll offset.
-package struct TopState: Sendable, Equatable {
-    package var view = TopView.overview
+struct TopState: Sendable, Equatable {
+    var view = TopView.overview
     /// The first visible row of the list. A page limits it to ``Page/offsetMax``.
-    package var offset = 0
+    var offset = 0
     /// The view to return to when help is closed.
     private var before = TopView.overview
 
-    package init() {}
-
-    /// - Parameters:
-    ///   - page: the page on the screen.
+    /// - Parameter page: the page on the screen.
     /// - Returns: false if the user quits.
-    package mutating func press(_ key: TopKey, on page: Page?) -> Bool {
+    mutating func press(_ key: TopKey, on page: Page?) -> Bool {
         let most = page?.offsetMax ?? 0
         let step = max(1, (page?.listed ?? 2) - 1)
         switch key {
