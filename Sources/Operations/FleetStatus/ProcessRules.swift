@@ -29,6 +29,9 @@ extension Rules {
 
     private var present: [WorkerRecord] { ledger?.present ?? [] }
 
+    /// The fault of jobs that no worker serves. Nil without any worker, because then that is the fault.
+    private var unserved: Fault? { present.allSatisfy(\.isRelay) ? nil : .queueUnserved }
+
     private func remedy(forUnserved subsystem: String) -> Remedy {
         (ledger?.parts ?? StatusParts()).remedy(forUnserved: subsystem, present)
     }
@@ -119,78 +122,26 @@ extension Rules {
                     backlog.subsystem.isRemote
                         ? Remedy("start gaia web and a pull worker") : self.remedy(forUnserved: name)
                 )
-            // Without any worker, that is the fault.
             add(
                 .bad, "Jobs wait in the backlog of \(name), but \(why).", remedy.advice,
                 command: remedy.command, link: .init("Show the backlog", "/backlog"),
-                fault: present.allSatisfy(\.isRelay) ? nil : .queueUnserved, place: "backlog \(name)")
+                fault: unserved, place: "backlog \(name)")
         }
     }
 
     // MARK: Queues
 
     func consumers() {
-        let pauses = Pauses(ledger?.pauses.map(\.scope) ?? [])
+        let pauses = ledger?.paused ?? Pauses([])
         let live = present.filter { left($0) > 0 }
         let served = Set(live.flatMap(\.subsystems))
         let consumed = Set(live.filter { !$0.isRemote }.flatMap(\.subsystems))
         var missing: [String] = []
         for queue in broker.queues {
-            let (subsystem, place) = (queue.subsystem, "queue \(queue.name)")
-            let isServed = subsystem.map(served.contains) ?? true
-            guard let ready = queue.ready, let consumers = queue.consumers else {
-                if isServed { missing.append(queue.name) }
-                continue
-            }
-            if consumers > 0 || subsystem.map(pauses.isPaused(subsystem:)) ?? false { continue }
-            if queue.name == FleetBroker.enqueueQueue {
-                if let leader = ledger?.overview.leader?.name {
-                    add(
-                        .bad, "\(queue.name) has no consumer, although \(leader) is the leader.",
-                        "check the log of \(leader), then restart it", link: .checks, fault: .consumerMissing,
-                        place: place)
-                } else if ready > 0 {
-                    add(
-                        .bad,
-                        "\(queue.name) has \(ready == 1 ? "1 request" : "\(Format.count(ready)) requests"), but no dispatcher consumes from it.",
-                        "start one", command: "gaia dispatcher", link: .checks)
-                }
-            } else if queue.name == FleetBroker.orderedQueue {
-                if ready > 0 {
-                    add(
-                        .bad, "\(queue.name) has \(Format.jobs(ready)), but no dispatcher consumes from it.",
-                        "check its log, or start one", command: "gaia dispatcher", link: .checks)
-                }
-            } else if let subsystem, let feature = ledger?.parts.offSubsystems[subsystem] {
-                if ready > 0 {
-                    add(
-                        .bad, "\(queue.name) has \(Format.jobs(ready)), but the feature \(feature) is off.",
-                        "remove it from features.off, then restart the processes", link: .checks,
-                        fault: .queueUnserved,
-                        place: place)
-                }
-            } else if let subsystem, ledger?.isRemote(subsystem) == true {
-                if ready > 0 {
-                    add(
-                        .bad, "\(queue.name) has \(Format.jobs(ready)), but no gaia web consumes from it.",
-                        "start gaia web; if it runs, check its log", link: .workers, fault: .webAbsent, place: place)
-                }
-            } else if let subsystem {
-                if consumed.contains(subsystem) {
-                    add(
-                        .bad, "\(queue.name) has no consumer, although there are workers for \(subsystem).",
-                        "check /health/broker of the workers, then restart them", link: .workers,
-                        fault: .consumerMissing,
-                        place: place)
-                } else if ready > 0 {
-                    // Without any worker, that is the fault.
-                    let fault: Fault? = present.allSatisfy(\.isRelay) ? nil : .queueUnserved
-                    let remedy = remedy(forUnserved: subsystem)
-                    add(
-                        .bad, "\(queue.name) has \(Format.jobs(ready)), but no worker serves \(subsystem).",
-                        remedy.advice, command: remedy.command, link: .workers,
-                        fault: fault, place: place)
-                }
+            if queue.ready == nil || queue.consumers == nil {
+                if queue.subsystem.map(served.contains) ?? true { missing.append(queue.name) }
+            } else if queue.consumers == 0, queue.subsystem.map(pauses.isPaused(subsystem:)) != true {
+                report(withoutConsumer: queue, consumed: consumed)
             }
         }
         if !missing.isEmpty {
@@ -198,6 +149,45 @@ extension Rules {
             add(
                 .bad, "\(what): \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
                 link: .checks, fault: .queueMissing)
+        }
+    }
+
+    /// - Parameter consumed: the subsystems whose queues a live worker should consume.
+    private func report(withoutConsumer queue: BrokerSnapshot.Queue, consumed: Set<String>) {
+        let (ready, place) = (queue.ready ?? 0, "queue \(queue.name)")
+        func missingConsumer(although reason: String, _ advice: String, link: Alarm.Link) {
+            add(
+                .bad, "\(queue.name) has no consumer, although \(reason).", advice, link: link, fault: .consumerMissing,
+                place: place)
+        }
+        func stuck(but reason: String, _ remedy: Remedy, link: Alarm.Link, fault: Fault? = nil) {
+            guard ready > 0 else { return }
+            let requests = ready == 1 ? "1 request" : "\(Format.count(ready)) requests"
+            let content = queue.name == FleetBroker.enqueueQueue ? requests : Format.jobs(ready)
+            add(
+                .bad, "\(queue.name) has \(content), but \(reason).", remedy.advice, command: remedy.command,
+                link: link,
+                fault: fault, place: place)
+        }
+        if queue.name == FleetBroker.enqueueQueue, let leader = ledger?.overview.leader?.name {
+            missingConsumer(
+                although: "\(leader) is the leader", "check the log of \(leader), then restart it", link: .checks)
+        } else if queue.name == FleetBroker.enqueueQueue || queue.name == FleetBroker.orderedQueue {
+            let advice = queue.name == FleetBroker.enqueueQueue ? "start one" : "check its log, or start one"
+            stuck(but: "no dispatcher consumes from it", Remedy(advice, command: "gaia dispatcher"), link: .checks)
+        }
+        guard let subsystem = queue.subsystem else { return }
+        if let feature = ledger?.parts.offSubsystems[subsystem] {
+            let remedy = Remedy("remove it from features.off, then restart the processes")
+            stuck(but: "the feature \(feature) is off", remedy, link: .checks, fault: .queueUnserved)
+        } else if ledger?.isRemote(subsystem) == true {
+            let remedy = Remedy("start gaia web; if it runs, check its log")
+            stuck(but: "no gaia web consumes from it", remedy, link: .workers, fault: .webAbsent)
+        } else if consumed.contains(subsystem) {
+            let advice = "check /health/broker of the workers, then restart them"
+            missingConsumer(although: "there are workers for \(subsystem)", advice, link: .workers)
+        } else {
+            stuck(but: "no worker serves \(subsystem)", remedy(forUnserved: subsystem), link: .workers, fault: unserved)
         }
     }
 }
