@@ -56,15 +56,14 @@ package struct JobExplainer: Sendable {
         let removal = record.areDetailsRemoved ? "Retention has removed its payload, output, steps and log." : ""
         let hasStopped = ["discarded", "cancelled", "indeterminate"].contains(cause)
         let next = try await hasStopped ? advice.text(for: record.identity) : ""
+        let all = timeline(record, job) + (listsSteps ? events(of: record) : [])
         return JobExplanation(
             job: "\(record.identity)", cause: cause,
             sentence: Self.joined([sentence, next, removal, blockedGroup(record.identity, job)]),
-            timeline: timeline(record, job, steps: listsSteps ? events(of: record) : []))
+            timeline: all.sorted { $0.at < $1.at })
     }
 
-    private func verdict(
-        _ record: JobRecord, _ job: JobDiagnostics
-    ) async throws -> Verdict {
+    private func verdict(_ record: JobRecord, _ job: JobDiagnostics) async throws -> Verdict {
         if let key = job.replacedBy, job.state.isFinal {
             return (
                 "replaced",
@@ -74,7 +73,7 @@ package struct JobExplainer: Sendable {
         switch job.state {
         case .succeeded:
             return ("succeeded", "It succeeded\(by(job)) in attempt \(job.attempt).")
-        case .discarded where job.attempt == 0 && errors(record).last?["code"] == "expired":
+        case .discarded where job.attempt == 0 && errors(record).last?["code"]?.string == "expired":
             return ("discarded", "It expired before a worker started it.")
         case .discarded where job.claimedAt == nil:
             return ("discarded", "No worker could run it: \(lastError(record)).")
@@ -172,9 +171,7 @@ package struct JobExplainer: Sendable {
         return ("running", sentence + ".")
     }
 
-    private func waiting(
-        _ record: JobRecord, _ job: JobDiagnostics
-    ) async throws -> Verdict {
+    private func waiting(_ record: JobRecord, _ job: JobDiagnostics) async throws -> Verdict {
         if let verdict = try await stepWait(record, job) { return verdict }
         if let pause = job.pause, job.place?.state != .replaced {
             let reason = pause.reason.isEmpty ? "" : " (\(pause.reason))"
@@ -193,7 +190,7 @@ package struct JobExplainer: Sendable {
             if job.state == .scheduled, !record.errors.contains(#""kind""#) {
                 return ("scheduled", "It is scheduled to run in \(pause), at \(time).\(orphan)")
             }
-            let isThrottled = lastKind(record) == "throttled"
+            let isThrottled = errors(record).last?["kind"]?.string == "throttled"
             return (
                 isThrottled ? "rate-limited" : "retrying",
                 "Its next attempt (\(job.attempt + 1) of \(job.attemptsMax)) is in \(pause), at \(time), because "
@@ -309,69 +306,45 @@ package struct JobExplainer: Sendable {
 
     private func lastError(_ record: JobRecord) -> String {
         guard let error = errors(record).last else { return "the reason is not known" }
-        let (code, message) = (error["code"] ?? "", error["message"] ?? "")
+        let (code, message) = (error["code"]?.plain ?? "", error["message"]?.plain ?? "")
         return code == "cancelled" ? message : "\(code), \(message)"
     }
 
-    private func lastKind(_ record: JobRecord) -> String? { errors(record).last?["kind"] }
+    /// Empty if the ledger's JSON is damaged; `gaia job show` prints the raw text.
+    private func errors(_ record: JobRecord) -> [RawJSON] { (try? RawJSON(record.errors))?.elements ?? [] }
 
-    private func errors(_ record: JobRecord) -> [[String: String]] {
-        // If the ledger's JSON is damaged, leave the errors out; `gaia job show` prints the raw text.
-        guard let list = try? RawJSON(record.errors).elements else { return [] }
-        return list.compactMap { error in
-            error.members.map {
-                Dictionary(
-                    $0.map { ($0.name, $0.value.plain) },
-                    uniquingKeysWith: { first, _ in first })
-            }
+    private func timeline(_ record: JobRecord, _ job: JobDiagnostics) -> [JobExplanation.Event] {
+        var events: [JobExplanation.Event] = []
+        func add(_ what: String, at time: String?) {
+            if let time { events.append(JobExplanation.Event(at: time, what: what)) }
         }
-    }
-
-    private func timeline(_ record: JobRecord, _ job: JobDiagnostics, steps: [JobExplanation.Event]) -> [JobExplanation
-        .Event]
-    {
         let producer = record.producer.map { " by \(shown($0))" } ?? ""
-        var events: [JobExplanation.Event] =
-            if let at = record.queuedAt, at < record.createdAt {
-                [.init(at: at, what: "published\(producer)")]
-            } else if record.lacksPublishTime {
-                [.init(at: record.createdAt, what: "received; it was published\(producer) without a usable timestamp")]
-            } else {
-                [.init(at: record.createdAt, what: "created\(producer)")]
-            }
-        let wait =
-            record.waited.map {
-                " after \(record.lacksPublishTime ? "at least " : "")\(Format.time($0 / .seconds(1))) in the queue"
-            }
-            ?? " after an unknown time in the queue"
-        if let at = record.startedAt, at != job.claimedAt { events.append(.init(at: at, what: "first claimed\(wait)")) }
+        if let at = record.queuedAt, at < record.createdAt {
+            add("published\(producer)", at: at)
+        } else if record.lacksPublishTime {
+            add("received; it was published\(producer) without a usable timestamp", at: record.createdAt)
+        } else {
+            add("created\(producer)", at: record.createdAt)
+        }
+        let waited = record.waited.map {
+            "\(record.lacksPublishTime ? "at least " : "")\(Format.time($0 / .seconds(1)))"
+        }
+        let wait = " after \(waited ?? "an unknown time") in the queue"
+        if record.startedAt != job.claimedAt { add("first claimed\(wait)", at: record.startedAt) }
         for error in errors(record) {
-            let kind = error["kind"] ?? ""
-            let worker = error["worker"].map { $0.isEmpty ? "" : " on \($0)" } ?? ""
-            let subject =
-                ["retried", "resolved", "cancelled"].contains(kind)
-                ? kind : "attempt \(error["attempt"] ?? "")\(worker): \(kind)"
-            let code = error["code"].map { $0 == kind ? "" : " \($0)" } ?? ""
-            events.append(
-                JobExplanation.Event(
-                    at: error["at"] ?? "",
-                    what: "\(subject)\(code): \(error["message"] ?? "")"))
+            func text(_ name: String) -> String { error[name]?.plain ?? "" }
+            let (kind, worker) = (text("kind"), text("worker"))
+            let attempt = "attempt \(text("attempt"))\(worker.isEmpty ? "" : " on \(worker)"): \(kind)"
+            let subject = ["retried", "resolved", "cancelled"].contains(kind) ? kind : attempt
+            let code = error["code"].map { $0.plain == kind ? "" : " \($0.plain)" } ?? ""
+            add("\(subject)\(code): \(text("message"))", at: text("at"))
         }
-        if let at = job.claimedAt {
-            events.append(JobExplanation.Event(at: at, what: "claimed\(by(job))\(at == record.startedAt ? wait : "")"))
-        }
-        if let (reason, at) = job.cancelRequest, !job.state.isFinal {
-            events.append(JobExplanation.Event(at: at, what: "cancelled: \(shown(reason))"))
-        }
-        if let at = job.finishedAt {
-            events.append(JobExplanation.Event(at: at, what: job.state.rawValue))
-        } else if let at = job.notBefore, job.stepWait == nil {
-            events.append(JobExplanation.Event(at: at, what: "can run"))
-        }
-        if let at = job.deadlineAt, job.isLate || !job.state.isFinal {
-            events.append(JobExplanation.Event(at: at, what: job.isLate ? "deadline passed" : "deadline"))
-        }
-        return (events + steps).sorted { $0.at < $1.at }
+        add("claimed\(by(job))\(job.claimedAt == record.startedAt ? wait : "")", at: job.claimedAt)
+        if let (reason, at) = job.cancelRequest, !job.state.isFinal { add("cancelled: \(shown(reason))", at: at) }
+        add(job.state.rawValue, at: job.finishedAt)
+        if job.finishedAt == nil, job.stepWait == nil { add("can run", at: job.notBefore) }
+        if job.isLate || !job.state.isFinal { add(job.isLate ? "deadline passed" : "deadline", at: job.deadlineAt) }
+        return events
     }
 
     /// Why no Swift worker takes the jobs of a subsystem, and what to do.
