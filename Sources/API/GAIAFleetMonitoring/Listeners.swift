@@ -30,8 +30,8 @@ extension FleetConfiguration {
         }
         return AdminListener(
             service: AdminService(
-                .init(address: address, tokens: tokens, name: name, kind: kind, version: FleetModel.version), registry,
-                monitor, pages: pages, logger: logger("gaia"), onReady: onReady))
+                address: address, tokens: tokens, kind: kind, name: name, registry, monitor, pages: pages,
+                logger: logger("gaia"), onReady: onReady))
     }
 
     package func address(_ key: String, _ text: String) throws(ConfigurationError) -> HTTPAddress {

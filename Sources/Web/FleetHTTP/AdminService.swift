@@ -20,26 +20,8 @@ import ServiceLifecycle
 ///
 /// It is read-only, and never shows the payload of a job.
 package final class AdminService: Service {
-    package struct Configuration: Sendable {
-        package var address: HTTPAddress
-        /// Any of them is valid. One is required if the address can be reached from other machines.
-        package var tokens: [BearerToken]
-        /// The name of the process in tables and logs.
-        package var name: String
-        /// The kind of process, such as `worker`.
-        package var kind: String
-        package var version: String
-
-        package init(address: HTTPAddress, tokens: [BearerToken], name: String, kind: String, version: String) {
-            self.address = address
-            self.tokens = tokens
-            self.name = name
-            self.kind = kind
-            self.version = version
-        }
-    }
-
-    private let configuration: Configuration
+    private let tokens: [BearerToken]
+    private let kind, name: String
     private let listener: Listener
     private let registry: MetricsRegistry
     private let monitor: HealthMonitor
@@ -49,16 +31,21 @@ package final class AdminService: Service {
     /// The maximum number of open connections.
     static let connectionsMax = 64
 
-    /// - Parameter onReady: called with the address as soon as the server listens.
+    /// - Parameters:
+    ///   - tokens: any of them is valid. One is required if the address can be reached from other machines.
+    ///   - kind: the kind of process, such as `worker`.
+    ///   - name: the name of the process in tables and logs.
+    ///   - onReady: called with the address as soon as the server listens.
     package init(
-        _ configuration: Configuration, _ registry: MetricsRegistry, _ monitor: HealthMonitor, pages: [AdminPage] = [],
-        logger: Logger,
-        onReady: @escaping @Sendable (HTTPAddress) -> Void = { _ in }
+        address: HTTPAddress, tokens: [BearerToken], kind: String, name: String, _ registry: MetricsRegistry,
+        _ monitor: HealthMonitor, pages: [AdminPage], logger: Logger, onReady: @escaping @Sendable (HTTPAddress) -> Void
     ) {
-        self.configuration = configuration
+        self.tokens = tokens
+        self.kind = kind
+        self.name = name
         listener = Listener(
-            address: configuration.address, connectionsMax: Self.connectionsMax, idleTimeout: .seconds(120),
-            name: "administration", logger: logger)
+            address: address, connectionsMax: Self.connectionsMax, idleTimeout: .seconds(120), name: "administration",
+            logger: logger)
         self.registry = registry
         self.monitor = monitor
         self.pages = pages
@@ -82,7 +69,7 @@ package final class AdminService: Service {
             if let refusal = self.refusal(request) { return refusal }
             let name = context.parameters.get("part") ?? ""
             guard let part = await self.monitor.report(of: name) else {
-                return Self.text(.notFound, "there is no health check '\(name.prefix(40))'; /health lists them\n")
+                return Response.text(.notFound, "there is no health check '\(name.prefix(40))'; /health lists them\n")
             }
             return Self.json(part.health.status < .fail ? .ok : .serviceUnavailable, part.document)
         }
@@ -109,7 +96,7 @@ package final class AdminService: Service {
     /// would not fix them.
     private func liveness(_ request: Request) -> Response {
         Self.isVerbose(request)
-            ? Self.text(.ok, "[+]tasks ok\nlivez check passed\n") : Self.text(.ok, "ok\n")
+            ? Response.text(.ok, "[+]tasks ok\nlivez check passed\n") : Response.text(.ok, "ok\n")
     }
 
     private func readiness(_ request: Request) async -> Response {
@@ -117,7 +104,7 @@ package final class AdminService: Service {
         if isVerbose, let refusal = refusal(request) { return refusal }
         let report = await monitor.report()
         let status: HTTPResponse.Status = report.isReady ? .ok : .serviceUnavailable
-        guard isVerbose else { return Self.text(status, report.isReady ? "ok\n" : "not ready\n") }
+        guard isVerbose else { return Response.text(status, report.isReady ? "ok\n" : "not ready\n") }
         var lines = [report.stage == .serving ? "[+]stage ok" : "[-]stage \(report.stage)"]
         for part in report.parts {
             let isGood = part.health.status < .fail || !part.isNeeded
@@ -125,13 +112,13 @@ package final class AdminService: Service {
             lines.append("[\(isGood ? "+" : "-")]\(part.name) \(part.health.status)\(words)")
         }
         lines.append("readyz check \(report.isReady ? "passed" : "failed")")
-        return Self.text(status, lines.joined(separator: "\n") + "\n")
+        return Response.text(status, lines.joined(separator: "\n") + "\n")
     }
 
     private func document(_ report: HealthReport) -> Response {
         let members: [String: JSONValue] = [
-            "status": .string(report.status.rawValue), "process": .string(configuration.kind),
-            "name": .string(configuration.name), "version": .string(configuration.version),
+            "status": .string(report.status.rawValue), "process": .string(kind),
+            "name": .string(name), "version": .string(FleetModel.version),
             "stage": .string("\(report.stage)"), "uptime_s": .number(report.uptime / .seconds(1)),
             "parts": .object(report.parts.reduce(into: [:]) { $0[$1.name] = $1.document }),
         ]
@@ -142,20 +129,13 @@ package final class AdminService: Service {
         let query = Dictionary(request.uri.queryParameters.map { (String($0.key), String($0.value)) }) { $1 }
         var response: Response
         do {
-            let answer = try await request.body.consumeWithCancellationOnInboundClose { _ in
+            response = try await request.body.consumeWithCancellationOnInboundClose { _ in
                 try await cancelWhenGracefulShutdown { try await page.answer(query) }
             }
-            response = Response(
-                status: .init(code: answer.status),
-                headers: [.contentType: answer.contentType, .cacheControl: "no-store"],
-                body: ResponseBody(byteBuffer: ByteBuffer(bytes: answer.body)))
-            for (name, value) in answer.headers {
-                if let name = HTTPField.Name(name) { response.headers[name] = value }
-            }
         } catch is CancellationError {
-            response = Self.text(.serviceUnavailable, "this process is stopping\n")
+            response = Response.text(.serviceUnavailable, "this process is stopping\n")
         } catch {
-            response = Self.text(.internalServerError, "\(error)\n")
+            response = Response.text(.internalServerError, "\(error)\n")
         }
         // The connection was read past the request, to notice if the client disconnects. So it cannot be reused.
         response.headers[.connection] = "close"
@@ -163,9 +143,8 @@ package final class AdminService: Service {
     }
 
     private func refusal(_ request: Request) -> Response? {
-        let tokens = configuration.tokens
         if tokens.isEmpty || tokens.contains(where: { $0.isPresented(in: request.headers) }) { return nil }
-        var response = Self.text(
+        var response = Response.text(
             .unauthorized, "send the token of admin.token or admin.token_file: Authorization: Bearer …\n")
         response.headers[.wwwAuthenticate] = "Bearer"
         return response
@@ -173,23 +152,14 @@ package final class AdminService: Service {
 
     private static func isVerbose(_ request: Request) -> Bool { request.uri.queryParameters["verbose"] != nil }
 
-    private static func text(_ status: HTTPResponse.Status, _ text: String) -> Response {
-        Response(
-            status: status, headers: [.contentType: "text/plain; charset=utf-8", .cacheControl: "no-store"],
-            body: ResponseBody(byteBuffer: ByteBuffer(string: text)))
-    }
-
     private static func json(_ status: HTTPResponse.Status, _ document: JSONValue) -> Response {
         let encoder = JSONEncoder()
         encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes, .prettyPrinted]
         // Only a number that is NaN or infinite cannot be encoded, and no check reports one.
-        guard var data = try? encoder.encode(document) else {
-            return text(.internalServerError, "the health of this process cannot be written as JSON\n")
+        guard let data = try? encoder.encode(document) else {
+            return Response.text(.internalServerError, "the health of this process cannot be written as JSON\n")
         }
-        data.append(UInt8(ascii: "\n"))
-        return Response(
-            status: status, headers: [.contentType: "application/json", .cacheControl: "no-store"],
-            body: ResponseBody(byteBuffer: ByteBuffer(bytes: data)))
+        return .uncached(status, type: "application/json", Array(data) + [UInt8(ascii: "\n")])
     }
 }
 
