@@ -50,7 +50,7 @@ package struct Listener: Sendable {
         // Hummingbird logs a line at the start and for each broken connection. Hide them.
         var quiet = logger
         quiet.logLevel = max(logger.logLevel, .error)
-        let isListening = Flag()
+        let isListening = Atomic(false)
         let http = HTTP1Channel.Configuration(
             additionalChannelHandlers: [OneRequestAtATime()],
             idleTimeout: .seconds(idleTimeout.components.seconds),
@@ -73,7 +73,7 @@ package struct Listener: Sendable {
             onServerRunning: { channel in
                 // The configured port can be 0. The channel knows the real one.
                 let bound = HTTPAddress(host: address.host, port: channel.localAddress?.port ?? address.port)
-                isListening.raise()
+                isListening.store(true, ordering: .releasing)
                 logger.info("\(name) listens on \(bound)")
                 onReady(bound)
             }, logger: quiet)
@@ -83,16 +83,9 @@ package struct Listener: Sendable {
             } onGracefulShutdown: {
                 onShutdown()
             }
-        } catch  where !isListening.isRaised && !(error is CancellationError) {
+        } catch  where !isListening.load(ordering: .acquiring) && !(error is CancellationError) {
             let isTaken = (error as? IOError)?.errnoCode == EADDRINUSE
             throw HTTPListenError(address: address, isTaken: isTaken, reason: "\(error)")
         }
-    }
-
-    /// Whether the server listens.
-    private final class Flag: Sendable {
-        private let state = Mutex(false)
-        var isRaised: Bool { state.withLock { $0 } }
-        func raise() { state.withLock { $0 = true } }
     }
 }
