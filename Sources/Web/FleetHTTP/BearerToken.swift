@@ -1,3 +1,4 @@
+import FleetModel
 import HTTPTypes
 
 /// The secret that clients of the server for health and metrics must send.
@@ -8,19 +9,18 @@ package struct BearerToken: Sendable, CustomStringConvertible {
     package static let bytesMin = 16
     package static let bytesMax = 1_000
 
-    package init(_ text: String) throws(InvalidBearerToken) {
+    /// - Throws: an error that does not contain the text, because it could be a secret.
+    package init(_ text: String) throws(InvalidSetting) {
         bytes = Array(text.utf8)
         guard bytes.count >= Self.bytesMin else {
-            throw InvalidBearerToken(
-                description: "it has \(bytes.count) characters, but needs at least \(Self.bytesMin)")
+            throw InvalidSetting("it has \(bytes.count) characters, but needs at least \(Self.bytesMin)")
         }
         guard bytes.count <= Self.bytesMax else {
-            throw InvalidBearerToken(
-                description: "it has \(bytes.count) characters, but at most \(Self.bytesMax) are allowed")
+            throw InvalidSetting("it has \(bytes.count) characters, but at most \(Self.bytesMax) are allowed")
         }
         guard bytes.allSatisfy({ $0 > 0x20 && $0 < 0x7F }) else {
-            throw InvalidBearerToken(
-                description: "it can contain only letters, digits and other visible ASCII characters, without spaces")
+            throw InvalidSetting(
+                "it can contain only letters, digits and other visible ASCII characters, without spaces")
         }
     }
 
@@ -44,9 +44,4 @@ package struct BearerToken: Sendable, CustomStringConvertible {
     }
 
     package var description: String { "(not shown)" }
-}
-
-/// A text is not a valid token. The description does not contain the text, because it could be a secret.
-package struct InvalidBearerToken: Error, Sendable, Equatable, CustomStringConvertible {
-    package let description: String
 }

@@ -1,3 +1,5 @@
+import FleetModel
+
 /// A host and a port to listen on.
 package struct HTTPAddress: Sendable, Equatable, CustomStringConvertible {
     package let host: String
@@ -10,19 +12,19 @@ package struct HTTPAddress: Sendable, Equatable, CustomStringConvertible {
     }
 
     /// Reads `127.0.0.1:8080`, `localhost:8080` or `[::1]:8080`.
-    package init(parsing text: String) throws(InvalidHTTPAddress) {
+    package init(parsing text: String) throws(InvalidSetting) {
+        let invalid = InvalidSetting(
+            "'\(text)' is not an address to listen on; write host and port, such as 127.0.0.1:8080 or [::1]:8080")
         guard let colon = text.lastIndex(of: ":"), let port = UInt16(text[text.index(after: colon)...]) else {
-            throw InvalidHTTPAddress(text: text)
+            throw invalid
         }
         var host = text[..<colon]
         if host.hasPrefix("["), host.hasSuffix("]") {
             host = host.dropFirst().dropLast()
         } else if host.contains(":") {
-            throw InvalidHTTPAddress(text: text)
+            throw invalid
         }
-        guard !host.isEmpty, host.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F }) else {
-            throw InvalidHTTPAddress(text: text)
-        }
+        guard !host.isEmpty, host.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F }) else { throw invalid }
         self.init(host: String(host), port: Int(port))
     }
 
@@ -30,14 +32,6 @@ package struct HTTPAddress: Sendable, Equatable, CustomStringConvertible {
     package var isLoopback: Bool { host == "localhost" || host == "::1" || host.hasPrefix("127.") }
 
     package var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
-}
-
-/// A text is not an address to listen on.
-package struct InvalidHTTPAddress: Error, Sendable, Equatable, CustomStringConvertible {
-    package let text: String
-    package var description: String {
-        "'\(text)' is not an address to listen on; write host and port, such as 127.0.0.1:8080 or [::1]:8080"
-    }
 }
 
 /// The server could not listen on its address.

@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetModel
 import Foundation
 
 /// The address of RabbitMQ's management plugin, and the user who logs in.
@@ -13,16 +14,17 @@ package struct ManagementAddress: Sendable, CustomStringConvertible {
     package let caFile: String?
 
     /// - Parameter fallback: the source of user, password and certificate authorities if the URL has none.
-    /// - Throws: ``ManagementAddressError``. It never contains the password.
-    package init(url text: String, fallback: AMQPConfiguration) throws(ManagementAddressError) {
+    /// - Throws: an error that never contains the password.
+    package init(url text: String, fallback: AMQPConfiguration) throws(InvalidSetting) {
+        let invalid = InvalidSetting("it must be an HTTP address, such as http://user:password@host:15672")
         guard var parts = URLComponents(string: text), let scheme = parts.scheme?.lowercased(),
             ["http", "https"].contains(scheme), let host = parts.host, !host.isEmpty
-        else { throw ManagementAddressError() }
+        else { throw invalid }
         // If the URL has a user but no password, the password is empty. Do not send the fallback's password for another user.
         let (user, password) = (parts.user, parts.password)
         (self.user, self.password) = user.map { ($0, password ?? "") } ?? (fallback.user, fallback.password)
         (parts.user, parts.password, parts.query, parts.fragment) = (nil, nil, nil, nil)
-        guard let bare = parts.string else { throw ManagementAddressError() }
+        guard let bare = parts.string else { throw invalid }
         url = String(bare.reversed().drop { $0 == "/" }.reversed())
         self.host = host
         isEncrypted = scheme == "https"
@@ -30,8 +32,4 @@ package struct ManagementAddress: Sendable, CustomStringConvertible {
     }
 
     package var description: String { url }
-}
-
-package struct ManagementAddressError: Error, Sendable, CustomStringConvertible {
-    package let description = "it must be an HTTP address, such as http://user:password@host:15672"
 }
