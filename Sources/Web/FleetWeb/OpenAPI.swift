@@ -13,10 +13,6 @@ extension RouteGroup {
     var summaries: [RouteSummary] {
         routes.map { RouteSummary(method: $0.methods[0].rawValue, path: path(of: $0), needs: $0.needs) }
     }
-
-    fileprivate func path(of route: Route) -> String {
-        "/" + "\(prefix)/\(route.path)".split(separator: "/").joined(separator: "/")
-    }
 }
 
 /// Generates `/openapi.json` from the routes.

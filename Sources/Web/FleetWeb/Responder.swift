@@ -12,9 +12,8 @@ import Tracing
 /// The connection of a request.
 struct ConnectionContext: InitializableFromSource {
     let channel: any Channel
-    let routing: BasicRequestContext
 
-    init(source: ApplicationRequestContextSource) { (channel, routing) = (source.channel, .init(source: source)) }
+    init(source: ApplicationRequestContextSource) { channel = source.channel }
 }
 
 /// Checks each request (token, grant, path, method, query, content type, body) and passes it to its ``Route``.
@@ -68,7 +67,7 @@ final class Responder: HTTPResponder {
     ) async throws -> Response {
         let target = Result { () throws(Problem) in try RequestTarget(request.head.path) }
         // An invalid target is reported after the token was checked.
-        let match = try await routes.match(request.method, try? target.get(), context.routing)
+        let match = routes.match(request.method, try? target.get())
         if !match.path.isEmpty { labels.route = match.path }
         let isCrossOrigin = match.group.isCrossOrigin
         if isCrossOrigin, !request.hasBody, request.method == .options,

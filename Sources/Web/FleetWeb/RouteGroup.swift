@@ -27,6 +27,11 @@ package struct RouteGroup: Sendable {
         (self.prefix, self.acceptsTokenInQuery, self.routes) = (prefix, acceptsTokenInQuery, routes)
         (self.isCrossOrigin, self.bodyLimit, self.notFound) = (isCrossOrigin, bodyLimit, notFound)
     }
+
+    /// With placeholders, such as `/v1/notes/{id}`.
+    package func path(of route: Route) -> String {
+        "/" + "\(prefix)/\(route.path)".split(separator: "/").joined(separator: "/")
+    }
 }
 
 /// One method on one path. The body of POST, PUT and PATCH must be JSON.

@@ -1,11 +1,8 @@
 import HTTPTypes
-import Hummingbird
-import NIOCore
 
 /// Finds the group and the route of a request.
 ///
-/// Hummingbird's router matches the path. It knows neither 405 nor percent-encoding, and it skips empty segments. So it gets a
-/// normalised path without the method, and only names the path that matches.
+/// Hummingbird's router does not fit: it knows neither 405 nor percent-encoding, and it skips empty segments.
 final class RouteTable: Sendable {
     struct Match: Sendable {
         let group: RouteGroup
@@ -17,9 +14,8 @@ final class RouteTable: Sendable {
         var pattern: [String] = []
     }
 
-    private let router: RouterResponder<BasicRequestContext>
-    /// By the path with numbered placeholders, and by method.
-    private let matches: [String: [HTTPRequest.Method: Match]]
+    /// Each path has its segments, with nil for a placeholder. If several match, the first counts.
+    private let paths: [(shape: [String?], matches: [HTTPRequest.Method: Match])]
     /// The longest prefix first.
     private let groups: [(prefix: [String], group: RouteGroup)]
 
@@ -30,40 +26,33 @@ final class RouteTable: Sendable {
 
     init(_ groups: [RouteGroup]) {
         func segments(_ path: String) -> [String] { path.split(separator: "/").map { String($0) } }
-        let router = Router()
-        var matches: [String: [HTTPRequest.Method: Match]] = [:]
+        var paths: [(shape: [String?], matches: [HTTPRequest.Method: Match])] = []
         for group in groups {
             for route in group.routes {
-                let pattern = segments(group.prefix) + segments(route.path)
-                let path = "/" + pattern.joined(separator: "/")
-                // The router needs the same name for the placeholders of all routes at one place.
-                let shape =
-                    "/" + pattern.enumerated().map { $1.hasPrefix("{") ? "{p\($0)}" : $1 }.joined(separator: "/")
-                if matches[shape] == nil { router.get(RouterPath(shape)) { _, _ in Response(status: .ok) } }
+                let path = group.path(of: route)
+                let shape: [String?] = segments(path).map { $0.hasPrefix("{") ? nil : $0 }
+                let index = paths.firstIndex { $0.shape == shape } ?? paths.count
+                if index == paths.count { paths.append((shape: shape, matches: [:])) }
                 for method in route.methods {
-                    precondition(matches[shape]?[method] == nil, "there are two routes for \(method) \(path)")
-                    matches[shape, default: [:]][method] = Match(
-                        group: group, route: .success(route), needs: route.needs, path: path, pattern: pattern)
+                    precondition(paths[index].matches[method] == nil, "there are two routes for \(method) \(path)")
+                    paths[index].matches[method] = Match(
+                        group: group, route: .success(route), needs: route.needs, path: path, pattern: segments(path))
                 }
             }
         }
-        (self.router, self.matches) = (router.buildResponder(), matches)
+        self.paths = paths
         self.groups = groups.map { (prefix: segments($0.prefix), group: $0) }.sorted {
             $0.prefix.count > $1.prefix.count
         }
     }
 
     /// - Parameter target: nil if it is invalid.
-    func match(_ method: HTTPRequest.Method, _ target: RequestTarget?, _ context: BasicRequestContext) async throws
-        -> Match
-    {
+    func match(_ method: HTTPRequest.Method, _ target: RequestTarget?) -> Match {
         let segments = target?.segments ?? []
-        // A segment that the router would split or skip can match only a placeholder.
-        let path =
-            "/" + segments.map { $0.isEmpty || !$0.utf8.allSatisfy(Self.isPlain) ? "%" : $0 }.joined(separator: "/")
-        let head = HTTPRequest(method: .get, scheme: nil, authority: nil, path: path)
-        _ = try await router.respond(to: Request(head: head, body: .init(buffer: ByteBuffer())), context: context)
-        let found = context.endpointPath.flatMap { matches[$0] } ?? [:]
+        let path = paths.first { path in
+            path.shape.count == segments.count && path.shape.elementsEqual(segments) { $0 == nil || $0 == $1 }
+        }
+        let found = path?.matches ?? [:]
         if let match = found[method] { return match }
 
         let enclosing = groups.first { segments.starts(with: $0.prefix) }
@@ -78,6 +67,4 @@ final class RouteTable: Sendable {
         problem.headers[.allow] = allowed
         return Match(group: other.group, route: .failure(problem), needs: other.needs == .anyone ? .anyone : .anyToken)
     }
-
-    private static func isPlain(_ byte: UInt8) -> Bool { byte > 0x20 && byte < 0x7F && !"/?#".utf8.contains(byte) }
 }
