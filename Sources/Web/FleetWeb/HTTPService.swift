@@ -102,7 +102,7 @@ package final class HTTPService: Service {
     }
 
     /// The routes of the parts.
-    package var routes: [RouteSummary] { context.parts.flatMap(\.routes).flatMap(\.summaries) }
+    package var routes: [RouteGroup] { context.parts.flatMap(\.routes) }
 
     private enum Ended { case served, other }
 

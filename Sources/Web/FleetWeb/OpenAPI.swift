@@ -1,20 +1,6 @@
 import FleetModel
 import HTTPTypes
 
-/// One method on one path, and who can use it.
-package struct RouteSummary: Sendable {
-    package let method: String
-    /// With placeholders, such as `/v1/notes/{id}`.
-    package let path: String
-    package let needs: Need
-}
-
-extension RouteGroup {
-    var summaries: [RouteSummary] {
-        routes.map { RouteSummary(method: $0.methods[0].rawValue, path: path(of: $0), needs: $0.needs) }
-    }
-}
-
 /// Generates `/openapi.json` from the routes.
 struct OpenAPI {
     private var paths: [String: [String: JSONValue]] = [:]

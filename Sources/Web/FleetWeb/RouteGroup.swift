@@ -13,7 +13,7 @@ package struct RouteGroup: Sendable {
     let isCrossOrigin, acceptsTokenInQuery: Bool
     let bodyLimit: BodyLimit?
     let notFound: @Sendable ([String]) -> String?
-    let routes: [Route]
+    package let routes: [Route]
 
     /// - Parameters:
     ///   - isCrossOrigin: whether web pages of other origins can use it (CORS).
@@ -39,9 +39,9 @@ package struct RouteGroup: Sendable {
 /// A route must be safe to repeat: after an outage, the host tells the client to send its request again. If it changes something,
 /// write it as an operation, or use ``HTTPCall/once(_:in:_:)``.
 package struct Route: Sendable {
-    let methods: [HTTPRequest.Method]
+    package let methods: [HTTPRequest.Method]
     let path: String
-    let needs: Need
+    package let needs: Need
     let query: [String]
     let about: RouteDescription?
     let bodyLimit: BodyLimit?

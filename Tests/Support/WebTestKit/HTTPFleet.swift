@@ -8,6 +8,7 @@ import FleetStore
 import FleetTestKit
 import FleetWeb
 import Glibc
+import HTTPTypes
 import PostgresClient
 import PullWorkersFeature
 import ServiceLifecycle
@@ -219,6 +220,14 @@ package enum RawHTTP {
     }
 }
 
+/// One method on one path, and who can use it.
+package struct RouteSummary: Sendable {
+    package let method: String
+    /// With placeholders, such as `/v1/notes/{id}`.
+    package let path: String
+    package let needs: Need
+}
+
 /// The HTTP API in this process, with limits for the test.
 package enum HTTPInProcess {
     /// - Parameters:
@@ -243,7 +252,10 @@ package enum HTTPInProcess {
             configuration, settings: Features.standard.load([:]), logger: testLogger,
             parts: parts?.map { part in { _ in part } } ?? Features.standard.webParts
         ) { bound in address.update { $0 = bound } }
-        routes?.update { $0 = service.routes }
+        let summaries = service.routes.flatMap { group in
+            group.routes.map { RouteSummary(method: $0.methods[0].rawValue, path: group.path(of: $0), needs: $0.needs) }
+        }
+        routes?.update { $0 = summaries }
         var logger = testLogger
         logger.logLevel = .critical
         let group = ServiceGroup(
