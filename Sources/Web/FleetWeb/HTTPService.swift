@@ -104,19 +104,11 @@ package final class HTTPService: Service {
     /// The routes of the parts.
     package var routes: [RouteGroup] { context.parts.flatMap(\.routes) }
 
-    private enum Ended { case served, other }
-
     /// - Throws: ``HTTPListenError``, or a permanent error of the broker or the database.
     package func run() async throws {
         context.enqueuer.add(try await configuration.definitions())
-        try await withThrowingTaskGroup(of: Ended.self) { group in
-            func add(_ body: @escaping @Sendable () async throws -> Void) {
-                group.addTask {
-                    try await body()
-                    return .other
-                }
-            }
-            add { try await self.pool.run() }
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            group.addTask { try await self.pool.run() }
             do {
                 if configuration.awaitsServers {
                     try await cancelWhenGracefulShutdown { try await self.awaitServers() }
@@ -127,9 +119,9 @@ package final class HTTPService: Service {
                 if Task.isShuttingDownGracefully { return logger.notice("stopped before it was ready: \(error)") }
                 throw error
             }
-            add { try await self.publisher.run() }
-            add { try await self.listener.run() }
-            add {
+            group.addTask { try await self.publisher.run() }
+            group.addTask { try await self.listener.run() }
+            group.addTask {
                 let signals = self.context.parts.flatMap { $0.notifications.map { (channel: $0, signal: $1) } }
                 for await notification in self.listener.notifications {
                     for (channel, signal) in signals {
@@ -140,13 +132,12 @@ package final class HTTPService: Service {
             }
             group.addTask {
                 try await self.runParts()
-                return .served
+                await self.publisher.close()
+                await self.listener.close()
+                await self.pool.close()
             }
-            while let ended = try await group.next(), ended != .served {}
-            await publisher.close()
-            await listener.close()
-            await pool.close()
-            try await group.waitForAll()
+            // Unlike `waitForAll`, this throws the first error at once, which cancels the other tasks.
+            for try await _ in group {}
         }
     }
 
