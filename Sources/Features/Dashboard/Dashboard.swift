@@ -67,39 +67,38 @@ final class Dashboard: Sendable {
     }
 
     private var routes: [PageRoute] {
-        let overview = PageRoute(
-            "/", menu: "Overview", needs: .grant(.view), page: { await self.pages($0).overviewPage() })
-        var jobs = PageRoute("/jobs", menu: "Jobs", needs: .grant(.view), page: { try await self.pages($0).jobsPage() })
+        func page(
+            _ path: String, menu: String? = nil, needs grant: Grant = .view,
+            _ build: @escaping @Sendable (DashboardPages) async throws -> WebPage
+        ) -> PageRoute {
+            PageRoute(path, menu: menu, needs: .grant(grant), page: { try await build(self.pages($0)) })
+        }
+        var jobs = page("/jobs", menu: "Jobs") { try await $0.jobsPage() }
         jobs.header =
             "<form action='/jobs' role='search'><input id='find' name='key' aria-label='Find a job' placeholder='Find a job'></form>"
         return [
-            overview, jobs,
-            PageRoute("/job", needs: .grant(.view), page: { try await self.pages($0).jobPage() }),
-            PageRoute("/bulk", needs: .grant(.view), page: { try await self.pages($0).bulkPage() }),
+            page("/", menu: "Overview") { await $0.overviewPage() },
+            jobs,
+            page("/job") { try await $0.jobPage() },
+            page("/bulk") { try await $0.bulkPage() },
             PageRoute("/bulk-count", needs: .grant(.operate), post: { try await self.pages($0).countBulkAction() }),
-            PageRoute("/runs", menu: "Runs", needs: .grant(.view), page: { try await self.pages($0).runsPage() }),
-            PageRoute("/run", needs: .grant(.view), page: { try await self.pages($0).runPage() }),
-            PageRoute(
-                "/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
-            PageRoute("/failure", needs: .grant(.view), page: { try await self.pages($0).failurePage() }),
-            PageRoute("/problems", needs: .grant(.view), page: { await self.pages($0).problemsPage() }),
-            PageRoute("/messages", needs: .grant(.view), page: { try await self.pages($0).messagesPage() }),
-            PageRoute(
-                "/backlog", menu: "Backlog", needs: .grant(.view), page: { try await self.pages($0).backlogPage() }),
-            PageRoute("/workers", menu: "Workers", needs: .grant(.view), page: { await self.pages($0).workersPage() }),
-            PageRoute("/types", menu: "Types", needs: .grant(.view), page: { try await self.pages($0).typesPage() }),
-            PageRoute("/type", needs: .grant(.view), page: { try await self.pages($0).historyPage() }),
-            PageRoute("/enqueue", needs: .grant(.operate), page: { try await self.pages($0).enqueuePage() }),
-            PageRoute(
-                "/schedules", menu: "Schedules", needs: .grant(.view),
-                page: { try await self.pages($0).schedulesPage() }),
-            PageRoute("/limits", menu: "Limits", needs: .grant(.view), page: { try await self.pages($0).limitsPage() }),
-            PageRoute("/locks", menu: "Locks", needs: .grant(.view), page: { try await self.pages($0).locksPage() }),
-            PageRoute(
-                "/activity", menu: "Activity", needs: .grant(.view), page: { try await self.pages($0).activityPage() }),
-            PageRoute(
-                "/tokens", menu: "Tokens", needs: .grant(.operate), page: { try await self.pages($0).tokensPage() }),
-            PageRoute("/devices", needs: .grant(.operate), page: { try await self.pages($0).devicesPage() }),
+            page("/runs", menu: "Runs") { try await $0.runsPage() },
+            page("/run") { try await $0.runPage() },
+            page("/failures", menu: "Failures") { try await $0.failuresPage() },
+            page("/failure") { try await $0.failurePage() },
+            page("/problems") { await $0.problemsPage() },
+            page("/messages") { try await $0.messagesPage() },
+            page("/backlog", menu: "Backlog") { try await $0.backlogPage() },
+            page("/workers", menu: "Workers") { await $0.workersPage() },
+            page("/types", menu: "Types") { try await $0.typesPage() },
+            page("/type") { try await $0.historyPage() },
+            page("/enqueue", needs: .operate) { try await $0.enqueuePage() },
+            page("/schedules", menu: "Schedules") { try await $0.schedulesPage() },
+            page("/limits", menu: "Limits") { try await $0.limitsPage() },
+            page("/locks", menu: "Locks") { try await $0.locksPage() },
+            page("/activity", menu: "Activity") { try await $0.activityPage() },
+            page("/tokens", menu: "Tokens", needs: .operate) { try await $0.tokensPage() },
+            page("/devices", needs: .operate) { try await $0.devicesPage() },
             PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),
             PageRoute("/job.log", needs: .grant(.view), get: { try await self.pages($0).wholeLog() }),
         ]
