@@ -1,11 +1,13 @@
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetStatus
 import FleetStore
 
-/// The steps and the unread signals on the page of a job.
+/// The steps and the signals on the page of a job.
 extension DashboardPages {
     private static let stepsPerPage = 25
+    private static let signalFormsMax: Int32 = 10
 
     /// Without the field `steps`, it shows those of the record. Otherwise it shows the steps after that number.
     func steps(of record: JobRecord) async throws -> HTML {
@@ -67,5 +69,25 @@ extension DashboardPages {
             <label>Steps to repeat, separated by /<input name='repeat' list='step-names'\(if: isRequired, " required")></label>\
             \(if: isRequired, "<datalist id='step-names'>\(HTML.options(record.summary.steps.suffix(20).map(\.name)))</datalist>")
             """
+    }
+
+    /// A form for each signal that the job waits for. Its key names the wait, so a second click cannot reach a later one.
+    func signalForms(_ record: JobRecord) async throws -> HTML {
+        guard isOperator, record.state == JobState.scheduled.rawValue else { return "" }
+        let forms = try await store.awaitedSignals(of: record.identity, atMost: Self.signalFormsMax).map { signal in
+            button(
+                "Send signal", "signal", ["id": self["id"], "name": signal.name, "key": "page-\(signal.wait)"],
+                isPrimary: true,
+                inputs: "<label><span>Payload of '\(signal.name, max: 400)', as JSON</span><input name='json'></label>")
+        }
+        if forms.isEmpty { return "" }
+        return .section("Signals", "\(for: forms, { "<div class='filters'>\($0)</div>" })")
+    }
+
+    func signal() throws -> Action {
+        let payload = try self["json"].isEmpty ? nil : SchemaForm.json(self["json"], "The payload")
+        return Action(
+            SignalJob(JobSignal(self["name"], to: try identity(), payload: payload, key: self["key"])), in: operations,
+            question: "Send the signal '\(self["name"].prefix(200))'? You cannot take it back.")
     }
 }
