@@ -42,7 +42,7 @@ package struct ManagementClient: Sendable {
         switch response.status {
         case 200: break
         case 401, 403: throw ManagementError.denied(user: address.user)
-        default: throw ManagementError.refused(path: path, status: response.status)
+        default: throw ManagementError.failed("/api/\(path) answered with status \(response.status)")
         }
         let decoder = JSONDecoder()
         decoder.keyDecodingStrategy = .convertFromSnakeCase
@@ -51,7 +51,7 @@ package struct ManagementClient: Sendable {
             return Answer(
                 content: content, date: response.header("Date").flatMap(Self.date), asked: asked, answered: answered)
         } catch {
-            throw ManagementError.unreadable(path: path, "\(error)")
+            throw ManagementError.failed("the answer of /api/\(path) cannot be parsed: \(error)")
         }
     }
 
@@ -68,7 +68,7 @@ package struct ManagementClient: Sendable {
                     url: "\(address.url)/api/\(path)", headers: [("Authorization", "Basic \(credentials)")],
                     maxResponseBytes: Self.answerBytesMax, caFile: address.caFile))
         } catch {
-            throw ManagementError.unreachable("\(error)")
+            throw ManagementError.failed("\(error)")
         }
     }
 
@@ -89,18 +89,14 @@ package struct ManagementClient: Sendable {
 
 /// Why a request to the management plugin failed.
 package enum ManagementError: Error, CustomStringConvertible {
-    case unreachable(String)
     case denied(user: String)
-    case refused(path: String, status: Int)
-    case unreadable(path: String, String)
+    case failed(String)
 
     package var description: String {
         switch self {
-        case .unreachable(let reason): reason
+        case .failed(let reason): reason
         case .denied(let user):
             "the login of user \(user) was refused: check its password, and that it has the tag monitoring"
-        case .refused(let path, let status): "/api/\(path) answered with status \(status)"
-        case .unreadable(let path, let reason): "the answer of /api/\(path) cannot be parsed: \(reason)"
         }
     }
 }
