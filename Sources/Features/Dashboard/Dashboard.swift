@@ -30,13 +30,35 @@ final class Dashboard: Sendable {
         func action(_ verb: String, _ prepare: @escaping @Sendable (DashboardPages) async throws -> Action) {
             part.actions[verb] = { try await prepare(self.pages($0)) }
         }
+        /// An action that needs no more than an operation and a fixed question.
+        func operation<Request: ChangingOperation>(
+            _ verb: String, asking question: String? = nil,
+            _ request: @escaping @Sendable (DashboardPages) throws -> Request
+        ) {
+            action(verb) { pages in Action(try request(pages), in: pages.operations, question: question) }
+        }
+        operation("cancel", asking: "Cancel this job? If it waits in a step, it runs once more to undo its steps.") {
+            CancelJob(try $0.identity(), reason: "cancelled by \($0.user.name)")
+        }
+        operation("run now", asking: "Run this job now, before its time?") { RunJobNow(try $0.identity()) }
+        operation("skip", asking: "Let the group go on without this job?") { SkipJob(try $0.identity()) }
+        operation("resume") { Resume($0["scope"]) }
+        operation("pause schedule") { PauseSchedule($0["schedule"], true) }
+        operation("resume schedule") { PauseSchedule($0["schedule"], false) }
+        operation("run schedule", asking: "Create a job of this schedule now? Its next tick stays.") {
+            RunSchedule($0["schedule"])
+        }
+        operation("remove schedule", asking: "Remove this schedule? Jobs that it has created still run.") {
+            RemoveSchedule($0["schedule"])
+        }
+        operation("open limit", asking: "Open this limit before its time? Jobs use it again at once.") {
+            OpenLimit($0["limit"])
+        }
+        operation("remove limit", asking: "Remove this limit? Jobs then run without it.") { RemoveLimit($0["limit"]) }
         action("enqueue") { try await $0.enqueue() }
-        action("cancel") { try $0.cancel() }
         action("signal") { try $0.signal() }
-        action("run now") { try $0.runNow() }
         action("retry") { try await $0.retry() }
         action("resolve") { try $0.resolve() }
-        action("skip") { try $0.skip() }
         action("drop") { try $0.drop() }
         action("start bulk action") { try $0.startBulkAction() }
         action("continue bulk action") { try await $0.continueBulkAction() }
@@ -46,15 +68,8 @@ final class Dashboard: Sendable {
         action("cancel run") { $0.cancelRun() }
         action("retry run") { try await $0.retryRun() }
         action("pause") { $0.pause() }
-        action("resume") { $0.resume() }
-        action("pause schedule") { $0.pauseSchedule(true) }
-        action("resume schedule") { $0.pauseSchedule(false) }
         action("add schedule") { try await $0.addSchedule() }
-        action("run schedule") { $0.runSchedule() }
-        action("remove schedule") { $0.removeSchedule() }
         action("set limit") { try $0.setLimit() }
-        action("open limit") { $0.openLimit() }
-        action("remove limit") { $0.removeLimit() }
         action("release lock") { $0.releaseLock() }
         action("add token") { try await $0.addToken() }
         action("add device") { try await $0.addDevice() }

@@ -191,17 +191,6 @@ extension DashboardPages {
         )
     }
 
-    func cancel() throws -> Action {
-        Action(
-            CancelJob(try identity(), reason: "cancelled by \(user.name)"),
-            in: operations,
-            question: "Cancel this job? If it waits in a step, it runs once more to undo its steps.")
-    }
-
-    func runNow() throws -> Action {
-        Action(RunJobNow(try identity()), in: operations, question: "Run this job now, before its time?")
-    }
-
     func retry() async throws -> Action {
         let record = try await record()
         var payload = try fields["payload"].map { try SchemaForm.object($0) }
@@ -243,10 +232,6 @@ extension DashboardPages {
         return Action(
             ResolveJob(job, as: decision, step: step, output: output, reason: self["reason"], token: seenToken),
             in: operations, question: question)
-    }
-
-    func skip() throws -> Action {
-        Action(SkipJob(try identity()), in: operations, question: "Let the group go on without this job?")
     }
 
     func drop() throws -> Action {

@@ -52,14 +52,4 @@ extension DashboardPages {
         let (rate, concurrency) = try (number("rate", 0...1e12), number("concurrency", 0...1_000_000))
         return Action(SetLimit(self["limit"], rate: rate, concurrency: concurrency), in: operations, question: nil)
     }
-
-    func openLimit() -> Action {
-        Action(
-            OpenLimit(self["limit"]), in: operations,
-            question: "Open this limit before its time? Jobs use it again at once.")
-    }
-
-    func removeLimit() -> Action {
-        Action(RemoveLimit(self["limit"]), in: operations, question: "Remove this limit? Jobs then run without it.")
-    }
 }

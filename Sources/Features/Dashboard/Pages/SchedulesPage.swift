@@ -151,20 +151,4 @@ extension DashboardPages {
         }
         return Action(SetSchedule(schedule), in: operations, question: "Add this schedule? Each tick creates a job.")
     }
-
-    func runSchedule() -> Action {
-        Action(
-            RunSchedule(self["schedule"]), in: operations,
-            question: "Create a job of this schedule now? Its next tick stays.")
-    }
-
-    func pauseSchedule(_ isPaused: Bool) -> Action {
-        Action(PauseSchedule(self["schedule"], isPaused), in: operations, question: nil)
-    }
-
-    func removeSchedule() -> Action {
-        Action(
-            RemoveSchedule(self["schedule"]), in: operations,
-            question: "Remove this schedule? Jobs that it has created still run.")
-    }
 }

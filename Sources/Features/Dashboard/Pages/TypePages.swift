@@ -92,8 +92,6 @@ extension DashboardPages {
             question: self["scope"] == Pauses.fleet ? "Pause everything? No job starts until you resume." : nil)
     }
 
-    func resume() -> Action { Action(Resume(self["scope"]), in: operations, question: nil) }
-
     // MARK: Enqueue
 
     /// Remote workers do not report their types, so those have no schema.
