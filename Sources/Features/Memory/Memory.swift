@@ -2,20 +2,20 @@ import FleetModel
 import FoundationEssentials
 
 /// Something to remember about a user. docs/how-to/memory.md explains memories.
-package struct Memory: Codable, Sendable {
-    package let id: Int64
-    package let user, type, content, language: String
-    package let tags: [String]
-    package let metadata: RawJSON
-    package let session, source: String?
-    package let createdAt, happenedAt: Date
-    package let updatedAt, endedAt, accessedAt: Date?
-    package let replacedBy: Int64?
-    package let accesses: Int
+struct Memory: Codable, Sendable {
+    let id: Int64
+    let user, type, content, language: String
+    let tags: [String]
+    let metadata: RawJSON
+    let session, source: String?
+    let createdAt, happenedAt: Date
+    let updatedAt, endedAt, accessedAt: Date?
+    let replacedBy: Int64?
+    let accesses: Int
     /// Only in the results of a search. It orders them, and means nothing across searches.
-    package internal(set) var score: Double?
+    var score: Double?
     /// The cosine of its vector and that of the query, from -1 to 1. Nil if one of them has none.
-    package internal(set) var similarity: Double?
+    var similarity: Double?
 
     enum CodingKeys: String, CodingKey {
         case id, user, type, content, language, tags, metadata, session, source, accesses, score, similarity
@@ -28,13 +28,13 @@ package struct Memory: Codable, Sendable {
     }
 
     /// Such a text fits into the 8,191 tokens that OpenAI's models take.
-    package static let contentBytesMax = 8_000
+    static let contentBytesMax = 8_000
 }
 
 /// Why a request was refused. The description says what to do, and never contains the text of a memory.
-package struct MemoryError: Error, Sendable, CustomStringConvertible {
+struct MemoryError: Error, Sendable, CustomStringConvertible {
     /// The raw value is the HTTP status.
-    package enum Kind: Int, Sendable {
+    enum Kind: Int, Sendable {
         /// The principal has reached its quota.
         case full = 403
         case notFound = 404
@@ -44,34 +44,32 @@ package struct MemoryError: Error, Sendable, CustomStringConvertible {
         case busy = 503
     }
 
-    package let kind: Kind
-    package let description: String
+    let kind: Kind
+    let description: String
 
-    package init(_ kind: Kind, _ description: String) { (self.kind, self.description) = (kind, description) }
+    init(_ kind: Kind, _ description: String) { (self.kind, self.description) = (kind, description) }
 
     static func missing(_ id: Int64) -> MemoryError { MemoryError(.notFound, "you have no memory \(id); check the id") }
 }
 
 /// `memory.store.v1`, and the body of `POST /memories`. ``schema`` describes the properties.
-package struct StoreParameters: JobParameters {
-    package static let type: JobType = "memory.store.v1"
-    package static let outputSchema = JSONSchema.inferred(from: StoreOutput.self)
+struct StoreParameters: JobParameters {
+    static let type: JobType = "memory.store.v1"
+    static let outputSchema = JSONSchema.inferred(from: StoreOutput.self)
 
-    package var user, content: String
-    package var type, session, source, language: String?
-    package var tags: [String]?
-    package var metadata: RawJSON?
-    package var replaces: Int64?
-    package var happenedAt: Date?
+    var user, content: String
+    var type, session, source, language: String?
+    var tags: [String]?
+    var metadata: RawJSON?
+    var replaces: Int64?
+    var happenedAt: Date?
 
     enum CodingKeys: String, CodingKey {
         case user, content, type, session, source, language, tags, metadata, replaces
         case happenedAt = "happened_at"
     }
 
-    package init(user: String, content: String) { (self.user, self.content) = (user, content) }
-
-    package static let schema = JSONSchema.object(
+    static let schema = JSONSchema.object(
         MemoryChange.members.merging([
             "user": Field.user,
             "language": .string(
@@ -79,7 +77,7 @@ package struct StoreParameters: JobParameters {
             "replaces": .integer(description: "the id of a memory that is no longer true", min: 1),
         ]) { $1 }, required: ["user", "content"], additional: false)
 
-    package func validate() throws(InvalidParameters) {
+    func validate() throws(InvalidParameters) {
         try Field.check(["user": user, "language": language])
         guard replaces ?? 1 > 0 else { throw InvalidParameters("'replaces' must be the id of a memory") }
         try MemoryChange(
@@ -91,14 +89,14 @@ package struct StoreParameters: JobParameters {
 }
 
 /// The output of `memory.store.v1`.
-package struct StoreOutput: Codable, Sendable {
-    package let memory: Memory
+struct StoreOutput: Codable, Sendable {
+    let memory: Memory
     /// False if the user already had a current memory with this type and text.
-    package let created: Bool
+    let created: Bool
 }
 
 /// The body of `PATCH /memories/{id}`. A property that is nil keeps its value. An empty session or source removes it.
-package struct MemoryChange: Codable, Sendable {
+struct MemoryChange: Codable, Sendable {
     var content, type, session, source: String?
     var tags: [String]?
     var metadata: RawJSON?
@@ -124,7 +122,7 @@ package struct MemoryChange: Codable, Sendable {
         "source": .string(description: "where it comes from", lengthMax: Field.nameBytesMax),
     ]
 
-    package static let schema = JSONSchema.object(members)
+    static let schema = JSONSchema.object(members)
 
     func validate() throws(InvalidParameters) {
         try Field.check(text: content, "content", bytesMax: Memory.contentBytesMax, "split it into single facts")
@@ -141,11 +139,11 @@ package struct MemoryChange: Codable, Sendable {
 }
 
 /// `memory.search.v1`, and the body of `POST /memories/search`. Lists and contexts use its filters. ``schema`` describes the properties.
-package struct SearchParameters: JobParameters {
-    package enum Mode: String, Codable, Sendable, CaseIterable {
+struct SearchParameters: JobParameters {
+    enum Mode: String, Codable, Sendable, CaseIterable {
         case text, vector, fused
 
-        package init(from decoder: any Decoder) throws {
+        init(from decoder: any Decoder) throws {
             guard let mode = Mode(rawValue: try String(from: decoder)) else {
                 throw InvalidParameters("'mode' must be text, vector or fused")
             }
@@ -153,32 +151,30 @@ package struct SearchParameters: JobParameters {
         }
     }
 
-    package static let type: JobType = "memory.search.v1"
-    package static let outputSchema = JSONSchema.inferred(from: SearchOutput.self)
+    static let type: JobType = "memory.search.v1"
+    static let outputSchema = JSONSchema.inferred(from: SearchOutput.self)
 
-    package var user: String
-    package var query, model: String?
-    package var vector: [Double]?
-    package var mode: Mode?
-    package var limit: Int?
-    package var type, session: String?
-    package var tags: [String]?
-    package var since, until: Date?
-    package var replaced: Bool?
-    package var similarityMin: Double?
+    var user: String
+    var query, model: String?
+    var vector: [Double]?
+    var mode: Mode?
+    var limit: Int?
+    var type, session: String?
+    var tags: [String]?
+    var since, until: Date?
+    var replaced: Bool?
+    var similarityMin: Double?
 
     enum CodingKeys: String, CodingKey {
         case user, query, model, vector, mode, limit, type, session, tags, since, until, replaced
         case similarityMin = "min_similarity"
     }
 
-    package init(user: String, query: String? = nil) { (self.user, self.query) = (user, query) }
-
-    package static let limitRange = 1...100
+    static let limitRange = 1...100
     static let limitDefault = 10
     private static let queryBytesMax = 2_000
 
-    package static let schema = JSONSchema.object(
+    static let schema = JSONSchema.object(
         [
             "user": Field.user,
             "query": .string(description: "a question, or some words", lengthMax: queryBytesMax),
@@ -194,7 +190,7 @@ package struct SearchParameters: JobParameters {
             "replaced": .boolean(description: "also find memories that were replaced"),
         ], required: ["user", "query"], additional: false)
 
-    package func validate() throws(InvalidParameters) {
+    func validate() throws(InvalidParameters) {
         guard query != nil else { throw InvalidParameters("'query' is missing") }
         guard (vector == nil) == (model == nil) else { throw InvalidParameters("give both 'vector' and 'model'") }
         try validateFilters()
@@ -215,14 +211,14 @@ package struct SearchParameters: JobParameters {
 }
 
 /// The output of `memory.search.v1`.
-package struct SearchOutput: Codable, Sendable {
+struct SearchOutput: Codable, Sendable {
     /// The best first.
-    package internal(set) var memories: [Memory] = []
+    var memories: [Memory] = []
     /// How it searched. This is `text` if there was no vector for the query; then ``notice`` says why.
-    package internal(set) var mode: SearchParameters.Mode
+    var mode: SearchParameters.Mode
     /// The model of the vectors.
-    package internal(set) var model: String?
-    package internal(set) var notice: String?
+    var model: String?
+    var notice: String?
 }
 
 /// The rules for single properties.

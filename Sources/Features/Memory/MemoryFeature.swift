@@ -80,9 +80,7 @@ extension Schema {
 }
 
 extension FleetConfiguration {
-    package func memoryStore(
-        metrics: any MetricsFactory, isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool
-    )
+    func memoryStore(metrics: any MetricsFactory, isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool)
         throws -> MemoryStore
     {
         var memory = try settings(MemorySettings.self)

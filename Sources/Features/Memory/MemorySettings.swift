@@ -1,36 +1,34 @@
 import FleetModel
 
 /// The settings `memory.…`.
-package struct MemorySettings: SettingGroup {
+struct MemorySettings: SettingGroup {
     /// The settings of one embedding model.
-    package struct Embedding: Sendable {
-        package var url, model, key, keyFile: String?
+    struct Embedding: Sendable {
+        var url, model, key, keyFile: String?
         /// 0 if it is not set.
-        package var dimensions = 0
+        var dimensions = 0
     }
 
-    package var language = "english"
-    package var memoriesMax = 100_000
-    package var principalMemoriesMax = 1_000_000
-    package var principalBytesMax = 1 << 30
+    var language = "english"
+    var memoriesMax = 100_000
+    var principalMemoriesMax = 1_000_000
+    var principalBytesMax = 1 << 30
     /// The quota of a user who stores memories with a JWT, without their vectors.
-    package var userBytesMax = 8 << 20
+    var userBytesMax = 8 << 20
     /// The size of each process's cache of vectors. With pgvector there is none.
-    package var cacheBytes = 64 << 20
-    package var similarityMin = 0.25
-    package var queryTimeout: Duration = .seconds(2)
+    var cacheBytes = 64 << 20
+    var similarityMin = 0.25
+    var queryTimeout: Duration = .seconds(2)
     /// How long the embedding of 32 memories can take.
-    package let batchTimeout: Duration = .seconds(60)
-    package var embedding = Embedding()
-    package var next = Embedding()
+    let batchTimeout: Duration = .seconds(60)
+    var embedding = Embedding()
+    var next = Embedding()
 
-    package init() {}
-
-    package static let sections = [
+    static let sections = [
         "memory": "Memories of users (docs/how-to/memory.md). Use the same values in all processes."
     ]
 
-    package static let settings: [Setting<MemorySettings>] = [
+    static let settings: [Setting<MemorySettings>] = [
         .text("memory.language", \.language, "The language for stemming, if a memory names none."),
         .number("memory.per_user", \.memoriesMax, 1...1_000_000, "The maximum number of memories of a user."),
         .number(

@@ -6,13 +6,13 @@ import Metrics
 import PostgresClient
 import Synchronization
 
-/// Stores, finds and deletes memories, for HTTP requests, jobs and commands. Each statement is a file in `SQL/`.
+/// Stores, finds and deletes memories, for HTTP requests, jobs and commands. Its statements are in `Queries/`.
 ///
 /// Each method takes a principal, and sees only that principal's users. They throw ``MemoryError``, `InvalidParameters` or
 /// `PostgresError`, and all can be repeated.
-package final class MemoryStore: Sendable {
+final class MemoryStore: Sendable {
     /// The principal of commands and jobs that name none.
-    package static let defaultPrincipal = "fleet"
+    static let defaultPrincipal = "fleet"
 
     let settings: MemorySettings
     let models: [EmbeddingModel]
@@ -34,7 +34,7 @@ package final class MemoryStore: Sendable {
     ///   - isCommand: an operator's shell can have old settings, so it registers no model. Its reads are no accesses either.
     ///   - pool: is called for each statement, so a process that uses no memories needs no connections.
     /// - Throws: ``InvalidSetting``.
-    package init(
+    init(
         _ settings: MemorySettings, api: APISettings = APISettings(), metrics: any MetricsFactory, logger: Logger,
         isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool
     ) throws {
@@ -49,7 +49,7 @@ package final class MemoryStore: Sendable {
     // MARK: Writing
 
     /// - Parameter job: the key of the job whose payload has the text.
-    package func store(_ new: StoreParameters, as principal: String, job: String? = nil) async throws -> StoreOutput {
+    func store(_ new: StoreParameters, as principal: String, job: String? = nil) async throws -> StoreOutput {
         try new.validate()
         try await addModels()
         let row = try await execute(
@@ -64,7 +64,7 @@ package final class MemoryStore: Sendable {
         return try StoreOutput(memory: Memory(row), created: row.get(1))
     }
 
-    package func change(_ id: Int64, _ change: MemoryChange, as principal: String) async throws -> Memory {
+    func change(_ id: Int64, _ change: MemoryChange, as principal: String) async throws -> Memory {
         try change.validate()
         let row = try await execute(
             SQL.change,
@@ -80,12 +80,12 @@ package final class MemoryStore: Sendable {
     }
 
     /// - Returns: 1, or 0 if there is no such memory.
-    package func delete(_ id: Int64, as principal: String) async throws -> Int {
+    func delete(_ id: Int64, as principal: String) async throws -> Int {
         try await execute(SQL.delete, [.text(principal), .null, .int64(id)], as: principal).single().get(0)
     }
 
     /// - Returns: the number of deleted memories.
-    package func delete(user: String, as principal: String) async throws -> Int {
+    func delete(user: String, as principal: String) async throws -> Int {
         try Field.check(["user": user])
         return try await execute(SQL.delete, [.text(principal), .text(user), .null], as: principal).single().get(0)
     }
@@ -98,7 +98,7 @@ package final class MemoryStore: Sendable {
 
     // MARK: Reading
 
-    package func memory(_ id: Int64, as principal: String) async throws -> Memory {
+    func memory(_ id: Int64, as principal: String) async throws -> Memory {
         guard let memory = try await read([id], as: principal)[id] else { throw MemoryError.missing(id) }
         count(accesses: [memory])
         return memory
@@ -107,8 +107,7 @@ package final class MemoryStore: Sendable {
     /// A page of the memories that pass the filters, the last stored first. This does not count as an access.
     ///
     /// - Parameter after: `next` of the page before.
-    package func list(_ filter: SearchParameters, after: Int64? = nil, as principal: String) async throws -> MemoryPage
-    {
+    func list(_ filter: SearchParameters, after: Int64? = nil, as principal: String) async throws -> MemoryPage {
         try filter.validateFilters()
         let limit = filter.limit ?? SearchParameters.limitRange.upperBound
         let values: [PostgresValue] = [
@@ -147,7 +146,7 @@ package final class MemoryStore: Sendable {
     /// Registers the models of the settings.
     ///
     /// - Parameter again: also if this process has done it before.
-    package func addModels(again: Bool = false) async throws {
+    func addModels(again: Bool = false) async throws {
         if isCommand || (!again && areModelsAdded.load(ordering: .acquiring)) { return }
         for model in models {
             _ = try await execute(SQL.modelAdd, [.text(model.name), .int32(Int32(model.dimensions))])
@@ -155,7 +154,7 @@ package final class MemoryStore: Sendable {
         areModelsAdded.store(true, ordering: .releasing)
     }
 
-    package func modelProgress() async throws -> [ModelProgress] {
+    func modelProgress() async throws -> [ModelProgress] {
         try await execute(SQL.modelProgress).map {
             try ModelProgress(
                 name: $0.get(0), dimensions: $0.get(1), isReady: $0.get(2), vectors: $0.get(3), waiting: $0.get(4))
@@ -163,7 +162,7 @@ package final class MemoryStore: Sendable {
     }
 
     /// - Parameter isForced: also if it is the newest model, which searches usually use.
-    package func dropModel(_ name: String, dimensions: Int32, isForced: Bool = false) async throws {
+    func dropModel(_ name: String, dimensions: Int32, isForced: Bool = false) async throws {
         if !isForced, let newest = try await execute(SQL.modelList).last, try newest.get(1) == name,
             try newest.get(2) == dimensions
         {
@@ -193,7 +192,7 @@ package final class MemoryStore: Sendable {
     }
 
     /// Writes the access counts once a second, and removes old vectors from the cache. It returns when its task is cancelled.
-    package func run() async throws {
+    func run() async throws {
         while true {
             await accessed.wait(atMost: .seconds(60))
             try await Task.sleep(for: .seconds(1))
@@ -203,7 +202,7 @@ package final class MemoryStore: Sendable {
     }
 
     /// Writes the last access counts. The pool must still run.
-    package func close() async {
+    func close() async {
         await writeAccesses()
         await embedder?.close()
     }
@@ -225,18 +224,18 @@ package final class MemoryStore: Sendable {
     }
 }
 
-package struct MemoryPage: Codable, Sendable {
-    package let memories: [Memory]
+struct MemoryPage: Codable, Sendable {
+    let memories: [Memory]
     /// Absent on the last page.
-    package let next: Int64?
+    let next: Int64?
 }
 
-package struct ModelProgress: Sendable, Encodable {
-    package let name: String
-    package let dimensions: Int
+struct ModelProgress: Sendable, Encodable {
+    let name: String
+    let dimensions: Int
     /// Whether all memories that are older than the model have been embedded.
-    package let isReady: Bool
-    package let vectors, waiting: Int
+    let isReady: Bool
+    let vectors, waiting: Int
 
     enum CodingKeys: String, CodingKey {
         case name, dimensions, vectors, waiting

@@ -14,12 +14,12 @@ import Metrics
 ///
 /// ``MemoryStore`` does the work for these jobs, for `gaia web` and for `gaia memory`. The rules for repeats, replacing, deleting
 /// and batches are SQL functions in Schema/functions.sql.
-package struct MemorySubsystem: Subsystem {
-    package let store: MemoryStore
+struct MemorySubsystem: Subsystem {
+    let store: MemoryStore
 
-    package init(_ store: MemoryStore) { self.store = store }
+    init(_ store: MemoryStore) { self.store = store }
 
-    package var definitions: [JobDefinition] {
+    var definitions: [JobDefinition] {
         [
             JobDefinition(StoreParameters.self, summary: "stores a memory of a user", timeout: .seconds(60)) {
                 (new, context) in
@@ -39,14 +39,14 @@ package struct MemorySubsystem: Subsystem {
     }
 
     /// More jobs would only wait for a connection, while other workers could run them.
-    package var slotLimit: Int? { 32 }
+    var slotLimit: Int? { 32 }
 
-    package var notices: [String] { store.embedder?.notices ?? [] }
+    var notices: [String] { store.embedder?.notices ?? [] }
 
     /// The store only throws when it is cancelled.
-    package func run() async { try? await store.run() }
+    func run() async { try? await store.run() }
 
-    package func close() async { await store.close() }
+    func close() async { await store.close() }
 
     /// Embeds the memories that the leader has given to this job.
     private func embed(_ wanted: EmbedParameters, _ context: JobContext) async throws -> [String: Int] {

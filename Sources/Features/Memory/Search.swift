@@ -29,16 +29,16 @@ struct SearchHit: Sendable {
 }
 
 /// The answer to `GET /memories/context`.
-package struct MemoryContext: Codable, Sendable {
+struct MemoryContext: Codable, Sendable {
     /// One line for each memory, to put into a prompt.
-    package internal(set) var text = ""
+    var text = ""
     /// An estimate for ``text``.
-    package internal(set) var tokens = 0
-    package internal(set) var memories: [Memory] = []
-    package internal(set) var notice: String?
+    var tokens = 0
+    var memories: [Memory] = []
+    var notice: String?
 
-    package static let budgetRange = 1...100_000
-    package static let budgetDefault = 4_000
+    static let budgetRange = 1...100_000
+    static let budgetDefault = 4_000
 
     /// Tokenizers differ. English has about four bytes for each token; dates, code and other languages have fewer.
     private static let bytesPerToken = 3
@@ -87,7 +87,7 @@ extension MemoryStore {
     private static let hitsMax = SearchParameters.limitRange.upperBound
 
     /// - Parameter job: the job that searches. Its limits apply, and a deletion later removes the texts from its output.
-    package func search(_ search: SearchParameters, as principal: String, job: JobContext? = nil) async throws
+    func search(_ search: SearchParameters, as principal: String, job: JobContext? = nil) async throws
         -> SearchOutput
     {
         try search.validate()
@@ -108,7 +108,7 @@ extension MemoryStore {
     }
 
     /// The best memories about the query that fit into `budget` tokens. Without a query, the newest.
-    package func context(_ search: SearchParameters, budget: Int, as principal: String) async throws -> MemoryContext {
+    func context(_ search: SearchParameters, budget: Int, as principal: String) async throws -> MemoryContext {
         var search = search
         let limit = search.limit ?? Self.hitsMax
         search.limit = Self.hitsMax
