@@ -33,8 +33,9 @@ struct EmbeddingModel: Sendable {
     }
 }
 
-/// Gets vectors from the embedding service. It makes its calls like `api.request.v1`, with the same limits and circuit breaker.
-struct Embedder: Sendable {
+/// Gets vectors from the embedding service, for one job or search. It makes its calls like `api.request.v1`, with the same limits
+/// and circuit breaker.
+struct Embedder {
     private struct Request: Encodable {
         let model: String
         let input: [String]
@@ -49,14 +50,21 @@ struct Embedder: Sendable {
         let data: [Entry]
     }
 
-    private let api: APISubsystem
+    let api: APISubsystem
+    let model: EmbeddingModel
+    /// For each call.
+    let timeout: Duration
+    let context: JobContext
 
     /// Enough for 32 vectors of 4,096 numbers, each on a line of its own.
     private static let responseBytesMax = 8 << 20
     /// The codes with which services refuse a text or a batch that is too long.
     private static let refusals = ["api.400", "api.413", "api.422"]
 
-    init(_ models: [EmbeddingModel], _ settings: APISettings, metrics: any MetricsFactory) throws {
+    /// The client that all embedders of a store share.
+    static func client(for models: [EmbeddingModel], _ settings: APISettings, metrics: any MetricsFactory) throws
+        -> APISubsystem
+    {
         var settings = settings
         // The operator has chosen these hosts, and no redirect is followed.
         let proxy = settings.addresses.proxy
@@ -67,45 +75,32 @@ struct Embedder: Sendable {
         if settings.breaker.failurePercent > 0 {
             settings.breaker.failurePercent = max(settings.breaker.failurePercent, 90)
         }
-        api = APISubsystem(settings, metrics: metrics)
+        return APISubsystem(settings, metrics: metrics)
     }
-
-    var notices: [String] { api.notices }
-
-    func close() async { await api.close() }
 
     /// Embeds a batch. A text that the service cannot embed gets nil, and does not hold up the others.
     ///
     /// - Throws: ``JobFailure``, transient or throttled.
-    func embed(batch texts: [String], _ model: EmbeddingModel, timeout: Duration, _ context: JobContext) async throws
-        -> [[Double]?]
-    {
-        if case .success(let vectors) = try await attempt(texts, model, timeout, context) { return vectors }
+    func embed(batch texts: [String]) async throws -> [[Double]?] {
+        if case .success(let vectors) = try await attempt(texts) { return vectors }
         guard texts.count > 1 else {
             // Once more, because the failure may have been chance.
-            if case .success(let vectors) = try await attempt(texts, model, timeout, context) { return vectors }
+            if case .success(let vectors) = try await attempt(texts) { return vectors }
             return [nil]
         }
         let half = texts.count / 2
-        return try await embed(batch: Array(texts[..<half]), model, timeout: timeout, context)
-            + embed(batch: Array(texts[half...]), model, timeout: timeout, context)
+        return try await embed(batch: Array(texts[..<half])) + embed(batch: Array(texts[half...]))
     }
 
-    func embed(query: String, _ model: EmbeddingModel, timeout: Duration, _ context: JobContext) async throws
-        -> [Double]
-    {
-        try await attempt([query], model, timeout, context).get()[0]
-    }
+    func embed(query: String) async throws -> [Double] { try await attempt([query]).get()[0] }
 
     /// Returns a failure that these texts have caused, and throws any other. Services answer a text that is too long or odd with
     /// 400, with 500 or with a vector of zeros, so only a second call with a harmless text can tell.
-    private func attempt(_ texts: [String], _ model: EmbeddingModel, _ timeout: Duration, _ context: JobContext)
-        async throws -> Result<[[Double]], JobFailure>
-    {
-        do { return .success(try await embed(texts, model, timeout: timeout, context)) } catch let failure as JobFailure
+    private func attempt(_ texts: [String]) async throws -> Result<[[Double]], JobFailure> {
+        do { return .success(try await embed(texts)) } catch let failure as JobFailure
             where (Self.refusals + ["api.500", "memory.embedding"]).contains(failure.code)
         {
-            _ = try await embed(["test"], model, timeout: timeout, context)
+            _ = try await embed(["test"])
             return .failure(failure)
         }
     }
@@ -113,16 +108,13 @@ struct Embedder: Sendable {
     /// Makes one call, and returns a vector of the length 1 for each text.
     ///
     /// - Throws: ``JobFailure``, transient or throttled: somebody can repair the service or the settings.
-    private func embed(_ texts: [String], _ model: EmbeddingModel, timeout: Duration, _ context: JobContext)
-        async throws
-        -> [[Double]]
-    {
+    private func embed(_ texts: [String]) async throws -> [[Double]] {
         var request = Request(model: model.name, input: texts)
-        var vectors = try await call(request, model, timeout, context)
+        var vectors = try await call(request)
         // Some models can shorten their vectors. Many others refuse the parameter, so it is sent only if it is needed.
         if let length = vectors.first?.count, length > model.dimensions {
             request.dimensions = model.dimensions
-            do { vectors = try await call(request, model, timeout, context) } catch let failure as JobFailure
+            do { vectors = try await call(request) } catch let failure as JobFailure
                 where Self.refusals.contains(failure.code)
             {
                 throw Self.wrong("vectors of \(length) numbers, and cannot shorten them to \(model.dimensions)")
@@ -139,9 +131,7 @@ struct Embedder: Sendable {
         }
     }
 
-    private func call(_ request: Request, _ model: EmbeddingModel, _ timeout: Duration, _ context: JobContext)
-        async throws -> [[Double]]
-    {
+    private func call(_ request: Request) async throws -> [[Double]] {
         let parameters = RequestParameters(
             url: model.url, method: "POST", headers: model.key.map { ["Authorization": "Bearer \($0)"] },
             json: RawJSON(unchecked: try PayloadCoding.encode(request)), timeoutMilliseconds: Int(timeout.milliseconds),

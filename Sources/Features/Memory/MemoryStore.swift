@@ -17,7 +17,7 @@ final class MemoryStore: Sendable {
     let settings: MemorySettings
     let models: [EmbeddingModel]
     /// Nil without models.
-    let embedder: Embedder?
+    let embeddingAPI: APISubsystem?
     let cache: VectorCache
     let metrics: MemoryMetrics
     let pool: @Sendable () -> PostgresPool
@@ -42,7 +42,7 @@ final class MemoryStore: Sendable {
             settings, MemoryMetrics(factory: metrics), logger, pool
         )
         (self.isCommand, models) = (isCommand, try settings.models())
-        embedder = models.isEmpty ? nil : try Embedder(models, api, metrics: metrics)
+        embeddingAPI = models.isEmpty ? nil : try Embedder.client(for: models, api, metrics: metrics)
         cache = VectorCache(bytesMax: settings.cacheBytes)
     }
 
@@ -204,7 +204,7 @@ final class MemoryStore: Sendable {
     /// Writes the last access counts. The pool must still run.
     func close() async {
         await writeAccesses()
-        await embedder?.close()
+        await embeddingAPI?.close()
     }
 
     func writeAccesses() async {

@@ -1,3 +1,4 @@
+import APISubsystem
 import FleetModel
 import Metrics
 
@@ -41,7 +42,7 @@ struct MemorySubsystem: Subsystem {
     /// More jobs would only wait for a connection, while other workers could run them.
     var slotLimit: Int? { 32 }
 
-    var notices: [String] { store.embedder?.notices ?? [] }
+    var notices: [String] { store.embeddingAPI?.notices ?? [] }
 
     /// The store only throws when it is cancelled.
     func run() async { try? await store.run() }
@@ -53,7 +54,7 @@ struct MemorySubsystem: Subsystem {
         let rows = try await store.execute(SQL.batch, [.text(context.key)])
         var vectors: [[Double]?] = []
         if !rows.isEmpty {
-            guard let embedder = store.embedder,
+            guard let api = store.embeddingAPI,
                 let model = store.models.first(where: { $0.name == wanted.model && $0.dimensions == wanted.dimensions })
             else {
                 throw JobFailure(
@@ -61,8 +62,8 @@ struct MemorySubsystem: Subsystem {
                     message: "this worker has no model \(wanted.model) with \(wanted.dimensions) dimensions; "
                         + "add it to the settings, or remove it with: gaia memory model remove")
             }
-            vectors = try await embedder.embed(
-                batch: rows.map { try $0.get(1) }, model, timeout: store.settings.batchTimeout, context)
+            let embedder = Embedder(api: api, model: model, timeout: store.settings.batchTimeout, context: context)
+            vectors = try await embedder.embed(batch: rows.map { try $0.get(1) })
         }
         let ids: [Int64] = try zip(rows, vectors).filter { $1 != nil }.map { try $0.0.get(0) }
         let numbers = vectors.flatMap { $0 ?? [] }

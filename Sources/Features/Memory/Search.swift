@@ -235,7 +235,7 @@ extension MemoryStore {
                     ? "no embedding model is set up; leave out 'vector' and 'model'"
                     : "'vector' must be from the model \(known), and not all zeros")
         }
-        guard let embedder, let (id, model, isReady) = usable.last(where: \.isReady) ?? usable.first else {
+        guard let embeddingAPI, let (id, model, isReady) = usable.last(where: \.isReady) ?? usable.first else {
             output.notice = "only the text was searched, because this process has no embedding model (memory.url)"
             return nil
         }
@@ -243,9 +243,9 @@ extension MemoryStore {
         let context =
             job
             ?? JobContext(type: SearchParameters.type, key: "", attempt: 1, token: 0, subject: nil, traceparent: nil)
+        let embedder = Embedder(api: embeddingAPI, model: model, timeout: settings.queryTimeout, context: context)
         do {
-            let vector = try await embedder.embed(
-                query: search.query ?? "", model, timeout: settings.queryTimeout, context)
+            let vector = try await embedder.embed(query: search.query ?? "")
             output.model = model.name
             if !isReady { output.notice = "older memories are still being embedded, and are found only by their text" }
             return (id, vector)
