@@ -69,7 +69,7 @@ final class MemoryAPI: WebPart {
                 }
             }
         }
-        let store = store
+        let (store, ledger) = (store, FleetStore(pool: database))
         let routes = [
             route(.post, about: .storeMemory.changing) { call, principal in
                 let new: StoreParameters = try call.decode(StoreParameters.schema)
@@ -81,19 +81,20 @@ final class MemoryAPI: WebPart {
             route(.delete, about: .deleteMemories.changing) { call, principal in
                 let user = try call.filter().user
                 let change = Change("delete", on: "\(principal) \(user)")
-                return [
-                    "deleted": try await self.once(change, call) { try await store.delete(user: user, as: principal) }
-                ]
+                let count = try await call.once(change, in: ledger) {
+                    try await store.delete(user: user, as: principal)
+                }
+                return ["deleted": count]
             },
             route(.get, about: .listMemories) { call, principal in
-                let after = try call.number("after", 1...Int.max).map { Int64($0) }
+                let after = try call.target.number("after", 1...Int.max).map { Int64($0) }
                 return try await store.list(call.filter(), after: after, as: principal)
             },
             route(.post, "search", about: .searchMemories) {
                 try await store.search($0.decode(SearchParameters.schema), as: $1)
             },
             route(.get, "context", about: .memoryContext) { call, principal in
-                let budget = try call.number("budget", MemoryContext.budgetRange) ?? MemoryContext.budgetDefault
+                let budget = try call.target.number("budget", MemoryContext.budgetRange) ?? MemoryContext.budgetDefault
                 return try await store.context(call.filter(), budget: budget, as: principal)
             },
             route(.get, "{id}", about: .getMemory) { try await store.memory($0.memoryID(), as: $1) },
@@ -106,14 +107,11 @@ final class MemoryAPI: WebPart {
             route(.delete, "{id}", about: .deleteMemory.changing) { call, principal in
                 let id = try call.memoryID()
                 let change = Change("delete", on: "\(principal) #\(id)")
-                return ["deleted": try await self.once(change, call) { try await store.delete(id, as: principal) }]
+                let count = try await call.once(change, in: ledger) { try await store.delete(id, as: principal) }
+                return ["deleted": count]
             },
         ]
         return [RouteGroup("/memories", bodyLimit: bodyLimit, notFound: { _ in Self.pathAdvice }, routes)]
-    }
-
-    private func once(_ change: Change, _ call: HTTPCall, _ body: () async throws -> Int) async throws -> Int {
-        try await call.once(change, in: FleetStore(pool: database), body)
     }
 
     /// Only the id of the memory is kept for a repeat, because its text must go when it is deleted.
@@ -146,8 +144,6 @@ final class MemoryAPI: WebPart {
             throw error.kind.rawValue < 500
                 ? Problem(Problem.status(error.kind.rawValue), error.description)
                 : Problem.unavailable(error.description)
-        } catch let error as InvalidJSON {
-            throw Problem.badRequest(error.description)
         } catch  where error is InvalidParameters || error is InvalidJobDocument {
             throw Problem([.post, .patch].contains(call.method) ? .unprocessableContent : .badRequest, "\(error)")
         }
@@ -164,11 +160,7 @@ extension HTTPCall {
 
     /// Unknown members are an error: a misspelt filter would otherwise find too much.
     fileprivate func decode<Body: Decodable>(_ schema: JSONSchema) throws -> Body {
-        if case .members(let known, _, _, _) = schema {
-            _ = try DocumentFields(
-                RawJSON(body).text[...].utf8, of: "the body", known: known.keys.sorted(),
-                otherwise: "the body must be a JSON object")
-        }
+        if case .members(let known, _, _, _) = schema { _ = try fields(of: "the body", known: known.keys.sorted()) }
         let value = try PayloadCoding.decode(Body.self, from: body)
         if let user = (value as? StoreParameters)?.user ?? (value as? SearchParameters)?.user {
             try caller.require(person: user)
@@ -185,16 +177,10 @@ extension HTTPCall {
         filter.tags = target.query["tags"]?.unicodeScalars.split(separator: ",", omittingEmptySubsequences: false)
             .map { String($0) }
         (filter.since, filter.until) = try (time("since"), time("until"))
-        filter.limit = try number("limit", SearchParameters.limitRange)
+        filter.limit = try target.number("limit", SearchParameters.limitRange)
         filter.replaced = try value("replaced", "true or false") { Bool($0) }
         filter.similarityMin = try value("min_similarity", "a number from -1 to 1") { Double($0) }
         return filter
-    }
-
-    fileprivate func number(_ name: String, _ range: ClosedRange<Int>) throws -> Int? {
-        try value(name, "a whole number from \(range.lowerBound) to \(range.upperBound)") {
-            Int($0).flatMap { range.contains($0) ? $0 : nil }
-        }
     }
 
     private func time(_ name: String) throws -> Date? {
