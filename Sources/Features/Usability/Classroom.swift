@@ -2,8 +2,8 @@ import FoundationEssentials
 import PostgresClient
 
 /// What a teacher's page shows of a class. Each ``Classroom/View`` fills only the lists that it needs.
-package struct Classroom: Sendable {
-    package enum View {
+struct Classroom: Sendable {
+    enum View {
         /// None of the lists.
         case summary
         case now
@@ -12,14 +12,14 @@ package struct Classroom: Sendable {
         case snapshot(PostgresTimestamp)
     }
 
-    package struct Learner: Sendable {
-        package let id: String
-        package fileprivate(set) var name: String
-        package let question: String?
-        package let state: LearnerState
-        package let hasAsked: Bool
-        package let since: PostgresTimestamp
-        package let helpedAt: PostgresTimestamp?
+    struct Learner: Sendable {
+        let id: String
+        fileprivate(set) var name: String
+        let question: String?
+        let state: LearnerState
+        let hasAsked: Bool
+        let since: PostgresTimestamp
+        let helpedAt: PostgresTimestamp?
 
         init(_ row: PostgresRow) throws {
             (id, name, question) = try (row.get(0), row.get(1), row.get(2))
@@ -28,12 +28,12 @@ package struct Classroom: Sendable {
         }
     }
 
-    package struct Event: Sendable, Decodable {
+    struct Event: Sendable, Decodable {
         /// In ISO 8601 and UTC.
-        package let at: String
-        package let kind: String
-        package let question, answer, target: String?
-        package let durationMs: Int?
+        let at: String
+        let kind: String
+        let question, answer, target: String?
+        let durationMs: Int?
 
         enum CodingKeys: String, CodingKey {
             case at, kind, question, answer, target
@@ -41,25 +41,25 @@ package struct Classroom: Sendable {
         }
     }
 
-    package struct Reason: Sendable, Decodable {
-        package let text: String
-        package let events: [Event]
+    struct Reason: Sendable, Decodable {
+        let text: String
+        let events: [Event]
     }
 
     /// A row of `usability.alert`.
-    package struct Alert: Sendable {
-        package let id: Int64
-        package let learner, state: String
-        package fileprivate(set) var name: String
-        package let question, teacher, intervention, outcome: String?
-        package let score: Double
-        package let hasAsked: Bool
-        package let createdAt: PostgresTimestamp
+    struct Alert: Sendable {
+        let id: Int64
+        let learner, state: String
+        fileprivate(set) var name: String
+        let question, teacher, intervention, outcome: String?
+        let score: Double
+        let hasAsked: Bool
+        let createdAt: PostgresTimestamp
         /// When the learner last got help.
-        package let helpedAt: PostgresTimestamp?
-        package let reasons: [String]
+        let helpedAt: PostgresTimestamp?
+        let reasons: [String]
         /// The reasons with their events. Empty in long lists.
-        package let evidence: [Reason]
+        let evidence: [Reason]
 
         init(_ row: PostgresRow) throws {
             (id, learner, name, question) = try (row.get(0), row.get(1), row.get(2), row.get(3))
@@ -71,32 +71,32 @@ package struct Classroom: Sendable {
     }
 
     /// A row of `usability.heat`.
-    package struct Heat: Sendable {
-        package let lesson, question: String
-        package let learners, struggled: Int
+    struct Heat: Sendable {
+        let lesson, question: String
+        let learners, struggled: Int
 
         init(_ row: PostgresRow) throws {
             (lesson, question, learners, struggled) = try (row.get(0), row.get(1), row.get(2), row.get(3))
         }
     }
 
-    package let id, title: String
-    package let teacher: String?
-    package let isFleetSlow: Bool
+    let id, title: String
+    let teacher: String?
+    let isFleetSlow: Bool
     /// Learners: all, those who are not away, and those whose app is slow.
-    package let learnerCount, presentCount, delayedCount: Int
+    let learnerCount, presentCount, delayedCount: Int
     /// Alerts that are not closed: those for the feed, and those that wait for room in it.
-    package let activeCount, queuedCount: Int
+    let activeCount, queuedCount: Int
     /// The time that it shows.
-    package var at: PostgresTimestamp
-    package var nextSnapshot: PostgresTimestamp?
-    package var learners: [Learner] = []
-    package var alerts: [Alert] = []
-    package var events: [Event] = []
-    package var heat: [Heat] = []
-    package var ratings: [(lesson: String, count: Int, mean: Double, comments: [String])] = []
+    var at: PostgresTimestamp
+    var nextSnapshot: PostgresTimestamp?
+    var learners: [Learner] = []
+    var alerts: [Alert] = []
+    var events: [Event] = []
+    var heat: [Heat] = []
+    var ratings: [(lesson: String, count: Int, mean: Double, comments: [String])] = []
     /// The teacher's other classes with open alerts.
-    package var elsewhere: [(id: String, title: String, waiting: Int)] = []
+    var elsewhere: [(id: String, title: String, waiting: Int)] = []
 
     init(_ id: String, _ row: PostgresRow) throws {
         self.id = id
@@ -119,23 +119,23 @@ package struct Classroom: Sendable {
 }
 
 /// The classes that one person can see. Other classes and their alerts look as if they did not exist.
-package struct Classrooms: Sendable {
-    package struct Entry: Sendable {
-        package let id, title: String
-        package let teacher: String?
-        package let waiting, escalated, present, struggling: Int
+struct Classrooms: Sendable {
+    struct Entry: Sendable {
+        let id, title: String
+        let teacher: String?
+        let waiting, escalated, present, struggling: Int
     }
 
     private let pool: PostgresPool
     private let classes: PostgresValue
 
     /// - Parameter classes: nil for all.
-    package init(pool: PostgresPool, classes: [String]?) {
+    init(pool: PostgresPool, classes: [String]?) {
         self.pool = pool
         self.classes = classes.map { .textArray($0) } ?? .null
     }
 
-    package func list(matching text: String, atMost limit: Int) async throws -> (entries: [Entry], total: Int) {
+    func list(matching text: String, atMost limit: Int) async throws -> (entries: [Entry], total: Int) {
         let rows = try await pool.execute(SQL.pageClasses, [classes, .text(text), .int32(Int32(limit))])
         let entries = try rows.map {
             try Entry(
@@ -146,7 +146,7 @@ package struct Classrooms: Sendable {
     }
 
     /// It takes one round trip, and a second one for a snapshot.
-    package func read(_ id: String, _ view: Classroom.View) async throws -> Classroom? {
+    func read(_ id: String, _ view: Classroom.View) async throws -> Classroom? {
         let key = PostgresValue.text(id)
         let all = try await pool.pipeline(
             [(SQL.pageBegin, []), (SQL.pageClass, [key, classes])] + statements(key, view))
@@ -198,7 +198,7 @@ package struct Classrooms: Sendable {
     }
 
     /// Calls `usability.answer_alert`. Nil if there is no such alert.
-    package func answer(_ alert: Int64, _ answer: String, by actor: String, note: String) async throws
+    func answer(_ alert: Int64, _ answer: String, by actor: String, note: String) async throws
         -> (classID: String, isChanged: Bool)?
     {
         try await pool.execute(SQL.pageAnswer, [.int64(alert), classes, .text(answer), .text(actor), .text(note)]).first

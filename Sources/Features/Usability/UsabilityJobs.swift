@@ -142,8 +142,6 @@ package struct RecordParameters: JobParameters {
 
     package init(app: String, events: [LearnerEvent]) { (self.app, self.events) = (app, events.map(Entry.event)) }
 
-    enum CodingKeys: String, CodingKey { case app, events }
-
     package init(from decoder: any Decoder) throws {
         let members = try decoder.container(keyedBy: CodingKeys.self)
         // Count first: an entry of two bytes needs hundreds once it is decoded. `try?`: decoding reports what is wrong.
@@ -200,11 +198,6 @@ package struct RateParameters: JobParameters {
     enum CodingKeys: String, CodingKey {
         case app, learner, lesson, rating, comment
         case classID = "class"
-    }
-
-    package init(app: String, classID: String, learner: String, lesson: String, rating: Int, comment: String? = nil) {
-        (self.app, self.classID, self.learner, self.lesson) = (app, classID, learner, lesson)
-        (self.rating, self.comment) = (rating, comment)
     }
 
     package func validate() throws(InvalidParameters) {

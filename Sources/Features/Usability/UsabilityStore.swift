@@ -1,7 +1,7 @@
 import FleetModel
 import PostgresClient
 
-/// The schema `usability`. Each statement is a file in `SQL/`. Times are compared only with the database's clock.
+/// The schema `usability`. Its statements are in `Queries/`. Times are compared only with the database's clock.
 package struct UsabilityStore: Sendable {
     let pool: PostgresPool
     let settings: UsabilitySettings

@@ -6,10 +6,10 @@ import Foundation
 import PostgresClient
 import TestSupport
 import Testing
-import UsabilityFeature
 import WebTestKit
 
 @testable import FleetChaos
+@testable import UsabilityFeature
 
 @Suite("The teachers' pages", .serialized, .timeLimit(.minutes(30)))
 struct TeacherTests {

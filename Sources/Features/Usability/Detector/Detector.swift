@@ -1,5 +1,5 @@
 /// How a learner is doing.
-package enum LearnerState: String, Sendable, CaseIterable {
+enum LearnerState: String, Sendable, CaseIterable {
     case struggling
     /// There are signals, but too few for an alert.
     case slowing
@@ -16,42 +16,40 @@ package enum LearnerState: String, Sendable, CaseIterable {
 ///            ◀───────────────────────────         ◀───────────────────────────────
 ///                score < threshold − 0.45             score < threshold − 0.2: cool-down
 /// ```
-package struct Detector: Sendable, Equatable {
-    package struct Assessment: Sendable, Equatable {
-        package enum Change: Sendable { case raiseAlert, endAlert }
+struct Detector: Sendable, Equatable {
+    struct Assessment: Sendable, Equatable {
+        enum Change: Sendable { case raiseAlert, endAlert }
 
         /// From 0 to 1. It ranks learners; it is not a probability.
-        package let score: Double
+        let score: Double
         /// At most three, the strongest first.
-        package let signals: [Signal]
-        package let change: Change?
+        let signals: [Signal]
+        let change: Change?
 
         /// Requests for help do not count against the class's budget.
         var usesBudget: Bool { change == .raiseAlert && !signals.contains { $0.kind == .helpRequest } }
     }
 
     /// The same as in `usability.class`.
-    package static let thresholdDefault = 0.7, budgetDefault = 12.0
+    static let thresholdDefault = 0.7, budgetDefault = 12.0
     static let thresholdMin = 0.5
     /// A request for help reaches it.
-    package static let thresholdMax = 0.95
+    static let thresholdMax = 0.95
     /// The fewest events for an alert, unless the learner asks for help.
     static let evidenceMin = 3
     /// The time after an episode in which only a request for help raises an alert.
-    package static let coolDown: Milliseconds = 180_000
-    package static let awayAfter: Milliseconds = 600_000
+    static let coolDown: Milliseconds = 180_000
+    static let awayAfter: Milliseconds = 600_000
 
-    package var history = LearnerHistory()
-    package internal(set) var state = LearnerState.away
-    package internal(set) var since: Milliseconds = 0
+    var history = LearnerHistory()
+    var state = LearnerState.away
+    var since: Milliseconds = 0
     /// Whether this episode has had its alert.
     var hasAlert = false
     /// When the last episode with an alert ended.
     var endedAt: Milliseconds = 0
     /// When a teacher last closed an alert.
     var clearedAt: Milliseconds = 0
-
-    package init() {}
 
     /// Call this after new events, and every few seconds while there are none.
     ///
@@ -60,7 +58,7 @@ package struct Detector: Sendable, Equatable {
     ///   - raise: what false alarms have added to it for this learner.
     ///   - alertThreshold: the score that the class's budget demands for an alert. A request for help needs none.
     ///   - workingSince: since when at least half of the class has been active each minute; nil if it is not.
-    package mutating func assess(
+    mutating func assess(
         at now: Milliseconds, threshold: Double = thresholdDefault, raise: Double = 0, alertThreshold: Double = 0,
         workingSince: Milliseconds?
     ) -> Assessment {
@@ -135,7 +133,7 @@ package struct Detector: Sendable, Equatable {
     }
 
     /// How sure the detector is, for a teacher: "likely struggling".
-    package static func certainty(of score: Double) -> String {
+    static func certainty(of score: Double) -> String {
         score >= 0.9 ? "very likely" : score >= 0.75 ? "likely" : "possibly"
     }
 }

@@ -2,10 +2,10 @@ import Glibc
 
 /// A learner's latest events of each kind, and their first tries: all that the detector needs, in less than 1.6 kB. Events can be added
 /// out of order.
-package struct LearnerHistory: Sendable, Equatable {
-    package struct Entry: Sendable, Equatable {
-        package let at: Milliseconds
-        package let kind: LearnerEvent.Kind
+struct LearnerHistory: Sendable, Equatable {
+    struct Entry: Sendable, Equatable {
+        let at: Milliseconds
+        let kind: LearnerEvent.Kind
         /// A hash of lesson and item.
         let item: UInt32
         /// A hash of the item with the answer or target; 0 if the event has neither.
@@ -21,27 +21,25 @@ package struct LearnerHistory: Sendable, Equatable {
     }
 
     /// A wait for the app from which it counts as slow.
-    package static let slowWaitMs = 2_000
+    static let slowWaitMs = 2_000
     /// How long the effects of a slow system last.
     static let slowMargin: Milliseconds = 30_000
 
     /// The oldest first.
-    package private(set) var entries: [Entry] = []
+    private(set) var entries: [Entry] = []
     /// Up to this time, the app or the fleet was slow.
-    package private(set) var slowUntil: Milliseconds = 0
+    private(set) var slowUntil: Milliseconds = 0
     private(set) var firstTries = FirstTries()
 
-    package init() {}
-
     /// When the learner last did something.
-    package var activeAt: Milliseconds { entries.last?.at ?? 0 }
+    var activeAt: Milliseconds { entries.last?.at ?? 0 }
 
     /// - Parameters:
     ///   - cohort: how long other learners take for the event's item.
     ///   - difficulty: the share of the class whose first answer to it was wrong.
     /// - Returns: whether the event is a first try.
     @discardableResult
-    package mutating func add(_ event: LearnerEvent, cohort: AnswerTimes?, difficulty: Double? = nil) -> Bool {
+    mutating func add(_ event: LearnerEvent, cohort: AnswerTimes?, difficulty: Double? = nil) -> Bool {
         let at = event.at.milliseconds
         if event.waitMs ?? 0 >= Self.slowWaitMs { noteSlowSystem(at: at) }
         let duration = event.durationMs ?? 0
@@ -61,7 +59,7 @@ package struct LearnerHistory: Sendable, Equatable {
         return firstTries.add(event, difficulty: difficulty)
     }
 
-    package mutating func noteSlowSystem(at time: Milliseconds) { slowUntil = max(slowUntil, time + Self.slowMargin) }
+    mutating func noteSlowSystem(at time: Milliseconds) { slowUntil = max(slowUntil, time + Self.slowMargin) }
 
     /// Whether the learner had trouble with this item, and has not only opened it.
     func hasTrouble(lesson: String, item: String) -> Bool {
@@ -177,18 +175,18 @@ extension LearnerEvent.Kind {
 
 /// The usual time for an answer. Answer times are about log-normal, so this has the median and the median absolute deviation (MAD) of
 /// their logarithms.
-package struct AnswerTimes: Sendable, Equatable {
+struct AnswerTimes: Sendable, Equatable {
     /// Fewer answers say nothing.
-    package static let answersMin = 5
+    static let answersMin = 5
     /// How many of the latest first answers to an item make its cohort.
-    package static let cohortMax = 200
+    static let cohortMax = 200
 
     let median, deviation: Double
 
     init(median: Double, deviation: Double) { (self.median, self.deviation) = (median, deviation) }
 
     /// Nil if too few times are above zero.
-    package init?(milliseconds: [Int]) {
+    init?(milliseconds: [Int]) {
         func middle(_ values: [Double]) -> Double {
             let sorted = values.sorted()
             return (sorted[sorted.count / 2] + sorted[(sorted.count - 1) / 2]) / 2

@@ -1,6 +1,6 @@
 /// A pattern in a learner's events that suggests a struggle.
-package struct Signal: Sendable, Equatable {
-    package enum Kind: String, Sendable, CaseIterable {
+struct Signal: Sendable, Equatable {
+    enum Kind: String, Sendable, CaseIterable {
         case firstTries = "first_tries"
         case errorStreak = "error_streak"
         case identicalRetries = "identical_retries"
@@ -28,12 +28,12 @@ package struct Signal: Sendable, Equatable {
         }
     }
 
-    package let kind: Kind
+    let kind: Kind
     /// From 0 to 1.
-    package let strength: Double
+    let strength: Double
     /// For the teacher. It describes behaviour, not feelings.
-    package let text: String
-    package let events: [LearnerHistory.Entry]
+    let text: String
+    let events: [LearnerHistory.Entry]
 }
 
 extension Signal {

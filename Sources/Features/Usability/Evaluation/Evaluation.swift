@@ -62,11 +62,11 @@ private struct Samples {
 /// ```
 ///  SimulatedClass ─▶ file ─▶ EventLog ─▶ ClassReplay ─▶ scores, alerts and episodes of each learner ─▶ Evaluation
 /// ```
-package struct Evaluation {
-    package enum Method: Int, CaseIterable, Sendable {
+struct Evaluation {
+    enum Method: Int, CaseIterable, Sendable {
         case detector, withoutHelp, idle, errorCount, errorStreak, runningAverage
 
-        package var name: String {
+        var name: String {
             [
                 "detector", "detector, no help requests", "idle only", "errors in 5 minutes", "errors in a row",
                 "running average",
@@ -75,34 +75,34 @@ package struct Evaluation {
     }
 
     /// How well a method agrees with one label.
-    package struct Quality {
-        package var auc, baseRate, precision: Double?
+    struct Quality {
+        var auc, baseRate, precision: Double?
     }
 
     /// One method at one threshold. Nil means that there is nothing to compute the value from.
-    package struct Row {
-        package let method: Method
-        package let threshold, recall, delaySeconds: Double?
+    struct Row {
+        let method: Method
+        let threshold, recall, delaySeconds: Double?
         /// For the labelled episodes, and for "3 of the next 5 first tries are wrong".
-        package let episodes, nextTries: Quality
-        package let alertsPerHour, alertsPerLearnerHour: Double
+        let episodes, nextTries: Quality
+        let alertsPerHour, alertsPerLearnerHour: Double
         /// By kind: the episodes with an alert.
-        package let found: [String: Int]
+        let found: [String: Int]
     }
 
-    package let classes: Int
-    package let classHours, learnerHours: Double
+    let classes: Int
+    let classHours, learnerHours: Double
     /// By kind.
-    package let episodes: [String: Int]
-    package private(set) var atBudget: [Row] = [], atDefault: [Row] = []
-    package var learnerCount: Int { learners.count }
+    let episodes: [String: Int]
+    private(set) var atBudget: [Row] = [], atDefault: [Row] = []
+    var learnerCount: Int { learners.count }
     private let learners: [ClassReplay.Learner]
 
     /// - Parameters:
     ///   - events: the oldest first.
     ///   - budget: the most alerts per class hour.
     ///   - progress: gets the step, and how much of how much is done.
-    package init(_ events: [LabelledEvent], budget: Double, progress: (String, Int, Int) -> Void = { _, _, _ in })
+    init(_ events: [LabelledEvent], budget: Double, progress: (String, Int, Int) -> Void = { _, _, _ in })
         throws
     {
         var replays: [String: ClassReplay] = [:]

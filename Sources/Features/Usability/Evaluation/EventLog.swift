@@ -2,10 +2,10 @@ import FleetModel
 import FoundationEssentials
 
 /// An event, and the truth about the time since the learner's previous event.
-package struct LabelledEvent: Encodable, Equatable, Sendable {
-    package var event: LearnerEvent
+struct LabelledEvent: Encodable, Equatable, Sendable {
+    var event: LearnerEvent
     /// The kind of struggle; nil if there is none.
-    package var label: String?
+    var label: String?
     /// For the wheel-spinning proxy: what tells two visits of one item apart.
     var visit: String?
 
@@ -13,22 +13,22 @@ package struct LabelledEvent: Encodable, Equatable, Sendable {
 
     private enum CodingKeys: CodingKey { case struggle }
 
-    package func encode(to encoder: any Encoder) throws {
+    func encode(to encoder: any Encoder) throws {
         try event.encode(to: encoder)
         var container = encoder.container(keyedBy: CodingKeys.self)
         try container.encode(label ?? "", forKey: .struggle)
     }
 }
 
-package struct InvalidLog: Error, CustomStringConvertible {
-    package let description: String
+struct InvalidLog: Error, CustomStringConvertible {
+    let description: String
 
     init(_ problem: String, line: Int? = nil) { description = (line.map { "line \($0): " } ?? "") + problem }
 }
 
 /// The events of a file, with labels. See docs/usability-evaluation.md.
-package struct EventLog {
-    package enum Layout: String, Sendable {
+struct EventLog {
+    enum Layout: String, Sendable {
         case events = "JSON Lines"
         case dataShop = "DataShop transactions"
         case steps = "KDD Cup steps"
@@ -42,18 +42,18 @@ package struct EventLog {
     /// The label of a struggle whose kind is not known.
     static let plainLabel = "struggling"
 
-    package internal(set) var layout = Layout.events
+    var layout = Layout.events
     /// The oldest first.
-    package internal(set) var events: [LabelledEvent] = []
+    var events: [LabelledEvent] = []
     /// Nil if the labels are the wheel-spinning proxy.
-    package private(set) var labelColumn: String?
+    private(set) var labelColumn: String?
     /// Rows that repeat another, that the tutor performed, or steps without a time or an outcome.
-    package internal(set) var skipped = 0
+    var skipped = 0
 
     /// Finds the layout from the first line.
     ///
     /// - Parameter progress: gets the number of bytes read.
-    package init(_ data: Data, label: String? = nil, progress: (Int) -> Void = { _ in }) throws {
+    init(_ data: Data, label: String? = nil, progress: (Int) -> Void = { _ in }) throws {
         labelColumn = label
         try data.withUnsafeBytes { (bytes: UnsafeRawBufferPointer) in
             let text = UnsafeRawBufferPointer(

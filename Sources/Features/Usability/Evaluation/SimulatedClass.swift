@@ -5,15 +5,15 @@ import Glibc
 /// One lesson of an invented class, where we know who struggles and when. docs/usability-evaluation.md summarises the model.
 ///
 /// It uses nothing of the detector. Do not change its numbers to improve the detector's results. All times are in seconds.
-package struct SimulatedClass {
-    package static let seconds = 2_700.0
+struct SimulatedClass {
+    static let seconds = 2_700.0
 
     fileprivate let id, lesson: String
     fileprivate let start: Date
     fileprivate let seed: SplitMix64
     fileprivate let talk, slowApp: Range<Double>
 
-    package init(id: String, lesson: String = "fractions", start: Date, seed: UInt64) {
+    init(id: String, lesson: String = "fractions", start: Date, seed: UInt64) {
         (self.id, self.lesson, self.start, self.seed) = (id, lesson, start, SplitMix64(seed: seed))
         var random = self.seed.split("\(id) \(lesson)")
         let (talkAt, slowAt) = (random.uniform(900, 2_100), random.uniform(900, 2_400))
@@ -22,7 +22,7 @@ package struct SimulatedClass {
     }
 
     /// What one learner does, the oldest first.
-    package func events(of learner: String) -> [LabelledEvent] {
+    func events(of learner: String) -> [LabelledEvent] {
         var learner = SimulatedLearner(learner, in: self)
         return learner.attend()
     }
