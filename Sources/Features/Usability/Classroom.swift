@@ -4,8 +4,6 @@ import PostgresClient
 /// What a teacher's page shows of a class. Each ``Classroom/View`` fills only the lists that it needs.
 struct Classroom: Sendable {
     enum View {
-        /// None of the lists.
-        case summary
         case now
         case history(before: Int64, alertsMax: Int)
         case learner(String)
@@ -154,7 +152,6 @@ struct Classrooms: Sendable {
         var room = try Classroom(id, row)
         let rows = Array(all.dropFirst(2))
         switch view {
-        case .summary: break
         case .now:
             room.alerts = try rows[0].map(Classroom.Alert.init)
             room.learners = try rows[1].map(Classroom.Learner.init)
@@ -183,7 +180,6 @@ struct Classrooms: Sendable {
 
     private func statements(_ key: PostgresValue, _ view: Classroom.View) -> [(PostgresStatement, [PostgresValue])] {
         switch view {
-        case .summary: []
         case .now:
             [
                 (SQL.pageFeed, [key]), (SQL.pageLearners, [key, .null]), (SQL.pageHeat, [key]),
