@@ -97,7 +97,7 @@ struct Member: Equatable {
                 "signal": .string(signal.kind.rawValue), "text": .string(signal.text),
                 "strength": .number(signal.strength),
                 "events": .array(
-                    signal.events.map { .object(["at": .number(Double($0.at)), "kind": .string($0.kind.rawValue)]) }),
+                    signal.events.map { .object(["at": .number(Double($0.at)), "kind": .string($0.kind.name)]) }),
             ])
         }
         return (

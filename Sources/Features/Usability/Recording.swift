@@ -99,7 +99,7 @@ extension UsabilityStore {
             SQL.eventsAdd,
             [
                 texts(\.learner), .timestampArray(events.map { PostgresTimestamp(milliseconds: $0.at.milliseconds) }),
-                texts(\.id), texts(\.classID), texts(\.lesson), texts(\.item), texts(\.kind.rawValue), texts(\.answer),
+                texts(\.id), texts(\.classID), texts(\.lesson), texts(\.item), texts(\.kind.name), texts(\.answer),
                 texts(\.target), texts(\.session), numbers(\.durationMs), numbers(\.waitMs), .text(app),
                 .int32(Int32(LearnerHistory.slowWaitMs)), texts(\.skill),
             ])

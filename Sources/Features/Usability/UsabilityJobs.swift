@@ -3,17 +3,21 @@ import FoundationEssentials
 
 /// Something that a learner did in an app. ``schema`` describes the properties.
 package struct LearnerEvent: Codable, Sendable, Equatable {
-    /// Add new kinds at the end: ``LearnerHistory`` stores their position.
-    package enum Kind: String, Codable, Sendable, CaseIterable {
+    /// Add new kinds at the end: ``LearnerHistory`` stores their numbers. JSON and the table of events have their names.
+    package enum Kind: UInt8, Codable, Sendable, CaseIterable {
         case attempt, correct, error, hint, undo, click, idle, help, leave, finish
 
+        static let names: [String] = allCases.map { "\($0)" }
+        var name: String { Self.names[Int(rawValue)] }
+
         package init(from decoder: any Decoder) throws {
-            guard let kind = Kind(rawValue: try String(from: decoder)) else {
-                throw InvalidParameters(
-                    "'kind' must be one of \(Kind.allCases.map(\.rawValue).joined(separator: ", "))")
+            guard let index = Self.names.firstIndex(of: try String(from: decoder)) else {
+                throw InvalidParameters("'kind' must be one of \(Self.names.joined(separator: ", "))")
             }
-            self = kind
+            self = Self.allCases[index]
         }
+
+        package func encode(to encoder: any Encoder) throws { try name.encode(to: encoder) }
     }
 
     package var id: String
@@ -37,7 +41,7 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
         [
             "id": Field.text("an event with the same learner, time and id is a repeat"),
             "at": .time(description: "when it happened; at most 7 days ago and 1 minute ahead"),
-            "kind": .string(values: Kind.allCases.map(\.rawValue)),
+            "kind": .string(values: Kind.names),
             "class": Field.classID, "learner": Field.learner, "lesson": Field.lesson,
             "item": Field.text("the exercise or step"),
             "name": Field.text("the learner's name, for the teacher"),

@@ -16,7 +16,7 @@ struct LearnerHistory: Sendable, Equatable {
         let isSlowForCohort: Bool
 
         fileprivate var order: (Milliseconds, UInt8, UInt32, UInt32, UInt32) {
-            (at, kind.position, item, content, durationMs)
+            (at, kind.rawValue, item, content, durationMs)
         }
     }
 
@@ -125,14 +125,14 @@ extension LearnerHistory {
                 append(UInt32(one.until - one.at))
                 append(one.item)
                 append(one.skill)
-                append(one.kind.position)
+                append(one.kind.rawValue)
                 append(one.difficulty)
             }
             for entry in entries {
                 append(entry.at)
                 append(entry.content)
                 append(entry.durationMs)
-                append(entry.kind.position)
+                append(entry.kind.rawValue)
                 append(UInt8(entry.isSlowForCohort ? 1 : 0))
                 append(entry.item)
             }
@@ -152,25 +152,6 @@ extension LearnerEvent.Kind {
         case .idle: 0
         }
     }
-
-    /// The position in `allCases`.
-    fileprivate var position: UInt8 {
-        switch self {
-        case .attempt: 0
-        case .correct: 1
-        case .error: 2
-        case .hint: 3
-        case .undo: 4
-        case .click: 5
-        case .idle: 6
-        case .help: 7
-        case .leave: 8
-        case .finish: 9
-        }
-    }
-
-    /// The default compares the names, which is many times slower.
-    package static func == (left: Self, right: Self) -> Bool { left.position == right.position }
 }
 
 /// The usual time for an answer. Answer times are about log-normal, so this has the median and the median absolute deviation (MAD) of
