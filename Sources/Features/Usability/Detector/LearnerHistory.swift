@@ -1,4 +1,5 @@
 import Glibc
+import NIOCore
 
 /// A learner's latest events of each kind, and their first tries: all that the detector needs, in less than 1.6 kB. Events can be added
 /// out of order.
@@ -75,68 +76,50 @@ struct LearnerHistory: Sendable, Equatable {
 
 // The stored form, little-endian: a head, the first tries, and the entries.
 extension LearnerHistory {
-    private static let headBytes = 11, tryBytes = 20, entryBytes = 22
-    private static let kinds = LearnerEvent.Kind.allCases
+    private typealias Head = (Milliseconds, UInt8, UInt8, UInt8)
+    private typealias StoredTry = (Milliseconds, UInt32, UInt32, UInt16, UInt8, UInt8)
+    private typealias StoredEntry = (Milliseconds, UInt32, UInt32, UInt8, UInt8, UInt32)
 
     /// Skips kinds that a newer release has added.
     init(bytes: [UInt8]) {
-        guard bytes.count >= Self.headBytes else { return }
-        func number<Number: FixedWidthInteger & BitwiseCopyable>(at offset: Int) -> Number {
-            Number(littleEndian: bytes.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: offset, as: Number.self) })
-        }
-        slowUntil = number(at: 0)
-        (firstTries.earlier, firstTries.earlierMissed) = (bytes[8], bytes[9])
-        let triesEnd = min(bytes.count, Self.headBytes + Int(bytes[10]) * Self.tryBytes)
-        for start in stride(from: Self.headBytes, through: triesEnd - Self.tryBytes, by: Self.tryBytes)
-        where bytes[start + 18] < Self.kinds.count {
-            let (at, length): (Milliseconds, UInt32) = (number(at: start), number(at: start + 8))
+        var buffer = ByteBuffer(bytes: bytes)
+        guard let head = buffer.readMultipleIntegers(endianness: .little, as: Head.self) else { return }
+        let (slowUntil, earlier, earlierMissed, tryCount) = head
+        self.slowUntil = slowUntil
+        firstTries = FirstTries(earlier: earlier, earlierMissed: earlierMissed)
+        for _ in 0..<tryCount {
+            guard let stored = buffer.readMultipleIntegers(endianness: .little, as: StoredTry.self) else { return }
+            let (at, length, item, skill, number, difficulty) = stored
+            guard let kind = LearnerEvent.Kind(rawValue: number) else { continue }
+            let until = at + Milliseconds(length)
             firstTries.latest.append(
-                FirstTries.Try(
-                    at: at, until: at + Milliseconds(length), item: number(at: start + 12),
-                    skill: number(at: start + 16),
-                    kind: Self.kinds[Int(bytes[start + 18])], difficulty: bytes[start + 19]))
+                FirstTries.Try(at: at, until: until, item: item, skill: skill, kind: kind, difficulty: difficulty))
         }
-        entries.reserveCapacity(bytes.count / Self.entryBytes + 1)
-        for start in stride(from: triesEnd, through: bytes.count - Self.entryBytes, by: Self.entryBytes)
-        where bytes[start + 16] < Self.kinds.count {
+        while let stored = buffer.readMultipleIntegers(endianness: .little, as: StoredEntry.self) {
+            let (at, content, duration, number, slow, item) = stored
+            guard let kind = LearnerEvent.Kind(rawValue: number) else { continue }
             entries.append(
-                Entry(
-                    at: number(at: start), kind: Self.kinds[Int(bytes[start + 16])], item: number(at: start + 18),
-                    content: number(at: start + 8),
-                    durationMs: number(at: start + 12), isSlowForCohort: bytes[start + 17] != 0))
+                Entry(at: at, kind: kind, item: item, content: content, durationMs: duration, isSlowForCohort: slow > 0)
+            )
         }
     }
 
     var bytes: [UInt8] {
-        let size = Self.headBytes + firstTries.latest.count * Self.tryBytes + entries.count * Self.entryBytes
-        return Array(unsafeUninitializedCapacity: size) { buffer, count in
-            let bytes = UnsafeMutableRawBufferPointer(buffer)
-            func append<Number: FixedWidthInteger & BitwiseCopyable>(_ number: Number) {
-                bytes.storeBytes(of: number.littleEndian, toByteOffset: count, as: Number.self)
-                count += MemoryLayout<Number>.size
-            }
-            count = 0
-            append(slowUntil)
-            append(firstTries.earlier)
-            append(firstTries.earlierMissed)
-            append(UInt8(firstTries.latest.count))
-            for one in firstTries.latest {
-                append(one.at)
-                append(UInt32(one.until - one.at))
-                append(one.item)
-                append(one.skill)
-                append(one.kind.rawValue)
-                append(one.difficulty)
-            }
-            for entry in entries {
-                append(entry.at)
-                append(entry.content)
-                append(entry.durationMs)
-                append(entry.kind.rawValue)
-                append(UInt8(entry.isSlowForCohort ? 1 : 0))
-                append(entry.item)
-            }
+        var buffer = ByteBufferAllocator().buffer(capacity: 1_600)
+        buffer.writeMultipleIntegers(
+            slowUntil, firstTries.earlier, firstTries.earlierMissed, UInt8(firstTries.latest.count),
+            endianness: .little, as: Head.self)
+        for one in firstTries.latest {
+            buffer.writeMultipleIntegers(
+                one.at, UInt32(one.until - one.at), one.item, one.skill, one.kind.rawValue, one.difficulty,
+                endianness: .little, as: StoredTry.self)
         }
+        for entry in entries {
+            buffer.writeMultipleIntegers(
+                entry.at, entry.content, entry.durationMs, entry.kind.rawValue, entry.isSlowForCohort ? 1 : 0,
+                entry.item, endianness: .little, as: StoredEntry.self)
+        }
+        return Array(buffer.readableBytesView)
     }
 }
 
