@@ -68,7 +68,7 @@ insert into usability.member (class, learner)
 select * from new
 -- The count makes the classes come first.
 where (select count(*) from classes) >= 0
-  and coalesce((select is_granted from usability.consent where learner_hash = usability.hash(new.learner)), $3)
+  and coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(new.learner)), $3)
 order by 1, 2
 on conflict do nothing;
 
@@ -83,7 +83,7 @@ from unnest($1::text[], $2::text[]) as w (class, learner)
 -- With "offset 0", the planner cannot read a whole table that was small when it made the plan.
 cross join lateral (select * from usability.class where id = w.class offset 0) c
 cross join lateral (select * from usability.member where class = w.class and learner = w.learner for no key update) m
-where coalesce((select is_granted from usability.consent where learner_hash = usability.hash(w.learner)), $3);
+where coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(w.learner)), $3);
 
 -- name: membersSave
 -- Updates members that the caller has locked. As an upsert, it always uses the primary key.
@@ -163,7 +163,7 @@ set answers = excluded.answers, median = excluded.median, deviation = excluded.d
 -- Stores a rating once. Returns whether the learner has given consent.
 -- $1 learner, $2 id, $3 class, $4 lesson, $5 app, $6 rating, $7 comment or null, $8 whether consent is assumed
 with consent as (
-    select coalesce((select is_granted from usability.consent where learner_hash = usability.hash($1)), $8) as is_granted
+    select coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash($1)), $8) as is_granted
 ), stored as (
     insert into usability.rating (learner, id, class, lesson, app, rating, comment)
     select $1, $2, $3, $4, $5, $6, $7::text from consent where is_granted

@@ -57,8 +57,6 @@ begin
 end
 $$;
 
-create or replace function usability.hash(learner text) returns bytea language sql stable return sha256(convert_to(learner, 'UTF8'));
-
 -- Alerts change rarely, so one lock for all is enough. It keeps a teacher's count exact, and the events in order.
 create or replace function usability.lock_alerts() returns void language sql as $$ select pg_advisory_xact_lock(x'47414955'::int, 2) $$;
 
@@ -422,7 +420,7 @@ $$;
 create or replace function usability.set_consent(learner text, is_granted boolean) returns void language sql as $$
     select usability.lock_consent(false);
 
-    insert into usability.consent (learner_hash, is_granted) values (usability.hash($1), $2)
+    insert into usability.consent (learner_hash, is_granted) values (gaia.text_hash($1), $2)
     on conflict (learner_hash) do update set is_granted = $2, at = now();
 
     delete from gaia.erased_person where hash = gaia.text_hash($1) and $2;
@@ -443,7 +441,7 @@ declare
     classes constant text[] := array(select class from usability.member where learner = learner_id);
     places tid[];
 begin
-    if not exists (select from usability.consent where learner_hash = usability.hash(learner_id) and not is_granted) then
+    if not exists (select from usability.consent where learner_hash = gaia.text_hash(learner_id) and not is_granted) then
         raise exception 'the learner has not refused consent' using hint = 'first commit usability.set_consent(LEARNER, false)';
     end if;
     delete from usability.event
