@@ -161,7 +161,7 @@ let featureTargets: [Target] = [
             "Spawning",
         ]
             + [.product(name: "NIOPosix", package: "swift-nio")],
-        hasTexts: true),
+        hasTexts: true, isTestable: true),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDoctor"], hasTexts: true),

@@ -16,13 +16,6 @@ package struct GatewayConfiguration: Sendable {
     /// For `gaia up`: HAProxy prints nothing, and ends with this process even if that is killed.
     package var isEmbedded = false
 
-    package init(
-        name: String, settings: GatewaySettings, database: PostgresConfiguration, listen: String, jwt: JWTSettings
-    ) {
-        (self.name, self.settings, self.database) = (name, settings, database)
-        (self.listen, self.jwt) = (listen, jwt)
-    }
-
     var scheme: String { settings.tlsFile == nil ? "http" : "https" }
     package var url: String { "\(scheme)://\(listen)" }
 

@@ -1,32 +1,30 @@
 import FleetModel
 
 /// The settings `gateway.…`.
-package struct GatewaySettings: SettingGroup {
-    package var listen: String?
-    package var statsListen: String?
-    package var statsURL: String?
-    package var directory: String?
-    package var socket: String?
-    package var connectionsMax = 9_500
-    package var addressConnectionsMax = 2_000
-    package var clientRequestsMax = 1_000
-    package var strangerRequestsMax = 200
-    package var bodyBytesMax = 4 << 20
-    package var requestTimeout: Duration = .seconds(10)
-    package var silenceTimeout: Duration = .seconds(120)
+struct GatewaySettings: SettingGroup {
+    var listen: String?
+    var statsListen: String?
+    var statsURL: String?
+    var directory: String?
+    var socket: String?
+    var connectionsMax = 9_500
+    var addressConnectionsMax = 2_000
+    var clientRequestsMax = 1_000
+    var strangerRequestsMax = 200
+    var bodyBytesMax = 4 << 20
+    var requestTimeout: Duration = .seconds(10)
+    var silenceTimeout: Duration = .seconds(120)
     /// How long open requests can go on after SIGTERM.
-    package let drainTimeout: Duration = .seconds(20)
-    package var logsRequests = true
-    package var tlsFile: String?
-
-    package init() {}
+    let drainTimeout: Duration = .seconds(20)
+    var logsRequests = true
+    var tlsFile: String?
 
     /// Where `gaia gateway` listens if `gateway.listen` is not set.
-    package static let listenDefault = "127.0.0.1:8000"
+    static let listenDefault = "127.0.0.1:8000"
 
-    package static let sections = ["gateway": "The HAProxy that gaia gateway configures (docs/how-to/gateway.md)."]
+    static let sections = ["gateway": "The HAProxy that gaia gateway configures (docs/how-to/gateway.md)."]
 
-    package static let settings: [Setting<GatewaySettings>] = [
+    static let settings: [Setting<GatewaySettings>] = [
         .text(
             "gateway.listen", \.listen, example: listenDefault,
             "The address for clients. Without it gaia gateway uses \(listenDefault), and gaia up a free port."),

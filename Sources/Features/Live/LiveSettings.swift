@@ -1,15 +1,13 @@
 import FleetModel
 
 /// The settings `live.…`.
-package struct LiveSettings: SettingGroup {
-    package var heartbeat: Duration = .seconds(15)
-    package var timeout: Duration = .seconds(45)
-    package var connectsPerSecond = 2_000
+struct LiveSettings: SettingGroup {
+    var heartbeat: Duration = .seconds(15)
+    var timeout: Duration = .seconds(45)
+    var connectsPerSecond = 2_000
     /// The most clients of one token or user, and how many of them can connect per second.
-    package let principalClients = 32
-    package var memoryBytes = 4 << 20
-
-    package init() {}
+    let principalClients = 32
+    var memoryBytes = 4 << 20
 
     /// The largest data of an event. Clients get larger events without their data.
     static let eventBytesMax = 64 << 10
@@ -22,11 +20,11 @@ package struct LiveSettings: SettingGroup {
     /// The most refused WebSockets that get time to read why.
     static let refusedMax = 64
 
-    package static let sections = [
+    static let sections = [
         "live": "Events for WebSocket clients and as server-sent events (docs/how-to/live.md)."
     ]
 
-    package static let settings: [Setting<LiveSettings>] = [
+    static let settings: [Setting<LiveSettings>] = [
         .duration("live.heartbeat_ms", \.heartbeat, 1_000...600_000, "The time between heartbeats to a client."),
         .duration(
             "live.timeout_ms", \.timeout, 1_000...3_600_000,

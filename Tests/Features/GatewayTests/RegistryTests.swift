@@ -4,13 +4,14 @@ import FleetStack
 import FleetStore
 import FleetTestKit
 import FleetWeb
-import GatewayFeature
 import PostgresClient
 import TestSupport
 import Testing
 import WebTestKit
 
 import struct FleetHost.Features
+
+@testable import GatewayFeature
 
 @Suite("Service registry", .timeLimit(.minutes(30)))
 struct RegistryTests {

@@ -4,7 +4,7 @@ import FleetWeb
 import NIOCore
 
 /// The settings `registry.…`.
-package struct RegistrySettings: SettingGroup {
+struct RegistrySettings: SettingGroup {
     /// Empty for all private ranges.
     var allow: [AddressBlock] = []
     var ports = 1...65_535
@@ -14,13 +14,11 @@ package struct RegistrySettings: SettingGroup {
     /// The most instances of one service, and of one token.
     let serviceInstancesMax = 250
     /// For development: an empty `registry.allow` also allows this machine.
-    package var allowsLoopback = false
+    var allowsLoopback = false
 
-    package init() {}
+    static let sections = ["registry": "The service registry (docs/how-to/registry.md)."]
 
-    package static let sections = ["registry": "The service registry (docs/how-to/registry.md)."]
-
-    package static let settings: [Setting<RegistrySettings>] = [
+    static let settings: [Setting<RegistrySettings>] = [
         .value(
             "registry.allow", \.allow, .list, example: "[10.1.0.0/16, 127.0.0.1]",
             "The addresses that instances can have. Without it, all private ranges, but not loopback."
@@ -63,7 +61,7 @@ package struct RegistrySettings: SettingGroup {
     }
 
     /// The address at which others can reach this process.
-    package func ownAddress(listeningOn host: String?) throws -> String {
+    func ownAddress(listeningOn host: String?) throws -> String {
         if let address { return address.description }
         if let host, let bound = try SocketAddress.makeAddressResolvingHost(host, port: 0).ipAddress,
             IPAddress(bound)?.kind != .unspecified

@@ -19,21 +19,13 @@ package struct ServiceInstance: Sendable, Hashable, Decodable {
     /// 0 for a process of the fleet that does not listen.
     package var port: Int
     /// From 1 to 256.
-    package var weight: Int
-    package var state: State
+    package var weight = 100
+    package var state = State.up
     /// Empty in a ``GatewayState``.
-    package var metadata: [String: String]
+    package var metadata: [String: String] = [:]
 
     /// Only processes of the fleet register in services whose names begin with this.
     package static let reservedPrefix = "gaia-"
-
-    package init(
-        service: String, name: String, address: String, port: Int, weight: Int = 100, state: State = .up,
-        metadata: [String: String] = [:]
-    ) {
-        (self.service, self.name, self.address, self.port) = (service, name, address, port)
-        (self.weight, self.state, self.metadata) = (weight, state, metadata)
-    }
 
     /// `SERVICE/NAME`.
     package var id: String { "\(service)/\(name)" }
