@@ -51,12 +51,8 @@ final class RegistryAPI: Sendable {
         let all = [
             Route(.get, needs: reads, about: .listServices) { try await self.show(nil, $0) },
             Route(.get, "{service}", needs: reads, about: .showService) { try await self.show(Self.service($0), $0) },
-            Route(.put, "{service}/{instance}", needs: writes, about: .putInstance.changing) {
-                try await self.put(Self.service($0), Self.name($0), $0)
-            },
-            Route(.delete, "{service}/{instance}", needs: writes, about: .removeInstance.changing) {
-                try await self.remove(Self.service($0), Self.name($0), $0)
-            },
+            Route(.put, "{service}/{instance}", needs: writes, about: .putInstance.changing, answer: put),
+            Route(.delete, "{service}/{instance}", needs: writes, about: .removeInstance.changing, answer: remove),
         ]
         return RouteGroup("/v1/services", all)
     }
@@ -67,16 +63,20 @@ final class RegistryAPI: Sendable {
         return service
     }
 
-    private static func name(_ call: HTTPCall) throws(Problem) -> String {
-        let name = call.parameter("instance")
-        guard ServiceInstance.isName(name) else { throw .badRequest(ServiceInstance.nameRule) }
-        return name
-    }
-
     // MARK: Writing
 
-    private func put(_ service: String, _ name: String, _ call: HTTPCall) async throws -> Response {
-        try checkAccess(to: service, call)
+    /// The instance in the path. The caller must have the grant for its service.
+    private static func writableInstance(_ call: HTTPCall) throws(Problem) -> (service: String, name: String) {
+        let service = try Self.service(call)
+        let name = call.parameter("instance")
+        guard ServiceInstance.isName(name) else { throw .badRequest(ServiceInstance.nameRule) }
+        if service.hasPrefix(ServiceInstance.reservedPrefix) { throw Problem(.forbidden, ServiceInstance.reservedRule) }
+        try call.caller.require(Grant("service", service))
+        return (service, name)
+    }
+
+    private func put(_ call: HTTPCall) async throws -> Response {
+        let (service, name) = try Self.writableInstance(call)
         do {
             let fields = try call.fields(
                 of: "an instance",
@@ -125,17 +125,12 @@ final class RegistryAPI: Sendable {
         return instance
     }
 
-    private func remove(_ service: String, _ name: String, _ call: HTTPCall) async throws -> Response {
-        try checkAccess(to: service, call)
+    private func remove(_ call: HTTPCall) async throws -> Response {
+        let (service, name) = try Self.writableInstance(call)
         _ = try await call.once(Change("remove instance", on: "\(service)/\(name)"), in: store) {
             try await store.removeInstance(service: service, name: name)
         }
         return Response(status: .noContent)
-    }
-
-    private func checkAccess(to service: String, _ call: HTTPCall) throws(Problem) {
-        if service.hasPrefix(ServiceInstance.reservedPrefix) { throw Problem(.forbidden, ServiceInstance.reservedRule) }
-        try call.caller.require(Grant("service", service))
     }
 
     // MARK: Reading
