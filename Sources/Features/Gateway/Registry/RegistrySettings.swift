@@ -9,10 +9,6 @@ struct RegistrySettings: SettingGroup {
     var allow: [AddressBlock] = []
     var ports = 1...65_535
     var address: IPAddress?
-    /// The most instances of all services.
-    let instancesMax = 2_000
-    /// The most instances of one service, and of one token.
-    let serviceInstancesMax = 250
     /// For development: an empty `registry.allow` also allows this machine.
     var allowsLoopback = false
 

@@ -26,6 +26,10 @@ package struct ServiceInstance: Sendable, Hashable, Decodable {
 
     /// Only processes of the fleet register in services whose names begin with this.
     package static let reservedPrefix = "gaia-"
+    /// The most instances of all services.
+    static let totalMax = 2_000
+    /// The most instances of one service, and of one token.
+    static let perServiceMax = 250
 
     /// `SERVICE/NAME`.
     package var id: String { "\(service)/\(name)" }
@@ -55,17 +59,16 @@ extension FleetStore {
     /// - Returns: false if the instance is new, and its service, its owner or the registry has too many.
     /// - Throws: ``InvalidEntry``.
     @discardableResult
-    package func putInstance(
-        _ instance: ServiceInstance, ttl: Duration, owner: String? = nil, serviceMax: Int = .max, totalMax: Int = .max
-    ) async throws -> Bool {
+    package func putInstance(_ instance: ServiceInstance, ttl: Duration, owner: String? = nil) async throws -> Bool {
         let metadata = String(decoding: try JSONEncoder().encode(instance.metadata), as: UTF8.self)
         return try await !constrained(
             SQL.instancePut,
             [
                 .text(instance.service), .text(instance.name), .text(instance.address),
                 .int32(Int32(clamping: instance.port)), .int32(Int32(clamping: instance.weight)),
-                .text(instance.state.rawValue), .text(metadata), .int64(ttl.milliseconds), .limit(serviceMax),
-                .limit(totalMax), owner.map { .text($0) } ?? .null,
+                .text(instance.state.rawValue), .text(metadata), .int64(ttl.milliseconds),
+                .limit(ServiceInstance.perServiceMax), .limit(ServiceInstance.totalMax),
+                owner.map { .text($0) } ?? .null,
             ]
         ).isEmpty
     }
