@@ -111,8 +111,7 @@ struct ProxyFiles {
     private var jwtRules: [String] {
         /// In hexadecimal, any text is safe to insert.
         func claim(_ name: String, is text: String) -> String {
-            let digits = text.utf8.map { ($0 < 16 ? "0" : "") + String($0, radix: 16, uppercase: true) }
-            return "var(req.token),jwt_payload_query('$.\(name)'),hex -m str \(digits.joined())"
+            "var(req.token),jwt_payload_query('$.\(name)'),hex -m str \(Digest.hexadecimal(text.utf8).uppercased())"
         }
         let keys =
             secrets.indices.map { "HS256,proc.secret\($0)" }
