@@ -47,14 +47,8 @@ end
 $$;
 
 -- Whoever stores data about learners takes this lock first, in shared mode. So no data is stored after a refusal has committed.
-create or replace function usability.lock_consent(is_shared boolean) returns void language plpgsql as $$
-begin
-    if is_shared then
-        perform pg_advisory_xact_lock_shared(x'47414955'::int, 1);
-    else
-        perform pg_advisory_xact_lock(x'47414955'::int, 1);
-    end if;
-end
+create or replace function usability.lock_consent(is_shared boolean) returns void language sql as $$
+    select case when is_shared then pg_advisory_xact_lock_shared(x'47414955'::int, 1) else pg_advisory_xact_lock(x'47414955'::int, 1) end
 $$;
 
 -- Alerts change rarely, so one lock for all is enough. It keeps a teacher's count exact, and the events in order.
