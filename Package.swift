@@ -165,7 +165,7 @@ let featureTargets: [Target] = [
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDoctor"], hasTexts: true),
-    features.tests("DashboardTests", ["FleetChaos", "FleetLab", "FleetModel", "FleetStore", "WebTestKit"]),
+    features.tests("DashboardTests", ["FleetChaos", "LabTestKit", "FleetModel", "FleetStore", "WebTestKit"]),
 
     features.library(
         "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics],
@@ -192,7 +192,8 @@ let package = Package(
         .executable(name: "gaia-lab", targets: ["gaia-lab"]),
         // For Benchmarks/Package.swift. Other packages cannot use it, because its declarations are not public.
         .library(
-            name: "Internals", targets: ["AllFeatures", "FleetCommands", "FleetLab", "FleetChaos", "LoadGenerators"]),
+            name: "Internals",
+            targets: ["AllFeatures", "FleetCommands", "FleetLab", "FleetChaos", "LabTestKit", "LoadGenerators"]),
         // `gaia-lab chaos` preloads it into workers to set their clocks wrong.
         .library(name: "ClockShift", type: .dynamic, targets: ["CClockShift"]),
         .library(name: "GAIAFleet", targets: ["GAIAFleet"]),
@@ -367,7 +368,7 @@ let package = Package(
             "NetworkSubsystemTests",
             [
                 "NetworkSubsystem", "LoadGenerators", "SystemThreads", "FleetModel", "CurlClient", "RootedFiles",
-                "Outbound", "AddressPolicy", "FleetStack", "TestSupport", metrics, metricsTestKit,
+                "Outbound", "AddressPolicy", "FleetStack", "LabTestKit", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
         subsystems.tests(
             "ProcessSubsystemTests",
@@ -536,11 +537,14 @@ let package = Package(
         // MARK: Support for tests
 
         support.support("TestSupport", ["FleetModel", "SystemThreads"]),
+        // What tests and benchmarks need of private servers, and the lab does not.
+        support.support("LabTestKit", ["FleetStack", "FleetStore", "PostgresClient", "Spawning"]),
         support.support("RawAMQP", ["AMQPClient", "TestSupport"]),
         support.support(
             "FleetTestKit",
             process + [
-                "AllFeatures", "FleetHost", "FleetWorker", "FleetDispatcher", "FleetStack", "SystemThreads",
+                "AllFeatures", "FleetHost", "FleetWorker", "FleetDispatcher", "FleetStack", "LabTestKit",
+                "SystemThreads",
                 "TestSupport",
             ]),
         // Clients of `gaia web`: programs, pull workers and people with a browser.

@@ -120,33 +120,6 @@ package final class Fleet: Sendable {
 
     package func processID(of name: String) -> pid_t? { processes[name]?.processID }
 
-    /// Resident memory of a process in bytes.
-    package func residentBytes(of name: String) -> Int? {
-        processes[name].flatMap { $0.isRunning ? Self.residentBytes(ofProcess: $0.processID) : nil }
-    }
-
-    package static func residentBytes(ofProcess id: pid_t) -> Int? {
-        guard let text = try? String(contentsOfFile: "/proc/\(id)/status", encoding: .utf8),
-            let line = text.split(separator: "\n").first(where: { $0.hasPrefix("VmRSS:") }),
-            let kilobytes = Int(line.split(separator: " ").dropFirst().first.map(String.init) ?? "")
-        else { return nil }
-        return kilobytes * 1_024
-    }
-
-    /// Processor time that a process has used, in user and kernel mode.
-    package func processorSeconds(of name: String) -> Double? {
-        processes[name].flatMap { $0.isRunning ? Self.processorSeconds(ofProcess: $0.processID) : nil }
-    }
-
-    package static func processorSeconds(ofProcess id: pid_t) -> Double? {
-        guard let text = try? String(contentsOfFile: "/proc/\(id)/stat", encoding: .utf8),
-            // The fields after the program's name, which can contain spaces.
-            let rest = text.split(separator: ")").last?.split(separator: " "), rest.count > 12,
-            let user = Double(rest[11]), let system = Double(rest[12])
-        else { return nil }
-        return (user + system) / Double(sysconf(Int32(_SC_CLK_TCK)))
-    }
-
     /// Waits until this many workers are live and a dispatcher leads.
     package func awaitReady(_ store: FleetStore, workers: Int, within limit: Duration) async throws {
         let deadline = ContinuousClock.now + limit

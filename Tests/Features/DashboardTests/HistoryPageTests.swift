@@ -1,7 +1,7 @@
-import FleetLab
 import FleetModel
 import FleetStore
 import FleetTestKit
+import LabTestKit
 import TestSupport
 import Testing
 import WebTestKit

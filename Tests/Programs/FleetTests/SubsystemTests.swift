@@ -3,6 +3,7 @@ import FleetModel
 import FleetStack
 import FleetTestKit
 import Foundation
+import LabTestKit
 import SessionsFeature
 import TestSupport
 import Testing

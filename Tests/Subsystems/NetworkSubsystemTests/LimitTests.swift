@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStack
 import Foundation
+import LabTestKit
 import LoadGenerators
 import TestSupport
 import Testing

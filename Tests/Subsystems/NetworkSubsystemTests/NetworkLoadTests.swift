@@ -1,5 +1,6 @@
 import FleetStack
 import Foundation
+import LabTestKit
 import LoadGenerators
 import TestSupport
 import Testing

@@ -5,6 +5,7 @@ import FleetHost
 import FleetLab
 import FleetModel
 import FleetStore
+import LabTestKit
 
 struct PageBench: Benchmark {
     static let configuration = CommandConfiguration(

@@ -9,6 +9,7 @@ import FleetStack
 import FleetStore
 import Foundation
 import GAIAFleetSubsystems
+import LabTestKit
 
 struct BrowserOptions: ParsableArguments {
     @OptionGroup var settings: SettingsOptions

@@ -4,6 +4,7 @@ import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
+import LabTestKit
 import LoadGenerators
 import NetworkSubsystem
 import RootedFiles

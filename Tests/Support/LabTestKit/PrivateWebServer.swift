@@ -1,5 +1,7 @@
 import Foundation
 
+@testable import FleetStack
+
 /// nginx on the loopback address, which serves one directory of files. Downloads are tested and measured with it. For any other
 /// path and method it answers 200 with "hello" and a line feed. It ends with the process that started it.
 package struct PrivateWebServer: Sendable {
