@@ -243,8 +243,9 @@ let package = Package(
         drivers.tests("AddressPolicyTests", ["AddressPolicy"]),
         drivers.tests(
             "AMQPClientTests",
-            ["AMQPClient", "FleetModel", "FleetStack", "RawAMQP", "SystemThreads", "TestSupport", log]),
-        drivers.tests("PostgresClientTests", ["PostgresClient", "FleetStack", "SystemThreads", "TestSupport", log]),
+            ["AMQPClient", "FleetModel", "FleetStack", "LabTestKit", "RawAMQP", "SystemThreads", "TestSupport", log]),
+        drivers.tests(
+            "PostgresClientTests", ["PostgresClient", "FleetStack", "LabTestKit", "SystemThreads", "TestSupport", log]),
         drivers.tests(
             "CurlClientTests", ["CurlClient", "AddressPolicy", "FleetStack", "TestSupport"], exclude: ["Resources"]),
         drivers.tests("RootedFilesTests", ["RootedFiles", "FleetStack", "TestSupport"]),
@@ -510,7 +511,7 @@ let package = Package(
                 "FleetChaos", "FleetLab", "FleetDoctor", "APISubsystem", "FleetWeb", "FleetHTTP", arguments,
             ], linkerSettings: deployed),
 
-        lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),
+        lab.tests("FleetStackTests", ["FleetStack", "LabTestKit", "TestSupport"]),
         lab.tests("FleetLabTests", ["FleetLab", "CurlClient", "TestSupport", log, lifecycle]),
         lab.tests("FleetChaosTests", ["FleetChaos", "FleetModel", "FleetStack", "SystemThreads", "TestSupport"]),
 

@@ -26,7 +26,7 @@ struct PortMapper: Sendable {
         let child = try processes.start(Self.name, command, parentDeathSignal: detached ? 0 : SIGKILL, log: log)
         let serves: Bool? = try await polling(within: .seconds(20)) {
             guard child.isRunning else { return false }
-            return try await offPool { Probe.accepts(port, limit: .seconds(1)) } ? true : nil
+            return try await Probe.accepts(port) ? true : nil
         }
         guard serves == true else {
             throw StackError(.startFailed, "Erlang's port mapper did not start. \(tail(of: log))")

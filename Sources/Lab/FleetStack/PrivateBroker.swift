@@ -13,8 +13,7 @@ package final class PrivateBroker: Sendable, PrivateServer {
     package struct Options: Sendable {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
         package var directory: String
-        /// Whether to run the management and Prometheus plugins. Without them, ``PrivateBroker/createVirtualHost(_:)`` is much
-        /// slower.
+        /// Whether to run the management and Prometheus plugins.
         package var management: Bool
         /// Whether to listen with TLS too, with certificates created for it.
         package var tls: Bool
@@ -90,13 +89,11 @@ package final class PrivateBroker: Sendable, PrivateServer {
     // MARK: Addresses
 
     /// The AMQP URL of the default virtual host, with the user `gaia`, an administrator with access to every virtual host.
-    package var amqpURL: String {
-        url("amqp", layout.record.amqpPort, host: Self.defaultVirtualHost)
-    }
+    package var amqpURL: String { Self.url("amqp", [layout.record.amqpPort], password: password) }
 
     /// The same with TLS; nil if the node was started without TLS.
     package var amqpsURL: String? {
-        layout.record.tls ? url("amqps", layout.record.amqpsPort, host: Self.defaultVirtualHost) : nil
+        layout.record.tls ? Self.url("amqps", [layout.record.amqpsPort], password: password) : nil
     }
 
     /// The certificate authority to trust with ``amqpsURL``.
@@ -116,15 +113,6 @@ package final class PrivateBroker: Sendable, PrivateServer {
     package var metricsURL: String? {
         layout.record.management ? "http://127.0.0.1:\(layout.record.metricsPort)/metrics" : nil
     }
-
-    /// A client for the management API.
-    package var management: ManagementAPI? {
-        guard layout.record.management else { return nil }
-        return ManagementAPI(port: layout.record.managementPort, user: Self.user, password: password)
-    }
-
-    /// The virtual host `/` as it is written in a URL. Many clients read an empty path as a virtual host with an empty name.
-    static let defaultVirtualHost = "%2F"
 
     /// The user in all URLs.
     package static let user = "gaia"
@@ -149,12 +137,9 @@ package final class PrivateBroker: Sendable, PrivateServer {
     /// The node's log.
     package var logFile: String { layout.nodeLog }
 
-    private func url(_ scheme: String, _ port: UInt16, host: String) -> String {
-        Self.url(scheme, [port], password: password, virtualHost: host)
-    }
-
-    /// - Parameter virtualHost: already percent-encoded.
-    static func url(_ scheme: String, _ ports: [UInt16], password: String, virtualHost: String) -> String {
+    /// - Parameter virtualHost: already percent-encoded. The default is `/`, because many clients read an empty path as a virtual
+    ///   host with an empty name.
+    static func url(_ scheme: String, _ ports: [UInt16], password: String, virtualHost: String = "%2F") -> String {
         let hosts = ports.map { "127.0.0.1:\($0)" }.joined(separator: ",")
         return "\(scheme)://\(user):\(password)@\(hosts)/\(virtualHost)"
     }
@@ -169,26 +154,6 @@ package final class PrivateBroker: Sendable, PrivateServer {
     /// Runs another of RabbitMQ's tools, such as `rabbitmq-queues`.
     package func tool(_ name: String, _ arguments: [String]) async throws -> String {
         try await layout.tool(name, arguments).run()
-    }
-
-    /// Creates a virtual host and returns its AMQP URL.
-    package func createVirtualHost(_ name: String) async throws -> String {
-        if let management {
-            try await management.createVirtualHost(name, user: Self.user)
-        } else {
-            _ = try await control(["add_vhost", name])
-            _ = try await control(["set_permissions", "--vhost", name, Self.user, ".*", ".*", ".*"])
-        }
-        return url("amqp", layout.record.amqpPort, host: ManagementAPI.escaped(name))
-    }
-
-    /// Deletes a virtual host with all its queues and closes the connections to it.
-    package func deleteVirtualHost(_ name: String) async throws {
-        if let management {
-            try await management.deleteVirtualHost(name)
-        } else {
-            _ = try await control(["delete_vhost", name])
-        }
     }
 
     /// Whether RabbitMQ's dead-letter supervisor has crashed since the node started. If so, job queues fail until a restart.
@@ -307,10 +272,9 @@ extension PrivateBroker {
 
     func isServing() async throws -> Bool {
         let record = layout.record
-        guard try await offPool({ Probe.servesAMQP(record.amqpPort, limit: .seconds(2)) }) else { return false }
-        guard let management else { return true }
+        guard try await Probe.servesAMQP(record.amqpPort) else { return false }
+        guard record.management else { return true }
         if Ports.isFree(record.metricsPort) { return false }
-        // An error means that the plugin is not ready yet.
-        return (try? await management.send("GET", "/api/whoami")) != nil
+        return try await Probe.servesManagement(record.managementPort, user: Self.user, password: password)
     }
 }

@@ -76,28 +76,12 @@ package final class PrivateCluster: Sendable {
     // MARK: Addresses
 
     /// One URL with all nodes. An AMQP client of the fleet connects to one that answers.
-    package var amqpURL: String { url(virtualHost: PrivateBroker.defaultVirtualHost) }
-
-    private func url(virtualHost: String) -> String {
-        PrivateBroker.url(
-            "amqp",
-            nodes.map(\.layout.record.amqpPort),
-            password: password,
-            virtualHost: virtualHost
-        )
+    package var amqpURL: String {
+        PrivateBroker.url("amqp", nodes.map(\.layout.record.amqpPort), password: files.record.secrets.password)
     }
-
-    /// The password of the user `gaia`, the same on every node.
-    package var password: String { files.record.secrets.password }
 
     /// The node with this name.
     package func node(_ name: String) -> PrivateBroker? { nodes.first { $0.nodeName == name } }
-
-    /// Creates a virtual host and returns its URL with all nodes.
-    package func createVirtualHost(_ name: String) async throws -> String {
-        _ = try await anyNode().createVirtualHost(name)
-        return url(virtualHost: ManagementAPI.escaped(name))
-    }
 
     // MARK: Stopping and starting
 
@@ -248,11 +232,9 @@ extension PrivateCluster {
     }
 
     /// The members of a quorum queue, as reported by the first running node (`rabbitmq-queues quorum_status`).
-    package func quorum(of queue: String, virtualHost: String = "/") async throws -> [QuorumMember] {
+    package func quorum(of queue: String) async throws -> [QuorumMember] {
         let text = try await anyNode().tool(
-            "rabbitmq-queues",
-            ["quorum_status", queue, "--vhost", virtualHost, "--formatter", "json"]
-        )
+            "rabbitmq-queues", ["quorum_status", queue, "--vhost", "/", "--formatter", "json"])
         do {
             return try JSONDecoder().decode([QuorumMember].self, from: Data(text.utf8))
         } catch {
@@ -268,14 +250,11 @@ extension PrivateCluster {
     ///
     /// - Returns: the leader's node.
     @discardableResult
-    package func awaitQuorum(
-        of queue: String,
-        virtualHost: String = "/",
-        within limit: Duration = .seconds(120)
-    ) async throws -> PrivateBroker {
+    package func awaitQuorum(of queue: String) async throws -> PrivateBroker {
+        let limit = Duration.seconds(120)
         var members: [QuorumMember] = []
         let found: PrivateBroker? = try await polling(within: limit, every: .milliseconds(100)) {
-            members = try await quorum(of: queue, virtualHost: virtualHost)
+            members = try await quorum(of: queue)
             guard members.count == nodes.count, members.allSatisfy({ ["leader", "follower"].contains($0.state) }),
                 let leader = members.first(where: { $0.state == "leader" }), let index = leader.commitIndex,
                 members.allSatisfy({ ($0.commitIndex ?? -1) >= index })

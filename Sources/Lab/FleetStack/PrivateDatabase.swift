@@ -60,7 +60,9 @@ package final class PrivateDatabase: Sendable, PrivateServer {
     // MARK: Addresses
 
     /// The URL of the database `gaia`, with the superuser `gaia`.
-    package var url: String { url(database: Self.database) }
+    package var url: String {
+        "postgres://\(Self.user):\(password)@127.0.0.1:\(layout.record.port)/\(Self.database)"
+    }
 
     /// The user in all URLs.
     package static let user = "gaia"
@@ -79,17 +81,10 @@ package final class PrivateDatabase: Sendable, PrivateServer {
     /// The server's log.
     package var logFile: String { layout.log }
 
-    private func url(database: String) -> String {
-        let name = ManagementAPI.escaped(database)
-        return "postgres://\(Self.user):\(password)@127.0.0.1:\(layout.record.port)/\(name)"
-    }
-
     // MARK: Administration
 
-    /// Creates a database and returns its URL.
-    package func createDatabase(_ name: String) async throws -> String {
+    func create(database name: String) async throws {
         _ = try await psql("create database \(Self.quoted(name))", database: "postgres")
-        return url(database: name)
     }
 
     /// Drops a database and closes the connections to it.
@@ -125,7 +120,7 @@ package final class PrivateDatabase: Sendable, PrivateServer {
     package func restore(_ dump: Dump) async throws {
         // It has another name until it is complete, so that no client sees a part of it.
         let draft = "restored_\(randomPassword())"
-        _ = try await createDatabase(draft)
+        try await create(database: draft)
         _ = try await layout.client("pg_restore", ["--single-transaction", "--dbname", draft, dump.file]).run()
         try await dropDatabase(dump.database)
         _ = try await psql("alter database \(draft) rename to \(Self.quoted(dump.database))", database: "postgres")
@@ -238,13 +233,10 @@ extension PrivateDatabase {
     private func makeDatabase() async throws {
         let name = Self.database
         let found = try await psql("select 1 from pg_database where datname = '\(name)'", database: "postgres")
-        if found.isEmpty { _ = try await createDatabase(name) }
+        if found.isEmpty { try await create(database: name) }
     }
 
     func isServing() async throws -> Bool {
-        let port = layout.record.port
-        return try await offPool {
-            Probe.servesPostgres(port, user: Self.user, database: "postgres", limit: .seconds(2))
-        }
+        try await Probe.servesPostgres(layout.record.port, user: Self.user, database: "postgres")
     }
 }

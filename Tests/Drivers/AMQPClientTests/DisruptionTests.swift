@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetStack
 import Foundation
+import LabTestKit
 import SystemThreads
 import TestSupport
 import Testing

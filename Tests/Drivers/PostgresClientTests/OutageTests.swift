@@ -1,5 +1,6 @@
 import FleetStack
 import Foundation
+import LabTestKit
 import PostgresClient
 import SystemThreads
 import TestSupport

@@ -6,6 +6,7 @@ import FleetStack
 import FleetTestKit
 import Foundation
 import Glibc
+import LabTestKit
 import TestSupport
 import Testing
 import WebTestKit

@@ -1,6 +1,7 @@
 import FleetStack
 import Foundation
 import Glibc
+import LabTestKit
 import Testing
 
 extension ServerTests {
@@ -41,7 +42,7 @@ extension ServerTests {
             try await withStackDirectory { directory in
                 await #expect(processExitsWith: .signal(SIGKILL)) { [directory = directory as String] in
                     let stack = try await Stack.up(Stack.Options(directory: directory, nodes: 3))
-                    _ = try await stack.cluster?.createVirtualHost("v")
+                    _ = try await stack.broker.createVirtualHost("v")
                     kill(getpid(), SIGKILL)
                 }
                 // When a process ends, its working directory is gone before its id.

@@ -1,6 +1,7 @@
 import FleetStack
 import Foundation
 import Glibc
+import LabTestKit
 import Testing
 
 extension ServerTests {

@@ -1,5 +1,6 @@
 import Foundation
 import Glibc
+import LabTestKit
 import TestSupport
 import Testing
 

@@ -2,6 +2,7 @@ import AMQPClient
 import FleetModel
 import FleetStore
 import Foundation
+import LabTestKit
 import Logging
 import PostgresClient
 import TestSupport

@@ -5,6 +5,7 @@ import FleetHost
 import FleetStack
 import FleetStore
 import Foundation
+import LabTestKit
 import Logging
 import PostgresClient
 import Synchronization

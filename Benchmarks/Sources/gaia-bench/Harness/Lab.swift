@@ -8,6 +8,7 @@ import FleetStack
 import FleetStore
 import FleetWeb
 import Foundation
+import LabTestKit
 import Synchronization
 
 /// Private servers with the schema and the queues, the processes of a fleet, and this program's connections to the servers.

@@ -1,5 +1,7 @@
 import FoundationEssentials
 
+@testable import FleetStack
+
 /// A client for RabbitMQ's management plugin on the loopback address. It takes some milliseconds, while rabbitmqctl needs 1.5 s
 /// to start Erlang.
 package struct ManagementAPI: Sendable {
@@ -33,8 +35,7 @@ package struct ManagementAPI: Sendable {
             "Content-Type: application/json", "Content-Length: \(body.utf8.count)", "", "",
         ].joined(separator: "\r\n")
         let request = [UInt8]((head + body).utf8)
-        let port = self.port
-        let answer = try await offPool { Probe.exchange(port, request, limit: .seconds(120)) }
+        let answer = try await Probe.exchange(port, request, bytesMax: 64 << 20, limit: .seconds(120))
         guard let answer, !answer.isEmpty else {
             throw StackError(.notRunning, "The management plugin does not answer on port \(port).")
         }
