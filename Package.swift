@@ -413,7 +413,8 @@ let package = Package(
             "FleetDoctorTests",
             [
                 "FleetDoctor", "FleetStatus", "AllFeatures", "FleetHost", "FleetBroker", "FleetModel", "FleetStore",
-                "AMQPClient", "PostgresClient", "FleetStack", "FleetTestKit", "FleetWorker", "TestSupport",
+                "AMQPClient", "PostgresClient", "FleetStack", "LabTestKit", "FleetTestKit", "FleetWorker",
+                "TestSupport",
             ]),
         operations.tests("FleetStatusTests", ["FleetStatus", "FleetStore"]),
 

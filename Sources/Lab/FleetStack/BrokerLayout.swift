@@ -7,7 +7,6 @@ struct BrokerRecord: PrivateServerRecord {
     static let fileName = "broker.json"
 
     let amqpPort: UInt16
-    let amqpsPort: UInt16
     let managementPort: UInt16
     /// The port for Prometheus.
     let metricsPort: UInt16
@@ -16,18 +15,17 @@ struct BrokerRecord: PrivateServerRecord {
     let password: String
     let cookie: String
     let management: Bool
-    let tls: Bool
     let settings: [String: String]
     let detached: Bool
     /// nil for a single node.
     let membership: ClusterMembership?
 
     /// The number of ports that a node needs, without the port mapper's.
-    static let portCount = 5
+    static let portCount = 4
 
     /// The ports that the node listens on. Ports of disabled plugins are not included, since another process may use them.
     var ports: [UInt16] {
-        [amqpPort, distributionPort] + (tls ? [amqpsPort] : []) + (management ? [managementPort, metricsPort] : [])
+        [amqpPort, distributionPort] + (management ? [managementPort, metricsPort] : [])
     }
 
     /// The Erlang node name.
@@ -38,9 +36,7 @@ struct BrokerRecord: PrivateServerRecord {
         options.membership = record.membership
         self.init(
             options,
-            ports: [
-                record.amqpPort, record.amqpsPort, record.managementPort, record.distributionPort, record.metricsPort,
-            ],
+            ports: [record.amqpPort, record.managementPort, record.distributionPort, record.metricsPort],
             mapperPort: record.mapperPort,
             secrets: BrokerSecrets(password: record.password, cookie: record.cookie)
         )
@@ -49,16 +45,14 @@ struct BrokerRecord: PrivateServerRecord {
     /// - Parameter ports: the node's own ports, ``portCount`` of them.
     init(_ options: PrivateBroker.Options, ports: [UInt16], mapperPort: UInt16, secrets: BrokerSecrets) {
         amqpPort = ports[0]
-        amqpsPort = ports[1]
-        managementPort = ports[2]
-        distributionPort = ports[3]
-        metricsPort = ports[4]
+        managementPort = ports[1]
+        distributionPort = ports[2]
+        metricsPort = ports[3]
         self.mapperPort = mapperPort
         password = secrets.password
         cookie = secrets.cookie
         membership = options.membership
         management = options.management
-        tls = options.tls
         settings = options.settings
         detached = options.detached
     }
@@ -109,7 +103,6 @@ struct ClusterMembership: Sendable, Codable {
 /// ```
 /// broker.json  processes.json  output.log                   owned by the current user
 /// home/        sbin escript plugins/                        links into the package, only for the plugins that it needs
-/// tls/         certificates                                 only the server's key is owned by the server's user
 /// node/        .erlang.cookie rabbitmq.conf … data/ log/    owned by the server's user
 /// ```
 struct BrokerLayout: Sendable {
@@ -122,7 +115,6 @@ struct BrokerLayout: Sendable {
 
     var outputLog: String { directory.file("output.log") }
     var nodeLog: String { "\(node)/log/broker.log" }
-    var authority: TestAuthority { TestAuthority(directory: directory.file("tls")) }
     var logTails: String { tail(of: outputLog) + "\n" + tail(of: nodeLog) }
 
     private var home: String { directory.file("home") }
@@ -204,15 +196,6 @@ struct BrokerLayout: Sendable {
             lines["management.tcp.port"] = "\(record.managementPort)"
             lines["prometheus.tcp.ip"] = "127.0.0.1"
             lines["prometheus.tcp.port"] = "\(record.metricsPort)"
-        }
-        if record.tls {
-            lines["listeners.ssl.default"] = "127.0.0.1:\(record.amqpsPort)"
-            lines["ssl_options.cacertfile"] = authority.authority
-            lines["ssl_options.certfile"] = authority.server
-            lines["ssl_options.keyfile"] = authority.serverKey
-            // A client certificate is optional, but is checked if there is one.
-            lines["ssl_options.verify"] = "verify_peer"
-            lines["ssl_options.fail_if_no_peer_cert"] = "false"
         }
         if let membership = record.membership {
             lines["cluster_formation.peer_discovery_backend"] = "classic_config"

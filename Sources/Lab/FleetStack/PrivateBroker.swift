@@ -15,8 +15,6 @@ package final class PrivateBroker: Sendable, PrivateServer {
         package var directory: String
         /// Whether to run the management and Prometheus plugins.
         package var management: Bool
-        /// Whether to listen with TLS too, with certificates created for it.
-        package var tls: Bool
         /// Settings for rabbitmq.conf. They override the defaults.
         package var settings: [String: String]
         /// Whether the node keeps running when this process ends.
@@ -27,13 +25,11 @@ package final class PrivateBroker: Sendable, PrivateServer {
         package init(
             directory: String,
             management: Bool = true,
-            tls: Bool = false,
             settings: [String: String] = [:],
             detached: Bool = false
         ) {
             self.directory = directory
             self.management = management
-            self.tls = tls
             self.settings = settings
             self.detached = detached
         }
@@ -90,19 +86,6 @@ package final class PrivateBroker: Sendable, PrivateServer {
 
     /// The AMQP URL of the default virtual host, with the user `gaia`, an administrator with access to every virtual host.
     package var amqpURL: String { Self.url("amqp", [layout.record.amqpPort], password: password) }
-
-    /// The same with TLS; nil if the node was started without TLS.
-    package var amqpsURL: String? {
-        layout.record.tls ? Self.url("amqps", [layout.record.amqpsPort], password: password) : nil
-    }
-
-    /// The certificate authority to trust with ``amqpsURL``.
-    package var tlsAuthorityFile: String? { layout.record.tls ? layout.authority.authority : nil }
-
-    /// A client certificate that the node accepts, and its key.
-    package var tlsClientCertificate: (certificate: String, key: String)? {
-        layout.record.tls ? (layout.authority.client, layout.authority.clientKey) : nil
-    }
 
     /// The web page and API of the management plugin. Log in as `gaia` with ``password``.
     package var managementURL: String? {
@@ -251,9 +234,6 @@ extension PrivateBroker {
         }
         let record = layout.record
         try writeFile(layout.directory.file(BrokerRecord.fileName), try encoded(record), mode: 0o600)
-        if record.tls {
-            try await layout.authority.make(serverAccount: layout.account)
-        }
         try layout.write()
         do {
             try await mapper?.start()

@@ -8,15 +8,16 @@ import Testing
 
 /// A broker for tests that break it. It is started before the suite and removed after it.
 struct BreakableBroker: SuiteTrait, TestScoping {
-    @TaskLocal static var current: PrivateBroker?
+    @TaskLocal static var current: SecureBroker?
 
     func provideScope(
         for test: Test, testCase: Test.Case?, performing function: @Sendable () async throws -> Void
     ) async throws {
         let directory = temporaryDirectory("breakable")
-        let broker = try await PrivateBroker.start(.init(directory: directory, tls: true))
+        let server = try await SecureBroker.start(.init(directory: directory))
+        let broker = server.broker
         do {
-            try await Self.$current.withValue(broker) { try await function() }
+            try await Self.$current.withValue(server) { try await function() }
             try await broker.stop()
         } catch {
             try await broker.stop()
@@ -28,10 +29,11 @@ struct BreakableBroker: SuiteTrait, TestScoping {
 
 /// The broker crashes, hangs and raises alarms. The tests run one after another.
 @Suite(.long, BreakableBroker(), .serialized, .timeLimit(.minutes(30))) struct DisruptionTests {
-    private let broker: PrivateBroker
+    private let server: SecureBroker
+    private var broker: PrivateBroker { server.broker }
     private let topology = AMQPTopology(queues: [.quorum("q")])
 
-    init() throws { broker = try #require(BreakableBroker.current) }
+    init() throws { server = try #require(BreakableBroker.current) }
 
     /// No time limit fires. A test shortens the one that it is about.
     private func configuration(_ name: String = #function, tls: Bool = false) async throws -> AMQPConfiguration {
@@ -43,10 +45,10 @@ struct BreakableBroker: SuiteTrait, TestScoping {
         configuration.connectTimeout = testTimeout
         configuration.closeTimeout = testTimeout
         if tls {
-            let secure = try AMQPConfiguration(url: try #require(broker.amqpsURL))
+            let secure = try AMQPConfiguration(url: server.url)
             // librabbitmq checks only the host names in a certificate, not its IP addresses.
             configuration.endpoints = secure.endpoints.map { AMQPEndpoint(host: "localhost", port: $0.port, tls: true) }
-            configuration.tls.caFile = broker.tlsAuthorityFile
+            configuration.tls.caFile = server.authorityFile
         }
         return configuration
     }

@@ -36,22 +36,19 @@ extension ServerTests {
         @Test("A broker listens only on the loopback address, and frees its ports when it is stopped")
         func ports() async throws {
             try await withStackDirectory { directory in
-                let options = PrivateBroker.Options(
-                    directory: directory,
-                    tls: true,
-                    settings: ["heartbeat": "7"]
-                )
-                let broker = try await PrivateBroker.start(options)
+                let options = PrivateBroker.Options(directory: directory, settings: ["heartbeat": "7"])
+                let secure = try await SecureBroker.start(options)
+                let broker = secure.broker
                 let record = try String(contentsOfFile: "\(directory)/broker.json", encoding: .utf8)
                 let all = try JSONSerialization.jsonObject(with: Data(record.utf8)) as? [String: Any]
                 let numbers = (all ?? [:]).filter { $0.key.hasSuffix("Port") }.compactMap { ($0.value as? NSNumber) }
-                let ports = Set(numbers.map { UInt16($0.intValue) })
+                let ports = Set(numbers.map { UInt16($0.intValue) }).union([secure.port])
                 #expect(ports.count == 6)
                 for port in ports { #expect(try isOnLoopbackOnly(port), "\(port)") }
 
                 let setting = "application:get_env(rabbit, heartbeat)."
                 #expect(try await broker.control(["eval", setting]).contains("{ok,7}"))
-                try await expectVerifiedTLS(broker)
+                try await expectVerifiedTLS(secure)
 
                 try await broker.stop()
                 for port in ports { #expect(try !accepts(port)) }
@@ -92,13 +89,13 @@ extension ServerTests {
             }
         }
 
-        private func expectVerifiedTLS(_ broker: PrivateBroker) async throws {
-            let client = try #require(broker.tlsClientCertificate)
+        private func expectVerifiedTLS(_ secure: SecureBroker) async throws {
+            let client = secure.clientCertificate
             let child = try ChildProcess.start(
                 executable: "openssl",
                 arguments: [
-                    "s_client", "-connect", "127.0.0.1:\(try port(of: #require(broker.amqpsURL)))",
-                    "-CAfile", try #require(broker.tlsAuthorityFile), "-verify_return_error",
+                    "s_client", "-connect", "127.0.0.1:\(try port(of: secure.url))",
+                    "-CAfile", secure.authorityFile, "-verify_return_error",
                     "-verify_ip", "127.0.0.1", "-cert", client.certificate, "-key", client.key,
                 ],
                 output: .capture

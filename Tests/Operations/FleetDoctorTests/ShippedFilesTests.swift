@@ -2,6 +2,7 @@ import FleetStack
 import FleetTestKit
 import Foundation
 import Glibc
+import LabTestKit
 import TestSupport
 import Testing
 
@@ -143,8 +144,8 @@ struct ShippedFilesTests {
         _ directory: String, _ settings: [String: String], _ certificates: String,
         _ body: (_ amqps: String, _ database: String) async throws -> Void
     ) async throws {
-        let broker = try await PrivateBroker.start(
-            PrivateBroker.Options(directory: "\(directory)/broker", management: false, tls: true, settings: settings))
+        let secure = try await SecureBroker.start(
+            PrivateBroker.Options(directory: "\(directory)/broker", management: false, settings: settings))
         let result: Result<Void, any Error>
         do {
             let database = try await PrivateDatabase.start(
@@ -157,7 +158,7 @@ struct ShippedFilesTests {
                     ]))
             let inner: Result<Void, any Error>
             do {  // librabbitmq only checks the names in a certificate, not the addresses.
-                let amqps = try #require(broker.amqpsURL).replacing("127.0.0.1", with: "localhost")
+                let amqps = secure.url.replacing("127.0.0.1", with: "localhost")
                 inner = .success(try await body(amqps, database.url))
             } catch {
                 inner = .failure(error)
@@ -167,7 +168,7 @@ struct ShippedFilesTests {
         } catch {
             result = .failure(error)
         }
-        try await broker.stop()
+        try await secure.broker.stop()
         try result.get()
     }
 }

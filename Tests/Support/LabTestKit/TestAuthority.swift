@@ -1,6 +1,8 @@
 import Glibc
 import Spawning
 
+@testable import FleetStack
+
 /// Certificates for tests: a certificate authority, a server certificate for the loopback names, and a client certificate.
 struct TestAuthority: Sendable {
     let directory: String
