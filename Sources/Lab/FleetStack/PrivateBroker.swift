@@ -14,25 +14,13 @@ package final class PrivateBroker: Sendable, PrivateServer {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
         package var directory: String
         /// Whether to run the management and Prometheus plugins.
-        package var management: Bool
+        package var management = true
         /// Settings for rabbitmq.conf. They override the defaults.
-        package var settings: [String: String]
+        package var settings: [String: String] = [:]
         /// Whether the node keeps running when this process ends.
-        package var detached: Bool
+        package var detached = false
         /// The cluster that the node belongs to; nil for a single node.
         var membership: ClusterMembership?
-
-        package init(
-            directory: String,
-            management: Bool = true,
-            settings: [String: String] = [:],
-            detached: Bool = false
-        ) {
-            self.directory = directory
-            self.management = management
-            self.settings = settings
-            self.detached = detached
-        }
     }
 
     let layout: BrokerLayout

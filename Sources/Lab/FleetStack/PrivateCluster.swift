@@ -18,18 +18,11 @@ package final class PrivateCluster: Sendable {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
         package var directory: String
         /// The number of nodes, 2 to 7. An even number tolerates no more lost nodes than one node less.
-        package var nodes: Int
+        package var nodes = 3
         /// Settings for each node's rabbitmq.conf. They override the defaults.
-        package var settings: [String: String]
+        package var settings: [String: String] = [:]
         /// Whether the nodes keep running when this process ends.
-        package var detached: Bool
-
-        package init(directory: String, nodes: Int = 3, settings: [String: String] = [:], detached: Bool = false) {
-            self.directory = directory
-            self.nodes = nodes
-            self.settings = settings
-            self.detached = detached
-        }
+        package var detached = false
     }
 
     /// The possible numbers of nodes.
@@ -298,14 +291,10 @@ struct ClusterRecord: Sendable, Codable {
     /// The options of a node.
     func member(_ index: Int, in directory: StateDirectory, _ options: PrivateCluster.Options) -> PrivateBroker.Options
     {
-        var member = PrivateBroker.Options(
-            directory: directory.file(directories[index]),
-            management: false,
-            settings: options.settings,
-            detached: options.detached
-        )
-        member.membership = ClusterMembership(name: names[index], nodes: names, secrets: secrets)
-        return member
+        PrivateBroker.Options(
+            directory: directory.file(directories[index]), management: false, settings: options.settings,
+            detached: options.detached,
+            membership: ClusterMembership(name: names[index], nodes: names, secrets: secrets))
     }
 }
 

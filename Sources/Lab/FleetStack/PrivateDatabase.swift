@@ -10,28 +10,14 @@ package final class PrivateDatabase: Sendable, PrivateServer {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
         package var directory: String
         /// Settings for postgresql.conf. They override the defaults. Put text values in single quotes.
-        package var settings: [String: String]
+        package var settings: [String: String] = [:]
         /// Whether the server keeps running when this process ends.
-        package var detached: Bool
+        package var detached = false
         /// Where packages are installed.
-        package var prefix: String
+        package var prefix = "/usr"
         /// A separate directory for the write-ahead log, in small segments. If nil, the log is with the data. Used only when
         /// the data directory is created.
         package var logDirectory: String?
-
-        package init(
-            directory: String,
-            settings: [String: String] = [:],
-            detached: Bool = false,
-            prefix: String = "/usr",
-            logDirectory: String? = nil
-        ) {
-            self.logDirectory = logDirectory
-            self.directory = directory
-            self.settings = settings
-            self.detached = detached
-            self.prefix = prefix
-        }
     }
 
     let layout: DatabaseLayout

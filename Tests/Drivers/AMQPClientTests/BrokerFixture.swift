@@ -1,5 +1,4 @@
 import AMQPClient
-import FleetStack
 import Foundation
 import LabTestKit
 import Logging
@@ -7,6 +6,8 @@ import Synchronization
 import SystemThreads
 import TestSupport
 import Testing
+
+@testable import FleetStack
 
 /// The broker that the tests share: the one in the environment variables, or one that is started for this run.
 enum SharedBroker {

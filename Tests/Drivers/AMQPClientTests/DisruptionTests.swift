@@ -1,10 +1,11 @@
 import AMQPClient
-import FleetStack
 import Foundation
 import LabTestKit
 import SystemThreads
 import TestSupport
 import Testing
+
+@testable import FleetStack
 
 /// A broker for tests that break it. It is started before the suite and removed after it.
 struct BreakableBroker: SuiteTrait, TestScoping {

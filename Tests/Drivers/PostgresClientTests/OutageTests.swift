@@ -1,10 +1,11 @@
-import FleetStack
 import Foundation
 import LabTestKit
 import PostgresClient
 import SystemThreads
 import TestSupport
 import Testing
+
+@testable import FleetStack
 
 /// These tests run one after another on their own server, which they may stop and restart.
 @Suite("Outages", .serialized)

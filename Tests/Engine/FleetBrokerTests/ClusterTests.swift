@@ -1,12 +1,13 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
-import FleetStack
 import FleetTestKit
 import Foundation
 import Glibc
 import TestSupport
 import Testing
+
+@testable import FleetStack
 
 /// A real cluster of three nodes with a fleet of real processes.
 @Suite("A RabbitMQ cluster", .serialized, .timeLimit(.minutes(30)))

@@ -2,7 +2,6 @@ import AMQPClient
 import AllFeatures
 import FleetBroker
 import FleetModel
-import FleetStack
 import FleetTestKit
 import Foundation
 import Glibc
@@ -12,6 +11,8 @@ import Testing
 import WebTestKit
 
 import struct FleetHost.Features
+
+@testable import FleetStack
 
 /// The users of `configs/rabbitmq`, with other names and in a separate virtual host.
 @Suite("RabbitMQ users with least privilege", .timeLimit(.minutes(30)))

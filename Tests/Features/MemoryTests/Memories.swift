@@ -2,7 +2,6 @@ import APISubsystem
 import AllFeatures
 import FleetHost
 import FleetModel
-import FleetStack
 import FleetStore
 import FleetTestKit
 import Foundation
@@ -11,6 +10,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
+@testable import FleetStack
 @testable import MemoryFeature
 
 /// A store with a real database and an embedding service. The test takes the place of the leader and the worker.

@@ -1,9 +1,10 @@
-import FleetStack
 import Foundation
 import Glibc
 import LabTestKit
 import TestSupport
 import Testing
+
+@testable import FleetStack
 
 extension ServerTests {
     @Suite("A private broker")

@@ -1,8 +1,9 @@
-import FleetStack
 import Foundation
 import Glibc
 import LabTestKit
 import Testing
+
+@testable import FleetStack
 
 extension ServerTests {
     @Suite("A private cluster")

@@ -1,10 +1,11 @@
-import FleetStack
 import FleetTestKit
 import Foundation
 import Glibc
 import LabTestKit
 import TestSupport
 import Testing
+
+@testable import FleetStack
 
 /// Tests the server configuration files in `configs/` with real servers.
 @Suite("Server configuration files", .long, .serialized, .timeLimit(.minutes(30)))
