@@ -1,5 +1,4 @@
 import Glibc
-import Spawning
 
 /// Erlang's port mapper (epmd), run in the foreground for one broker or one cluster. With it, nodes find each other's ports, so
 /// the nodes of a cluster share one.
@@ -7,8 +6,6 @@ struct PortMapper: Sendable {
     static let name = "port mapper"
 
     let port: UInt16
-    let package: BrokerPackage
-    let account: Account?
     let processes: ServerProcesses
     let detached: Bool
 
@@ -21,8 +18,8 @@ struct PortMapper: Sendable {
         guard !isAlive else { return }
         // Without -daemon it stays in the foreground.
         let command = Command(
-            executable: package.epmd, arguments: ["-address", "127.0.0.1", "-port", "\(port)"],
-            directory: processes.directory.path, account: account)
+            executable: try BrokerPackage.locate().epmd, arguments: ["-address", "127.0.0.1", "-port", "\(port)"],
+            directory: processes.directory.path, account: try PrivateBroker.account())
         let child = try processes.start(Self.name, command, parentDeathSignal: detached ? 0 : SIGKILL, log: log)
         let serves: Bool? = try await polling(within: .seconds(20)) {
             guard child.isRunning else { return false }

@@ -35,20 +35,12 @@ package final class PrivateBroker: Sendable, PrivateServer {
     static func account() throws -> Account? { try Account.forServer("rabbitmq", package: "rabbitmq-server") }
 
     init(_ directory: StateDirectory, _ record: BrokerRecord) throws {
-        let package = try BrokerPackage.locate()
-        let account = try PrivateBroker.account()
-        let processes = try ServerProcesses(directory)
-        layout = BrokerLayout(directory: directory, package: package, account: account, record: record)
-        self.processes = processes
+        layout = BrokerLayout(
+            directory: directory, package: try BrokerPackage.locate(), account: try Self.account(), record: record)
+        processes = try ServerProcesses(directory)
         mapper =
             record.membership == nil
-            ? PortMapper(
-                port: record.mapperPort,
-                package: package,
-                account: account,
-                processes: processes,
-                detached: record.detached
-            ) : nil
+            ? PortMapper(port: record.mapperPort, processes: processes, detached: record.detached) : nil
     }
 
     /// Prepares the directory of a cluster node. Start the node with ``start(_:)``.

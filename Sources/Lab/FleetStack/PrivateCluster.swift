@@ -30,12 +30,18 @@ package final class PrivateCluster: Sendable {
 
     /// The nodes. Each can be killed, paused, stopped and started on its own.
     package let nodes: [PrivateBroker]
-    private let files: ClusterDirectory
+    private let record: ClusterRecord
+    /// The processes that do not belong to a single node.
+    private let processes: ServerProcesses
+    private let mapper: PortMapper
+    private var directory: StateDirectory { processes.directory }
 
     /// The cluster of a directory that has one, running or not.
-    init(_ files: ClusterDirectory) throws {
-        self.files = files
-        nodes = try files.record.directories.map { try PrivateBroker.load(directory: files.directory.file($0)) }
+    init(_ directory: StateDirectory) throws {
+        record = try decoded(ClusterRecord.self, from: directory.file(ClusterRecord.fileName))
+        processes = try ServerProcesses(directory)
+        mapper = PortMapper(port: record.mapperPort, processes: processes, detached: record.detached)
+        nodes = try record.directories.map { try PrivateBroker.load(directory: directory.file($0)) }
     }
 
     /// Starts a cluster, or the nodes of an existing cluster that do not run. When this returns, all nodes are ready and
@@ -54,15 +60,15 @@ package final class PrivateCluster: Sendable {
         try directory.claim(for: try PrivateBroker.account())
         return try await directory.withLock(within: startLimit) {
             guard directory.exists(ClusterRecord.fileName) else { return try await startAnew(directory, options) }
-            let files = try ClusterDirectory(directory)
-            guard files.record.names.count == options.nodes else {
+            let cluster = try PrivateCluster(directory)
+            guard cluster.nodes.count == options.nodes else {
                 throw StackError(
                     .directory,
-                    "The cluster in \(directory.path) has \(files.record.names.count) nodes, not \(options.nodes). "
+                    "The cluster in \(directory.path) has \(cluster.nodes.count) nodes, not \(options.nodes). "
                         + "Choose another directory, or remove it."
                 )
             }
-            return try await start(files, options)
+            return try await cluster.boot(options)
         }
     }
 
@@ -70,7 +76,7 @@ package final class PrivateCluster: Sendable {
 
     /// One URL with all nodes. An AMQP client of the fleet connects to one that answers.
     package var amqpURL: String {
-        PrivateBroker.url("amqp", nodes.map(\.layout.record.amqpPort), password: files.record.secrets.password)
+        PrivateBroker.url("amqp", nodes.map(\.layout.record.amqpPort), password: record.secrets.password)
     }
 
     /// The node with this name.
@@ -84,13 +90,13 @@ package final class PrivateCluster: Sendable {
     /// Shuts all nodes down at the same time. When this returns, all processes have ended and the ports are free. The data are
     /// kept.
     package func stop() async throws {
-        try await files.directory.withLock(within: .seconds(120)) { try await end() }
+        try await directory.withLock(within: .seconds(120)) { try await end() }
     }
 
     /// Starts the nodes that do not run.
     package func startAgain() async throws {
-        try await files.directory.withLock(within: startLimit) {
-            _ = try await Self.boot(files) { try await self.nodes[$0].startAgain() }
+        try await directory.withLock(within: startLimit) {
+            _ = try await startNodes { try await self.nodes[$0].startAgain() }
         }
     }
 
@@ -102,16 +108,16 @@ package final class PrivateCluster: Sendable {
                 try await group.waitForAll()
             }
         } cleanup: {
-            try await files.mapper.end()
-            try await files.processes.endStragglers()
+            try await mapper.end()
+            try await processes.endStragglers()
         }
-        try await files.processes.awaitFree([files.record.mapperPort])
-        try files.processes.forgetAll()
+        try await processes.awaitFree([record.mapperPort])
+        try processes.forgetAll()
     }
 
     private func anyNode() throws -> PrivateBroker {
         guard let node = nodes.first(where: \.isRunning) else {
-            throw StackError(.notRunning, "No node of the cluster in \(files.directory.path) is running.")
+            throw StackError(.notRunning, "No node of the cluster in \(directory.path) is running.")
         }
         return node
     }
@@ -141,38 +147,37 @@ extension PrivateCluster {
             try writeFile(directory.file(ClusterRecord.fileName), try encoded(record), mode: 0o600)
             ports.release()
             do {
-                return try await start(try ClusterDirectory(directory), options)
+                return try await PrivateCluster(directory).boot(options)
             } catch {
                 guard attemptsLeft > 0, numbers.contains(where: { !Ports.isFree($0) }) else { throw error }
             }
         }
     }
 
-    private static func start(_ files: ClusterDirectory, _ options: Options) async throws -> PrivateCluster {
-        try await boot(files) {
-            _ = try await PrivateBroker.start(files.record.member($0, in: files.directory, options))
-        }
+    private func boot(_ options: Options) async throws -> PrivateCluster {
+        try await startNodes { _ = try await PrivateBroker.start(self.record.member($0, in: self.directory, options)) }
     }
 
     /// Starts all nodes that do not run, at the same time. If no node ran before and one fails to start, stops the others.
-    private static func boot(
-        _ files: ClusterDirectory,
-        _ start: @escaping @Sendable (_ index: Int) async throws -> Void
-    ) async throws -> PrivateCluster {
-        let isFirst = try !PrivateCluster(files).nodes.contains(where: \.isRunning)
+    ///
+    /// - Returns: the cluster, read again from its directory.
+    private func startNodes(_ start: @escaping @Sendable (_ index: Int) async throws -> Void) async throws
+        -> PrivateCluster
+    {
+        let isFirst = try !PrivateCluster(directory).nodes.contains(where: \.isRunning)
         do {
-            if !files.mapper.isAlive, isFirst { try await files.processes.endStragglers() }
-            try await files.mapper.start()
+            if !mapper.isAlive, isFirst { try await processes.endStragglers() }
+            try await mapper.start()
             try await withThrowingTaskGroup(of: Void.self) { group in
-                for index in files.record.names.indices { group.addTask { try await start(index) } }
+                for index in record.names.indices { group.addTask { try await start(index) } }
                 for try await _ in group {}
             }
             // All nodes are ready, but they may not be connected to each other yet.
-            let cluster = try PrivateCluster(files)
-            try await awaitOnline(cluster.nodes)
+            let cluster = try PrivateCluster(directory)
+            try await Self.awaitOnline(cluster.nodes)
             return cluster
         } catch {
-            if isFirst { try await PrivateCluster(files).end() }
+            if isFirst { try await PrivateCluster(directory).end() }
             throw error
         }
     }
@@ -295,26 +300,5 @@ struct ClusterRecord: Sendable, Codable {
             directory: directory.file(directories[index]), management: false, settings: options.settings,
             detached: options.detached,
             membership: ClusterMembership(name: names[index], nodes: names, secrets: secrets))
-    }
-}
-
-/// A cluster's directory, and the files and processes in it that do not belong to a single node.
-struct ClusterDirectory: Sendable {
-    let directory: StateDirectory
-    let record: ClusterRecord
-    let processes: ServerProcesses
-    let mapper: PortMapper
-
-    init(_ directory: StateDirectory) throws {
-        self.directory = directory
-        record = try decoded(ClusterRecord.self, from: directory.file(ClusterRecord.fileName))
-        processes = try ServerProcesses(directory)
-        mapper = PortMapper(
-            port: record.mapperPort,
-            package: try BrokerPackage.locate(),
-            account: try PrivateBroker.account(),
-            processes: processes,
-            detached: record.detached
-        )
     }
 }

@@ -16,7 +16,7 @@ extension Stack {
     /// The broker of a directory, running or not; nil if it has none.
     static func loadBroker(in path: String) throws -> (any StackBroker)? {
         let directory = try StateDirectory(path)
-        if directory.exists(ClusterRecord.fileName) { return try PrivateCluster(ClusterDirectory(directory)) }
+        if directory.exists(ClusterRecord.fileName) { return try PrivateCluster(directory) }
         if directory.exists(BrokerRecord.fileName) { return try PrivateBroker.load(directory: path) }
         return nil
     }
