@@ -14,9 +14,9 @@ struct BrokerRecord: PrivateServerRecord {
     let distributionPort: UInt16
     let password: String
     let cookie: String
-    let management: Bool
-    let settings: [String: String]
-    let detached: Bool
+    private(set) var management: Bool
+    private(set) var settings: [String: String]
+    private(set) var detached: Bool
     /// nil for a single node.
     let membership: ClusterMembership?
 
@@ -32,14 +32,10 @@ struct BrokerRecord: PrivateServerRecord {
     var nodeName: String { membership?.name ?? "gaia@localhost" }
 
     init(_ options: PrivateBroker.Options, keeping record: BrokerRecord) {
-        var options = options
-        options.membership = record.membership
-        self.init(
-            options,
-            ports: [record.amqpPort, record.managementPort, record.distributionPort, record.metricsPort],
-            mapperPort: record.mapperPort,
-            secrets: BrokerSecrets(password: record.password, cookie: record.cookie)
-        )
+        self = record
+        management = options.management
+        settings = options.settings
+        detached = options.detached
     }
 
     /// - Parameter ports: the node's own ports, ``portCount`` of them.

@@ -167,8 +167,9 @@ package final class ChildProcess: Sendable {
     /// - Returns: false if it has ended.
     @discardableResult
     package func pause() async throws -> Bool {
-        try signal(SIGSTOP)
-        return try await awaitStopped(of: processID, executable) { isRunning }
+        // If it still runs after its identity was read, the id has not been reused.
+        guard let identity = ProcessIdentity(name: executable, processID: processID), isRunning else { return false }
+        return try await identity.pause()
     }
 
     /// Waits until the child has ended, and returns how.

@@ -205,12 +205,7 @@ extension PrivateBroker {
         // The helper processes of a killed node end by themselves. They must have ended before its files are used again.
         if mapper?.isAlive != true {
             try await processes.endStragglers()
-            if let taken = ports.first(where: { !Ports.isFree($0) }) {
-                throw StackError(
-                    .portTaken(taken),
-                    "Port \(taken) of the broker in \(layout.directory.path) is in use by another process."
-                )
-            }
+            try requireFreePorts()
         }
         let record = layout.record
         try writeFile(layout.directory.file(BrokerRecord.fileName), try encoded(record), mode: 0o600)

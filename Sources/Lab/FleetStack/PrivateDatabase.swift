@@ -193,12 +193,7 @@ extension PrivateDatabase {
         try await processes.endStragglers()
         let record = layout.record
         try writeFile(layout.directory.file(DatabaseRecord.fileName), try encoded(record), mode: 0o600)
-        guard Ports.isFree(record.port) else {
-            throw StackError(
-                .portTaken(record.port),
-                "Port \(record.port) of the database in \(layout.directory.path) is in use by another process."
-            )
-        }
+        try requireFreePorts()
         try layout.write()
         // The check above has shown that no server runs here. The lock files of a killed server can still say that one does:
         // its process id exists until its parent has collected it, and in a container that may never happen.

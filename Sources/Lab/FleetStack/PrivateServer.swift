@@ -105,6 +105,13 @@ extension PrivateServer {
         return try Self(directory, try decoded(Record.self, from: directory.file(Record.fileName)))
     }
 
+    func requireFreePorts() throws {
+        guard let taken = ports.first(where: { !Ports.isFree($0) }) else { return }
+        throw StackError(
+            .portTaken(taken),
+            "Port \(taken) of the \(Self.noun) in \(processes.directory.path) is in use by another process.")
+    }
+
     /// Starts the server again unless it runs.
     func startIfStopped() async throws {
         try await processes.directory.withLock(within: startLimit) {

@@ -47,7 +47,16 @@ struct ProcessIdentity: Sendable, Hashable, Codable {
     @discardableResult
     func pause() async throws -> Bool {
         guard try signal(SIGSTOP) else { return false }
-        return try await awaitStopped(of: processID, name) { isAlive }
+        // Threads on other cores run on for a moment.
+        let isStopped = try await polling(within: .seconds(30), every: .milliseconds(1)) { () -> Bool? in
+            guard isAlive else { return false }
+            let states = ProcessEntry.threadStates(processID)
+            return !states.isEmpty && states.allSatisfy { $0 == "T" } ? true : nil
+        }
+        guard let isStopped else {
+            throw StackError(.deadline, "\(name) (process \(processID)) did not stop after SIGSTOP.")
+        }
+        return isStopped
     }
 
     /// Blocks until the process has ended. Returns false after the time limit.
@@ -84,21 +93,6 @@ struct ProcessIdentity: Sendable, Hashable, Codable {
         guard let text = try? readText("/proc/sys/kernel/random/boot_id") else { return nil }
         return text.filter { !$0.isWhitespace }
     }
-}
-
-/// Waits until all threads have stopped after SIGSTOP. Threads on other cores run on for a moment.
-///
-/// - Returns: false if the process has ended instead.
-func awaitStopped(of processID: Int32, _ name: String, isAlive: () -> Bool) async throws -> Bool {
-    let isStopped = try await polling(within: .seconds(30), every: .milliseconds(1)) { () -> Bool? in
-        guard isAlive() else { return false }
-        let states = ProcessEntry.threadStates(processID)
-        return !states.isEmpty && states.allSatisfy { $0 == "T" } ? true : nil
-    }
-    guard let isStopped else {
-        throw StackError(.deadline, "\(name) (process \(processID)) did not stop after SIGSTOP.")
-    }
-    return isStopped
 }
 
 /// A process as described in /proc.
