@@ -501,7 +501,7 @@ let package = Package(
             "FleetChaos",
             [
                 "AllFeatures", "FleetHost", "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient",
-                "CurlClient", "FleetStack", "FleetWeb", "PullWorkersFeature", "SessionsFeature", log,
+                "CurlClient", "FleetStack", "FleetLab", "FleetWeb", "PullWorkersFeature", "SessionsFeature", log,
             ] + hummingbird + webSockets, hasTexts: true, isTestable: true),
 
         // Demo, fault injection and private servers.

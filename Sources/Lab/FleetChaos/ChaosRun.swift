@@ -2,6 +2,7 @@ import AMQPClient
 import AllFeatures
 import FleetBroker
 import FleetHost
+import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
@@ -106,28 +107,20 @@ package struct ChaosRun: Sendable {
     ) async throws -> ChaosReport {
         let clock = RunClock()
         let target = EffectTarget(clock: clock)
-        let (ports, portsIn) = AsyncStream.makeStream(of: Int.self, bufferingPolicy: .bufferingNewest(1))
-        let serving = Task {
-            // If the target fails before it listens, this ends the wait for its port.
-            defer { portsIn.finish() }
-            try await target.run { portsIn.yield($0) }
-        }
-        defer { serving.cancel() }
-        guard let port = await ports.first(where: { _ in true }) else {
-            throw ChaosError("the HTTP target did not start")
-        }
         let consumer = observer.consumer()
         let reading = Task {
             async let link: Void = consumer.run()
             await observer.read(consumer)
             try await link
         }
-        func run(_ databaseURL: String) async throws -> ChaosReport {
-            try await withFleet(plan, stack, volume, observer, target, port, clock, databaseURL: databaseURL)
-        }
         let url = stack.database.url
         return try await withCleanup {
-            try await options.hasPooler ? PrivatePooler.with(.transaction, before: url, run) : run(url)
+            try await target.serving { port -> ChaosReport in
+                func run(_ databaseURL: String) async throws -> ChaosReport {
+                    try await withFleet(plan, stack, volume, observer, target, port, clock, databaseURL: databaseURL)
+                }
+                return try await options.hasPooler ? PrivatePooler.with(.transaction, before: url, run) : run(url)
+            }
         } cleanup: {
             await consumer.close()
             try await reading.value

@@ -1,7 +1,7 @@
+import FleetLab
 import Glibc
 import HTTPTypes
 import Hummingbird
-import Logging
 import NIOCore
 import Synchronization
 
@@ -63,7 +63,7 @@ struct Effect: Sendable {
 /// The HTTP server on which the run's jobs have their effects. It has no faults and shares no code with the fleet. It records
 /// every request. Like any service that relies on fencing tokens, it rejects a token that is lower than one it has seen for the
 /// same job, group or lock.
-final class EffectTarget: Sendable {
+final class EffectTarget: LoopbackServer {
     private struct State {
         var effects: [Effect] = []
         var tokens: [String: Int64] = [:]
@@ -93,23 +93,14 @@ final class EffectTarget: Sendable {
         state.withLock { if isClosed { $0.closedGates.insert(name) } else { $0.closedGates.remove(name) } }
     }
 
-    /// Serves until its task is cancelled.
-    ///
-    /// - Parameter onReady: called with the port when the server listens.
-    func run(onReady: @escaping @Sendable (Int) -> Void) async throws {
-        var logger = Logger(label: "gaia.chaos-target")
-        logger.logLevel = .critical
+    func makeRouter() -> Router<BasicRequestContext> {
         let router = Router()
         router.post("effect") { [self] request, _ in take(request.headers) }
         router.get("gate/:name") { [self] _, context -> HTTPResponse.Status in
             let name = try context.parameters.require("name")
             return state.withLock { $0.closedGates.contains(name) } ? .conflict : .ok
         }
-        let application = Application(
-            router: router,
-            configuration: ApplicationConfiguration(address: .hostname("127.0.0.1", port: 0), backlog: 2_048),
-            onServerRunning: { onReady($0.localAddress?.port ?? 0) }, logger: logger)
-        try await application.run()
+        return router
     }
 
     private func take(_ headers: HTTPFields) -> HTTPResponse.Status {

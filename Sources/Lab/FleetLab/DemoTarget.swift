@@ -1,6 +1,5 @@
 import HTTPTypes
 import Hummingbird
-import Logging
 import NIOCore
 
 /// # DemoTarget
@@ -20,7 +19,7 @@ import NIOCore
 /// An effect is applied once per key, as payment providers do with an `Idempotency-Key`. `raw` counts the requests that reached
 /// the effect, `effects` counts the keys, and `repeats` is the difference. If the fleet works, `effects` equals the number of
 /// jobs.
-package struct DemoTarget: Sendable {
+package struct DemoTarget: LoopbackServer {
     /// The latency and the failures. The shares exclude each other, so their sum must be at most 1.
     package struct Behaviour: Sendable {
         /// How long a response takes, evenly distributed. A response with 429 comes at once.
@@ -48,8 +47,6 @@ package struct DemoTarget: Sendable {
 
     package static let maxKeyBytes = 255
     package static let maxBodyBytes = 1 << 20
-    /// The number of connections that can wait to be accepted, since a fleet connects in bursts.
-    package static let backlog = 2048
 
     private let ledger: EffectLedger
 
@@ -70,25 +67,7 @@ package struct DemoTarget: Sendable {
     /// The keys whose effect was applied.
     package var appliedKeys: Set<String> { ledger.appliedKeys }
 
-    /// Runs until the service group shuts down gracefully, which lets current requests finish, or until its task is cancelled,
-    /// which does not.
-    ///
-    /// - Parameter onReady: called with the port when the server listens.
-    package func run(onReady: @escaping @Sendable (Int) -> Void) async throws {
-        // Log lines of this server would hide the demo's own output.
-        var logger = Logger(label: "gaia.demo-target")
-        logger.logLevel = .critical
-        let application = Application(
-            router: makeRouter(),
-            configuration: ApplicationConfiguration(address: .hostname("127.0.0.1", port: 0), backlog: Self.backlog),
-            onServerRunning: { channel in
-                // A server that listens always has a port.
-                onReady(channel.localAddress?.port ?? 0)
-            }, logger: logger)
-        try await application.run()
-    }
-
-    private func makeRouter() -> Router<BasicRequestContext> {
+    package func makeRouter() -> Router<BasicRequestContext> {
         let router = Router()
         router.get("health") { _, _ in "ok\n" }
         router.get("page") { _, _ in

@@ -46,7 +46,7 @@ package final class Fleet: Sendable {
         try FileManager.default.createDirectory(atPath: logs, withIntermediateDirectories: true)
     }
 
-    /// The settings of its processes.
+    /// The settings of its processes. They log to files, and in the output of this process only warnings and errors may appear.
     package func configuration() throws -> FleetConfiguration {
         try FleetConfiguration(environment: environment.merging(["GAIA_LOG_LEVEL": "warning"]) { $1 })
     }

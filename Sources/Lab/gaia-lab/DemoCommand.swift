@@ -65,22 +65,13 @@ struct DemoCommand: AsyncParsableCommand {
         // Few slots, so that there are still jobs to do when the worker dies.
         environment["GAIA_WORKER_SLOTS_DEFAULT"] = "10"
         environment["GAIA_HTTP_LISTEN"] = "127.0.0.1:0"
-        // The processes log to files. In the demo's own output only warnings and errors may appear.
-        var quiet = environment
-        quiet["GAIA_LOG_LEVEL"] = "warning"
-        let loaded = try FleetConfiguration(environment: quiet)
         let target = DemoTarget(seed: seed)
         let fleet = try Fleet(environment: environment, logs: "\(stack.directory)/logs")
-        return try await withThrowingTaskGroup(of: Void.self) { group in
-            let (ports, portsIn) = AsyncStream.makeStream(of: Int.self)
-            group.addTask { try await target.run { portsIn.yield($0) } }
-            guard let port = await ports.first(where: { _ in true }) else {
-                throw ProcessFailure(.internalError, "the demo's HTTP server did not start")
-            }
+        return try await target.serving { port -> Bool in
             let run = DemoRun(
-                configuration: loaded, stack: stack, fleet: fleet, target: target, port: port, jobs: jobs,
+                configuration: try fleet.configuration(), stack: stack, fleet: fleet, target: target, port: port,
+                jobs: jobs,
                 timeout: timeout, keep: keep)
-            defer { group.cancelAll() }
             return try await withCleanup {
                 try await run.perform(stages)
             } cleanup: {

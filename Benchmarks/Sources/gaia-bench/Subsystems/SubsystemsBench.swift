@@ -159,17 +159,13 @@ struct SubsystemsBench: Benchmark {
         try writeDocuments(in: directory)
         var behaviour = DemoTarget.Behaviour.perfect
         behaviour.latencyMilliseconds = 20...20
-        let (target, (ports, ready)) = (DemoTarget(seed: 1, behaviour: behaviour), AsyncStream.makeStream(of: Int.self))
-        async let _: Void = {
-            defer { ready.finish() }
-            try await target.run { ready.yield($0) }
-        }()
-        guard let port = await ports.first(where: { _ in true }) else { throw failure("the HTTP server did not start") }
         let settings = [
             "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1", "GAIA_PROCESS_EXECUTABLES": Self.program,
             "GAIA_FILE_ROOTS": "bench=\(directory)",
         ]
-        try await Lab.run(report, settings: settings) { try await mixed(Self.allKinds(port: port), $0) }
+        try await DemoTarget(seed: 1, behaviour: behaviour).serving { port in
+            try await Lab.run(report, settings: settings) { try await mixed(Self.allKinds(port: port), $0) }
+        }
     }
 
     private func mixed(_ kinds: [JobKind], _ lab: Lab) async throws {
