@@ -1,6 +1,8 @@
+import FleetModel
 import HTTPTypes
 import Hummingbird
 import NIOCore
+import Synchronization
 
 /// # DemoTarget
 ///
@@ -19,7 +21,7 @@ import NIOCore
 /// An effect is applied once per key, as payment providers do with an `Idempotency-Key`. `raw` counts the requests that reached
 /// the effect, `effects` counts the keys, and `repeats` is the difference. If the fleet works, `effects` equals the number of
 /// jobs.
-package struct DemoTarget: LoopbackServer {
+package final class DemoTarget: LoopbackServer {
     /// The latency and the failures. The shares exclude each other, so their sum must be at most 1.
     package struct Behaviour: Sendable {
         /// How long a response takes, evenly distributed. A response with 429 comes at once.
@@ -45,10 +47,34 @@ package struct DemoTarget: LoopbackServer {
         }
     }
 
+    /// The counts since its start.
+    package struct Counts: Sendable {
+        /// Requests with a key, except those answered with 507.
+        package var requests = 0
+        /// Keys whose effect was applied.
+        package var effects = 0
+        /// Requests whose effect was already applied.
+        package var repeats = 0
+        package var failures500 = 0
+        package var throttled429 = 0
+
+        /// Requests that reached the effect.
+        package var raw: Int { effects + repeats }
+    }
+
+    private struct State {
+        /// The number of requests with each key.
+        var attempts: [String: Int] = [:]
+        var applied: Set<String> = []
+        var counts = Counts()
+    }
+
     package static let maxKeyBytes = 255
     package static let maxBodyBytes = 1 << 20
 
-    private let ledger: EffectLedger
+    private let seed: UInt64
+    private let behaviour: Behaviour
+    private let state = Mutex(State())
 
     /// - Parameter seed: the same seed gives the same outcome to the n-th request with a key, in any order of requests.
     /// - Precondition: the shares are not negative and their sum is at most 1, and the latency is not negative.
@@ -58,14 +84,15 @@ package struct DemoTarget: LoopbackServer {
         precondition(
             behaviour.latencyMilliseconds.lowerBound >= 0 && behaviour.maxKeys > 0,
             "the latency or the number of keys is invalid")
-        ledger = EffectLedger(seed: seed, behaviour: behaviour)
+        self.seed = seed
+        self.behaviour = behaviour
     }
 
     /// The counts so far.
-    package var counts: DemoCounts { ledger.counts }
+    package var counts: Counts { state.withLock { $0.counts } }
 
     /// The keys whose effect was applied.
-    package var appliedKeys: Set<String> { ledger.appliedKeys }
+    package var appliedKeys: Set<String> { state.withLock { $0.applied } }
 
     package func makeRouter() -> Router<BasicRequestContext> {
         let router = Router()
@@ -73,40 +100,66 @@ package struct DemoTarget: LoopbackServer {
         router.get("page") { _, _ in
             EditedResponse(headers: [.contentType: "text/html"], response: "<title>Hello from the demo</title>")
         }
-        router.post("effect") { [ledger] request, _ in
+        router.post("effect") { [self] request, _ in
             // Read the body, so that the connection can be reused. A larger body is answered with 413.
             _ = try await request.body.collect(upTo: Self.maxBodyBytes)
-            return try await Self.answer(request.headers[.idempotencyKey], ledger)
+            return try await answer(request.headers[.idempotencyKey])
         }
         return router
     }
 
-    private static func answer(_ key: String?, _ ledger: EffectLedger) async throws -> Response {
-        guard let key, !key.isEmpty, key.utf8.count <= maxKeyBytes else {
+    private func answer(_ key: String?) async throws -> Response {
+        guard let key, !key.isEmpty, key.utf8.count <= Self.maxKeyBytes else {
             return text(
-                .badRequest, "the header Idempotency-Key is required and must have 1 to \(maxKeyBytes) bytes\n")
+                .badRequest, "the header Idempotency-Key is required and must have 1 to \(Self.maxKeyBytes) bytes\n")
         }
-        let attempt: Attempt
-        switch ledger.begin(key) {
-        case .full(let keys):
+        guard let attempt = begin(key) else {
             return text(
                 .init(code: 507, reasonPhrase: "Insufficient Storage"),
-                "the limit of \(keys) keys is reached; restart the server\n")
-        case .attempt(let next): attempt = next
+                "the limit of \(behaviour.maxKeys) keys is reached; restart the server\n")
         }
-        if case .throttled(let seconds) = attempt.outcome {
+        // Depends only on the seed, the key and the attempt. So the order of requests does not change the outcomes.
+        var generator = SplitMix64(seed: seed).split("\(attempt) \(key)")
+        let draw = Double.random(in: 0..<1, using: &generator)
+        let latency = Int.random(in: behaviour.latencyMilliseconds, using: &generator)
+        if draw < behaviour.throttled {
+            state.withLock { $0.counts.throttled429 += 1 }
             var response = text(.tooManyRequests, "slow down\n")
-            response.headers[.retryAfter] = String(seconds)
+            response.headers[.retryAfter] = String(behaviour.retryAfterSeconds)
             return response
         }
-        try await Task.sleep(for: .milliseconds(attempt.latencyMilliseconds))
-        switch ledger.end(key, attempt) {
-        case .failed: return text(.internalServerError, "simulated failure\n")
-        case .applied(let isRepeat): return text(.ok, isRepeat ? "repeated\n" : "applied\n")
+        try await Task.sleep(for: .milliseconds(latency))
+        let withoutEffect = behaviour.throttled + behaviour.failures
+        if draw >= withoutEffect {
+            let isNew = applyEffect(key)
+            if draw >= withoutEffect + behaviour.failuresAfterEffect {
+                return text(.ok, isNew ? "applied\n" : "repeated\n")
+            }
+        }
+        state.withLock { $0.counts.failures500 += 1 }
+        return text(.internalServerError, "simulated failure\n")
+    }
+
+    /// Counts a request. Returns its number among those with this key, or nil if there are too many keys.
+    private func begin(_ key: String) -> Int? {
+        state.withLock { state -> Int? in
+            guard state.attempts[key] != nil || state.attempts.count < behaviour.maxKeys else { return nil }
+            state.counts.requests += 1
+            state.attempts[key, default: 0] += 1
+            return state.attempts[key]
         }
     }
 
-    private static func text(_ status: HTTPResponse.Status, _ text: String) -> Response {
+    /// Returns false if the effect was already applied.
+    private func applyEffect(_ key: String) -> Bool {
+        state.withLock { state in
+            let isNew = state.applied.insert(key).inserted
+            if isNew { state.counts.effects += 1 } else { state.counts.repeats += 1 }
+            return isNew
+        }
+    }
+
+    private func text(_ status: HTTPResponse.Status, _ text: String) -> Response {
         Response(
             status: status, headers: [.contentType: "text/plain; charset=utf-8"],
             body: .init(byteBuffer: ByteBuffer(string: text)))
