@@ -11,6 +11,7 @@ package struct ChaosSession: Sendable {
 
     private let name, target, token: String
     private let urls: [String]
+    private let curl = CurlMulti()
 
     /// - Parameters:
     ///   - target: the URL of the run's target.
@@ -21,19 +22,18 @@ package struct ChaosSession: Sendable {
 
     /// Works until its task is cancelled.
     package func run() async throws {
-        let curl = CurlMulti()
         var client = PullClient(urls: urls, token: token, curl: curl)
         // If one `gaia web` hangs, a renewal can still reach the other within the lease.
         client.timeout = ChaosOptions.lease / 2
         var profile = PullProfile(name: name, host: "chaos", subsystems: Self.subsystems)
         (profile.slots, profile.lesson) = (20, String(name.prefix { $0 != "." }))
-        let loop = PullLoop(client, profile) { try await handle($0, $1, curl) }
+        let loop = PullLoop(client, profile) { try await handle($0, $1) }
         try await withCleanup(loop.run, cleanup: curl.close)
     }
 
-    private func handle(_ job: JSONValue, _ lease: PullLoop.Lease, _ curl: CurlMulti) async throws {
+    private func handle(_ job: JSONValue, _ lease: PullLoop.Lease) async throws {
         if job["type"]?.string == StepsWork.pulledType.name {
-            return try await Steps(session: self, job: job, lease: lease, curl: curl).run()
+            return try await Steps(session: self, job: job, lease: lease).run()
         }
         // The instructions of a task are the payload of a pull job.
         let work = try job["payload"]?["instructions"]?.string.map { try JSONValue(Array($0.utf8)) } ?? job["payload"]
@@ -43,9 +43,7 @@ package struct ChaosSession: Sendable {
         else { throw ChaosError("a claim returned a job that the run did not enqueue: \(job.text())") }
         let group = work?["group"]?.string
         func report(_ step: EffectReport.Step) async throws -> String? {
-            try await self.report(lease, curl) {
-                EffectReport.headers(step, key: key, token: Int64(token), attempt: attempt, nonce: nonce, group: group)
-            }
+            try await send(EffectReport(step: step, key: key, token: Int64(token), nonce: nonce, group: group), lease)
         }
         var failure = group == nil ? nil : try await report(.begin)
         if failure == nil {
@@ -57,16 +55,11 @@ package struct ChaosSession: Sendable {
     }
 
     /// Reports an effect. Returns why that failed, or nil.
-    ///
-    /// - Parameter headers: called after the wait for the lease, because they have the time.
-    private func report(_ lease: PullLoop.Lease, _ curl: CurlMulti, headers: () -> [(name: String, value: String)])
-        async throws -> String?
-    {
+    private func send(_ report: EffectReport, _ lease: PullLoop.Lease) async throws -> String? {
         try await lease.awaitValid()
         do {
-            let response = try await curl.perform(
-                CurlRequest(method: "POST", url: "\(target)/effect", headers: headers(), timeout: .seconds(20)))
-            return response.status == 200 ? nil : "the target answered \(response.status)"
+            let status = try await report.send(to: target, with: curl)
+            return status == 200 ? nil : "the target answered \(status)"
         } catch {
             return "the target did not answer: \(error)"
         }
@@ -77,7 +70,6 @@ package struct ChaosSession: Sendable {
         let session: ChaosSession
         let job: JSONValue
         let lease: PullLoop.Lease
-        let curl: CurlMulti
 
         private var token: Int64 { Int64(job["token"]?.int ?? 0) }
 
@@ -102,11 +94,8 @@ package struct ChaosSession: Sendable {
             if job["steps"]?[name] != nil { return }
             if !isRepeatable, try await lease.step("start", name, of: job)["state"]?.string != "started" { return }
             try await doubt.around(isRepeatable: isRepeatable) {
-                let failure = try await session.report(lease, curl) {
-                    EffectReport.headers(
-                        .effect, key: job["key"]?.string ?? "", token: token, attempt: job["attempt"]?.int ?? 0,
-                        nonce: "first", stepName: name)
-                }
+                let report = EffectReport(step: .effect, key: job["key"]?.string ?? "", token: token, stepName: name)
+                let failure = try await session.send(report, lease)
                 if let failure { throw JobFailure(.transient, code: "target", message: failure) }
             }
             try await lease.step("record", name, of: job)

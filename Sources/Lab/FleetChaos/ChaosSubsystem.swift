@@ -135,20 +135,15 @@ package struct ChaosSubsystem: Sendable {
         _ step: EffectReport.Step, _ nonce: String, _ context: JobContext, lock: LockGrant? = nil, group: String? = nil,
         stepName: String? = nil
     ) async throws {
-        var headers = EffectReport.headers(
-            step, key: context.idempotencyKey, token: context.token, attempt: context.attempt, nonce: nonce,
-            group: group, stepName: stepName)
-        if let lock {
-            headers.append((EffectReport.Header.lock, lock.name))
-            headers.append((EffectReport.Header.lockToken, "\(lock.token)"))
-        }
-        let response = try await curl.perform(
-            CurlRequest(method: "POST", url: "\(target)/effect", headers: headers, timeout: .seconds(20)))
-        switch response.status {
+        let report = EffectReport(
+            step: step, key: context.idempotencyKey, token: context.token, nonce: nonce, group: group,
+            stepName: stepName, lock: lock?.name, lockToken: lock?.token)
+        let status = try await report.send(to: target, with: curl)
+        switch status {
         case 200: return
         case 409:
             throw JobFailure(.transient, code: "stale-token", message: "the target has seen a newer token")
-        default: throw JobFailure(.transient, code: "target", message: "the target answered \(response.status)")
+        default: throw JobFailure(.transient, code: "target", message: "the target answered \(status)")
         }
     }
 }

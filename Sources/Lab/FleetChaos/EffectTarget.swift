@@ -1,13 +1,15 @@
+import CurlClient
 import FleetLab
+import FoundationEssentials
 import Glibc
 import HTTPTypes
 import Hummingbird
 import NIOCore
 import Synchronization
 
-/// A handler's report to the target, in HTTP headers.
-enum EffectReport {
-    enum Step: String, Sendable {
+/// A handler's report to the target, in JSON.
+struct EffectReport: Sendable, Codable {
+    enum Step: String, Sendable, Codable {
         /// The effect of a job.
         case effect
         /// The start of a handler whose job has no effect.
@@ -16,30 +18,31 @@ enum EffectReport {
         case begin, end
     }
 
-    enum Header {
-        static let key = "Idempotency-Key", token = "X-Token", attempt = "X-Attempt", step = "X-Step", nonce = "X-Nonce"
-        static let process = "X-Process", lock = "X-Lock", lockToken = "X-Lock-Token", sent = "X-Sent"
-        static let group = "X-Group", stepName = "X-Step-Name"
-    }
-
-    /// - Parameter key: the job's idempotency key.
-    static func headers(
-        _ step: Step, key: String, token: Int64, attempt: Int, nonce: String, group: String? = nil,
-        stepName: String? = nil
-    )
-        -> [(
-            name: String, value: String
-        )]
-    {
-        [
-            (Header.key, Workload.key(ofWireKey: key)), (Header.token, "\(token)"), (Header.attempt, "\(attempt)"),
-            (Header.step, step.rawValue), (Header.nonce, nonce), (Header.process, "\(getpid())"),
-            (Header.sent, "\(uptime)"),
-        ] + (group.map { [(Header.group, $0)] } ?? []) + (stepName.map { [(Header.stepName, $0)] } ?? [])
-    }
+    let step: Step
+    /// The job's idempotency key.
+    let key: String
+    let token: Int64
+    var nonce = "first"
+    var group: String?
+    var stepName: String?
+    var lock: String?
+    var lockToken: Int64?
+    var process = Int(getpid())
+    /// The ``uptime`` at which it was sent.
+    var sent: Int64 = 0
 
     /// Nanoseconds of the machine's monotonic clock, which all its processes share.
-    static var uptime: UInt64 { NIODeadline.now().uptimeNanoseconds }
+    static var uptime: Int64 { Int64(NIODeadline.now().uptimeNanoseconds) }
+
+    /// - Returns: the status of the response.
+    func send(to target: String, with curl: CurlMulti) async throws -> Int {
+        var report = self
+        report.sent = Self.uptime
+        let request = CurlRequest(
+            method: "POST", url: "\(target)/effect", headers: [("Idempotency-Key", Workload.key(ofWireKey: key))],
+            body: Array(try JSONEncoder().encode(report)), timeout: .seconds(20))
+        return try await curl.perform(request).status
+    }
 }
 
 /// One request that the target received.
@@ -49,7 +52,6 @@ struct Effect: Sendable {
     let key: String
     let step: EffectReport.Step
     let token: Int64
-    let attempt: Int
     let nonce: String
     let process: Int
     let lock: String?
@@ -95,7 +97,10 @@ final class EffectTarget: LoopbackServer {
 
     func makeRouter() -> Router<BasicRequestContext> {
         let router = Router()
-        router.post("effect") { [self] request, _ in take(request.headers) }
+        router.post("effect") { [self] request, context -> HTTPResponse.Status in
+            let report = try await request.decode(as: EffectReport.self, context: context)
+            return take(report) ? .ok : .conflict
+        }
         router.get("gate/:name") { [self] _, context -> HTTPResponse.Status in
             let name = try context.parameters.require("name")
             return state.withLock { $0.closedGates.contains(name) } ? .conflict : .ok
@@ -103,34 +108,25 @@ final class EffectTarget: LoopbackServer {
         return router
     }
 
-    private func take(_ headers: HTTPFields) -> HTTPResponse.Status {
-        func text(_ name: String) -> String? { HTTPField.Name(name).flatMap { headers[$0] } }
-        guard let key = text(EffectReport.Header.key),
-            let token = text(EffectReport.Header.token).flatMap({ Int64($0) }),
-            let step = text(EffectReport.Header.step).flatMap({ EffectReport.Step(rawValue: $0) }),
-            let sent = text(EffectReport.Header.sent).flatMap({ Int64($0) })
-        else { return .badRequest }
-        let at = clock.now - .nanoseconds(Int64(EffectReport.uptime) - sent)
-        let lock = text(EffectReport.Header.lock)
-        let lockToken = text(EffectReport.Header.lockToken).flatMap { Int64($0) }
-        let scope = text(EffectReport.Header.group) ?? key
-        let isAccepted = state.withLock { state in
-            var isAccepted = token >= state.tokens[scope, default: 0]
-            if let lock, let lockToken {
+    /// Records a report, and returns whether it is accepted.
+    private func take(_ report: EffectReport) -> Bool {
+        let at = clock.now - .nanoseconds(EffectReport.uptime - report.sent)
+        let key = Workload.key(ofWireKey: report.key)
+        let scope = report.group ?? key
+        return state.withLock { state in
+            var isAccepted = report.token >= state.tokens[scope, default: 0]
+            if let lock = report.lock, let lockToken = report.lockToken {
                 isAccepted = isAccepted && lockToken >= state.lockTokens[lock, default: 0]
                 if isAccepted { state.lockTokens[lock] = lockToken }
             }
-            if isAccepted { state.tokens[scope] = token }
+            if isAccepted { state.tokens[scope] = report.token }
             state.effects.append(
                 Effect(
-                    at: at, key: key, step: step, token: token,
-                    attempt: text(EffectReport.Header.attempt).flatMap { Int($0) } ?? 0,
-                    nonce: text(EffectReport.Header.nonce) ?? "",
-                    process: text(EffectReport.Header.process).flatMap { Int($0) } ?? 0, lock: lock,
-                    lockToken: lockToken, isAccepted: isAccepted, stepName: text(EffectReport.Header.stepName)))
+                    at: at, key: key, step: report.step, token: report.token, nonce: report.nonce,
+                    process: report.process, lock: report.lock, lockToken: report.lockToken, isAccepted: isAccepted,
+                    stepName: report.stepName))
             return isAccepted
         }
-        return isAccepted ? .ok : .conflict
     }
 }
 

@@ -111,8 +111,7 @@ struct CheckerTests {
         ) {
             effects.append(
                 Effect(
-                    at: .seconds(at ?? effects.count), key: item.key, step: step, token: token, attempt: 1,
-                    nonce: nonce,
+                    at: .seconds(at ?? effects.count), key: item.key, step: step, token: token, nonce: nonce,
                     process: 1, lock: item.kind == .lock ? item.lock : nil,
                     lockToken: item.kind == .lock ? lockToken ?? Int64(item.index) : nil, isAccepted: isAccepted))
         }

@@ -32,7 +32,7 @@ extension CheckerTests.SampleRun {
     mutating func addStep(_ key: String, _ name: String, token: Int64, isRecorded: Bool = true) {
         effects.append(
             Effect(
-                at: .seconds(1), key: key, step: .effect, token: token, attempt: 1, nonce: "first", process: 1,
+                at: .seconds(1), key: key, step: .effect, token: token, nonce: "first", process: 1,
                 lock: nil, lockToken: nil, isAccepted: true, stepName: name))
         guard isRecorded else { return }
         steps.append(Observer.StepRecord(key: key, name: name, kind: "step", state: "succeeded", token: token))

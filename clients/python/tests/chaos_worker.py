@@ -1,8 +1,8 @@
 """The handlers of `gaia chaos run --python`. They do what ChaosSession.swift and Pipeline.swift do."""
 
 import asyncio
+import json
 import os
-import re
 import time
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -31,16 +31,12 @@ class StepsWork:
 
 async def report(job: Job, step: str, nonce: str, more: dict[str, str]) -> None:
     """Has an effect on the run's target. Only the worker's cancellation keeps it from doing so after the end of the lease."""
-    key = job.key
-    if match := re.fullmatch("([a-z]+)-([0-9]+)(\u00e9|e\u0301)", key):  # See Workload.Item.wireKey.
-        key = f"{match[1]}-{2 * int(match[2]) + len(match[3]) - 1}"
-    headers = {"Host": "target", "Idempotency-Key": key, "X-Token": job.token, "X-Attempt": job.attempt, "X-Step": step}
-    headers |= {"X-Nonce": nonce, "X-Process": os.getpid(), **more}
+    fields = {"step": step, "key": job.key, "token": job.token, "nonce": nonce, "process": os.getpid(), **more}
     target = urlsplit(os.environ["GAIA_CHAOS_TARGET"])
     reader, writer = await asyncio.open_connection(target.hostname, target.port)
     try:
-        lines = [f"{name}: {value}\r\n" for name, value in (headers | {"X-Sent": time.monotonic_ns()}).items()]
-        writer.write(f"POST /effect HTTP/1.1\r\n{''.join(lines)}\r\n".encode())
+        body = json.dumps(fields | {"sent": time.monotonic_ns()})  # See EffectReport.
+        writer.write(f"POST /effect HTTP/1.1\r\nHost: target\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
         status = await reader.readline()
     finally:
         writer.close()
@@ -50,7 +46,7 @@ async def report(job: Job, step: str, nonce: str, more: dict[str, str]) -> None:
 
 @fleet.job("pulled.effect.v1")
 async def effect(work: EffectWork, job: Job) -> None:
-    group = {"X-Group": work.group} if work.group else {}
+    group = {"group": work.group} if work.group else {}
     if group:
         await report(job, "begin", work.nonce, group)
     await asyncio.sleep(work.ms / 1000)
@@ -63,7 +59,7 @@ async def effect(work: EffectWork, job: Job) -> None:
 @fleet.job("pulled.steps.v1")
 async def steps(work: StepsWork, job: Job) -> str:
     async def have_effect(name: str) -> None:
-        await report(job, "effect", "first", {"X-Step-Name": name})
+        await report(job, "effect", "first", {"stepName": name})
         await asyncio.sleep(0.15)  # So that faults hit steps between their effect and their record.
 
     async def step(name: str) -> None:
