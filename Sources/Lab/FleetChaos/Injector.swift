@@ -264,11 +264,10 @@ final class Injector: Sendable {
 
     private func drain(_ supervisor: Supervisor) async throws -> String {
         let process = supervisor.processName(try await supervisor.signal(SIGTERM, isEnd: true))
-        try await chaosEventually("\(process) to drain") {
-            supervisor.ends.contains { $0.process == process }
+        let end: Supervisor.Exit = try await awaitValue("\(process) to drain") {
+            supervisor.ends.first { $0.process == process }
         }
-        let end = supervisor.ends.first { $0.process == process }
-        return "\(process) \(end.map { "\($0.status)" } ?? "")"
+        return "\(process) \(end.status)"
     }
 
     private func freeze(_ supervisor: Supervisor, for length: Duration) async throws -> String {
@@ -279,15 +278,11 @@ final class Injector: Sendable {
     }
 
     func leader() async throws -> Supervisor {
-        var found: Supervisor?
-        try await chaosEventually("a dispatcher to lead") {
+        try await awaitValue("a dispatcher to lead") { () -> Supervisor? in
             // The database can be unavailable at this moment.
             let name = try? await observer.leader()
-            found = fleet.dispatchers.first { $0.process == name && $0.processID != nil }
-            return found != nil
+            return fleet.dispatchers.first { $0.process == name && $0.processID != nil }
         }
-        guard let found else { throw ChaosError("no dispatcher leads") }
-        return found
     }
 
     private func killLeader() async throws -> String {
@@ -313,11 +308,10 @@ final class Injector: Sendable {
     /// The next leader can be the restarted dispatcher, for example if the others still wait to reconnect after an earlier fault.
     private func nextLeader(after name: String) async throws -> String {
         let began = clock.now
-        var next = ""
-        try await chaosEventually("a leader other than \(name)", every: .milliseconds(10)) {
-            guard let leader = try? await observer.leader(), leader != name else { return false }
-            next = leader
-            return true
+        let next: String = try await awaitValue("a leader other than \(name)", every: .milliseconds(10)) {
+            () -> String? in
+            let leader = try? await observer.leader()
+            return leader == name ? nil : leader
         }
         return "\(next) leads after \((clock.now - began).milliseconds) ms"
     }

@@ -150,12 +150,10 @@ extension Injector {
     }
 
     private func readAlarm(_ outcome: inout FaultOutcome, after history: History) async throws {
-        var since: Double?
-        _ = try await awaitNone {
-            since = try await observer.alarms().first { !history.alarms.contains($0.noticed) }?.lostSince
-            return since == nil ? ["alarm"] : []
+        outcome.alarmSince = try await polling(within: ChaosOptions.patience, every: .milliseconds(200)) {
+            () -> Double? in
+            try await observer.alarms().first { !history.alarms.contains($0.noticed) }?.lostSince
         }
-        outcome.alarmSince = since
     }
 
     /// Waits until the results of all jobs that have ended are here, so that no later loss can excuse them.

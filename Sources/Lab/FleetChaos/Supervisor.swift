@@ -179,18 +179,16 @@ final class Supervisor: Sendable {
     /// Python's worker has two processes. The call fails only if the group has ended, which ``run()`` notices.
     private static func signalGroup(of child: ChildProcess, _ number: Int32) { killpg(child.processID, number) }
 
-    private func current(isEnd: Bool = false) async throws -> (child: ChildProcess, generation: Int) {
-        var found: (child: ChildProcess, generation: Int)?
-        try await chaosEventually("\(name) to run", every: .milliseconds(5)) {
-            found = state.withLock { state in
+    private typealias Current = (child: ChildProcess, generation: Int)
+
+    private func current(isEnd: Bool = false) async throws -> Current {
+        try await awaitValue("\(name) to run", every: .milliseconds(5)) { () -> Current? in
+            state.withLock { state -> Current? in
                 guard let child = state.child, child.isRunning else { return nil }
                 if isEnd { state.isExitRequested = true }
                 return (child, state.generation)
             }
-            return found != nil
         }
-        guard let found else { throw ChaosError("\(name) is not running") }
-        return found
     }
 
     /// Restarts the process with other options, after the current one has drained.
@@ -237,16 +235,22 @@ package struct ChaosError: Error, CustomStringConvertible, Sendable {
     init(_ description: String) { self.description = description }
 }
 
+/// Polls until there is a value.
+func awaitValue<Value>(
+    _ what: String, every pause: Duration = .milliseconds(50), _ question: () async throws -> Value?
+) async throws -> Value {
+    let limit = ChaosOptions.patience
+    guard let value = try await polling(within: limit, every: pause, question) else {
+        throw ChaosError("timed out after \(limit) waiting for \(what)")
+    }
+    return value
+}
+
 /// Polls until the condition holds.
 func chaosEventually(
     _ what: String, every pause: Duration = .milliseconds(50), _ condition: () async throws -> Bool
 ) async throws {
-    let limit = ChaosOptions.patience
-    let deadline = ContinuousClock.now + limit
-    while try await !condition() {
-        guard ContinuousClock.now < deadline else { throw ChaosError("timed out after \(limit) waiting for \(what)") }
-        try await Task.sleep(for: pause)
-    }
+    _ = try await awaitValue(what, every: pause) { () -> Bool? in try await condition() ? true : nil }
 }
 
 /// Polls until nothing is left. It waits for as long as fewer and fewer are left, so the result does not depend on speed.

@@ -13,7 +13,7 @@ func offPool<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) as
 
 /// Calls `question` until it returns a value, or returns nil after the time limit. For changes that cannot be awaited in another
 /// way, such as a port that opens or a process that ends.
-func polling<Value>(
+package func polling<Value>(
     within limit: Duration,
     every interval: Duration = .milliseconds(20),
     _ question: () async throws -> Value?
