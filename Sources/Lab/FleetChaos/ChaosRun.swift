@@ -293,8 +293,8 @@ package struct ChaosRun: Sendable {
         database.applicationName = "chaos producer"
         (database.acquireTimeout, database.connectTimeout) = (.seconds(5), ChaosOptions.patience)
         let producers = Producers(
-            workload: workload, amqp: observer.amqp, database: database, clock: clock, journal: Producers.Journal(),
-            logger: logger)
+            workload: workload, producer: JobProducer(observer.amqp, publishTimeout: .seconds(5), logger: logger),
+            pool: PostgresPool(configuration: database, logger: logger), clock: clock)
         let pipelines = PipelineOperator(count: options.pipelines, database: database, target: target, logger: logger)
         let supervisors = fleet.all
         try await fleet.live.subscribe()

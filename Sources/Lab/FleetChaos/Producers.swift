@@ -1,8 +1,5 @@
-import AMQPClient
 import FleetBroker
 import FleetModel
-import FleetStack
-import Logging
 import PostgresClient
 import Synchronization
 
@@ -36,11 +33,10 @@ struct JournalEntry: Sendable {
 /// again after a failure or an unknown outcome.
 struct Producers: Sendable {
     let workload: Workload
-    let amqp: AMQPConfiguration
-    let database: PostgresConfiguration
+    let producer: JobProducer
+    let pool: PostgresPool
     let clock: RunClock
-    let journal: Journal
-    let logger: Logger
+    let journal = Journal()
 
     /// The number of tasks that enqueue at the same time.
     private static let lanes = 6
@@ -71,53 +67,32 @@ struct Producers: Sendable {
     /// - Parameter delay: how far the faults are behind schedule. The jobs are delayed as much, so that jobs are still running at
     ///   the last faults.
     func run(over span: Duration, delay: @escaping @Sendable () -> Duration) async throws {
-        let producer = JobProducer(amqp, publishTimeout: .seconds(5), logger: logger)
-        let pool = PostgresPool(configuration: database, logger: logger)
-        try await withThrowingTaskGroup(of: Void.self) { group in
-            group.addTask { try await producer.run() }
-            group.addTask { try await pool.run() }
-            try await withCleanup {
-                try await withThrowingTaskGroup(of: Void.self) { lanes in
-                    for lane in 0..<Self.lanes {
-                        lanes.addTask { try await enqueue(lane, span, delay, producer, pool) }
-                    }
-                    for try await _ in lanes {}
-                }
-            } cleanup: {
-                await producer.close()
-                await pool.close()
-                for try await _ in group {}
+        try await runTogether([{ try await producer.run() }, { try await pool.run() }]) {
+            try await withThrowingTaskGroup(of: Void.self) { lanes in
+                for lane in 0..<Self.lanes { lanes.addTask { try await enqueue(lane, span, delay) } }
+                for try await _ in lanes {}
             }
         }
     }
 
-    private func enqueue(
-        _ lane: Int, _ span: Duration, _ delay: @Sendable () -> Duration, _ producer: JobProducer,
-        _ pool: PostgresPool
-    ) async throws {
+    private func enqueue(_ lane: Int, _ span: Duration, _ delay: @Sendable () -> Duration) async throws {
         let items = workload.items.prefix { $0.route != .handler }
         // The jobs of a group share a lane, so each is confirmed before the next is sent.
         for item in items where (item.group ?? item.index) % Self.lanes == lane {
             let due = span * (Double(item.index) / Double(items.count))
             // The delay can grow during the sleep.
             while clock.now < due + delay() { try await Task.sleep(until: clock.instant(due + delay())) }
-            let isIn = try await enqueueUntilKnown(item, producer, pool)
+            guard try await enqueueUntilKnown(item) else { continue }
             // Enqueue the same job again, like a client that lost the answer, and another job with the same key.
-            if isIn {
-                for _ in 0..<item.repeats {
-                    _ = try await attempt(item, isConflict: false, isRespelled: true, producer, pool)
-                }
-                if item.hasConflict { _ = try await attempt(item, isConflict: true, producer, pool) }
-            }
+            for _ in 0..<item.repeats { _ = try await attempt(item, isRespelled: true) }
+            if item.hasConflict { _ = try await attempt(item, isConflict: true) }
         }
     }
 
     /// - Returns: whether it was confirmed.
-    private func enqueueUntilKnown(
-        _ item: Workload.Item, _ producer: JobProducer, _ pool: PostgresPool
-    ) async throws -> Bool {
+    private func enqueueUntilKnown(_ item: Workload.Item) async throws -> Bool {
         while true {
-            switch try await attempt(item, isConflict: false, producer, pool) {
+            switch try await attempt(item) {
             case .ok: return true
             case .rolledBack, .conflict: return false
             case .failed, .unknown: if item.givesUp { return false }
@@ -127,15 +102,14 @@ struct Producers: Sendable {
     }
 
     private func attempt(
-        _ item: Workload.Item, isConflict: Bool, isRespelled: Bool = false, _ producer: JobProducer,
-        _ pool: PostgresPool
+        _ item: Workload.Item, isConflict: Bool = false, isRespelled: Bool = false
     ) async throws -> JournalEntry.Outcome {
         let job = try item.job(isConflict: isConflict, isRespelled: isRespelled)
         let began = clock.now
         let (outcome, why): (JournalEntry.Outcome, String) =
             switch item.route {
-            case .broker: await publish(job, producer)
-            case .sql, .sqlLater, .handler: try await insert(job, item, pool)
+            case .broker: await publish(job)
+            case .sql, .sqlLater, .handler: try await insert(job, item)
             }
         let now = clock.now
         journal.add(
@@ -146,7 +120,7 @@ struct Producers: Sendable {
         return outcome
     }
 
-    private func publish(_ job: Job, _ producer: JobProducer) async -> (JournalEntry.Outcome, String) {
+    private func publish(_ job: Job) async -> (JournalEntry.Outcome, String) {
         switch await producer.enqueue([job])[0] {
         case .queued: (.ok, "")
         case .failed(let why): (.failed, why)
@@ -154,9 +128,7 @@ struct Producers: Sendable {
         }
     }
 
-    private func insert(
-        _ job: Job, _ item: Workload.Item, _ pool: PostgresPool
-    ) async throws -> (JournalEntry.Outcome, String) {
+    private func insert(_ job: Job, _ item: Workload.Item) async throws -> (JournalEntry.Outcome, String) {
         let after = try item.after.map { Upstream(try workload[$0.index].job().identity, always: $0.always) }
         let parameters: [PostgresValue] = [
             .text(job.type.description), .text(String(decoding: job.payload, as: UTF8.self)), .text(job.key),
