@@ -33,7 +33,7 @@ package struct ChaosOptions: Sendable {
 
     /// The selected faults that are possible with this number of broker nodes.
     package var possibleFaults: [Fault] {
-        faults.filter { $0.needsCluster == nil || $0.needsCluster == (nodes > 1) }
+        faults.filter { $0.traits.target != (nodes > 1 ? Fault.Target.broker : .cluster) }
     }
 
     /// The number of pipelines, which come on top of the jobs.
@@ -67,9 +67,9 @@ package struct ChaosPlan: Sendable, Hashable {
         if options.isEachFirstAlone { builder.addAlone(faults.shuffled(using: &random), using: &random) }
         let rest = options.injections - (options.isEachFirstAlone ? 1 : 0)
         builder.addMixed((0..<max(rest, 0)).flatMap { _ in faults }, using: &random)
-        injections = builder.injections.sorted { ($0.at, $0.number) < ($1.at, $1.number) }.enumerated().map {
-            $1.with(number: $0 + 1, at: $1.at)
-        }
+        var sorted = builder.injections.sorted { ($0.at, $0.number) < ($1.at, $1.number) }
+        for index in sorted.indices { sorted[index].number = index + 1 }
+        injections = sorted
         length = max((injections.map(\.end).max() ?? 0) + 1_000, Int(options.length.milliseconds))
     }
 
@@ -79,10 +79,6 @@ package struct ChaosPlan: Sendable, Hashable {
     private struct Builder {
         let options: ChaosOptions
         var injections: [Injection] = []
-        /// When each group of parts should have recovered.
-        private var free: [String: Int] = [:]
-
-        init(options: ChaosOptions) { self.options = options }
 
         private var end: Int { injections.map(\.end).max() ?? 1_500 }
 
@@ -107,19 +103,20 @@ package struct ChaosPlan: Sendable, Hashable {
         }
 
         private mutating func place(_ injection: Injection, at start: Int) {
-            let earliest =
-                injection.fault.isExclusive
-                ? end : max(free[injection.part.group] ?? 0, injections.last(where: \.fault.isExclusive)?.end ?? 0)
-            let injection = injection.with(number: injections.count, at: max(start, earliest))
-            free[injection.part.group] = injection.end
-            injections.append(injection)
+            let sameGroup = injections.last { $0.part.group == injection.part.group }
+            let exclusive = injections.last(where: \.fault.isExclusive)
+            var placed = injection
+            placed.number = injections.count
+            placed.at = max(start, injection.fault.isExclusive ? end : max(sameGroup?.end ?? 0, exclusive?.end ?? 0))
+            injections.append(placed)
         }
 
         /// An injection without a time.
         private func draw(_ fault: Fault, using random: inout SplitMix64) -> Injection {
-            Injection(
+            let lengths = options.pace == .brisk ? fault.traits.brisk : fault.traits.full ?? fault.traits.brisk
+            return Injection(
                 number: 0, at: 0, fault: fault, part: part(of: fault, using: &random),
-                milliseconds: Int.random(in: fault.milliseconds(options.pace), using: &random),
+                milliseconds: Int.random(in: lengths, using: &random),
                 choice: Int.random(in: 0..<1_000, using: &random))
         }
 
@@ -127,14 +124,14 @@ package struct ChaosPlan: Sendable, Hashable {
             func worker() -> Fault.Part { .worker(Int.random(in: 1...options.workers, using: &random)) }
             func dispatcher() -> Fault.Part { .dispatcher(Int.random(in: 1...options.dispatchers, using: &random)) }
             func web() -> Fault.Part { .web(Int.random(in: 1...ChaosOptions.webs, using: &random)) }
-            return switch fault.target {
+            return switch fault.traits.target {
             case .worker: worker()
             case .dispatcher: dispatcher()
             case .leader: .leader
             case .web: web()
             case .session: .session(Int.random(in: 1...ChaosOptions.sessions, using: &random))
             case .process: [worker(), dispatcher(), web()][Int.random(in: 0..<3, using: &random)]
-            case .broker: .broker
+            case .broker, .cluster: .broker
             case .database: .database
             }
         }

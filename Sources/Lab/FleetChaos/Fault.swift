@@ -105,97 +105,74 @@ package enum Fault: String, Sendable, CaseIterable, Codable {
         case database
     }
 
-    /// The kind of part that it affects.
-    enum Target { case worker, dispatcher, web, session, leader, process, broker, database }
+    /// The kind of part that it affects. `broker` has one node, and `cluster` has several.
+    enum Target { case worker, dispatcher, web, session, leader, process, broker, cluster, database }
 
-    var target: Target {
+    /// What the schedule must know about a fault.
+    struct Traits {
+        let target: Target
+        /// How long it lasts, in milliseconds; 0 if it has no duration.
+        var brisk: ClosedRange<Int> = 0...0
+        /// The same at the full pace, if that differs.
+        var full: ClosedRange<Int>?
+        /// How long the part takes to recover, on a machine with two cores. The schedule has no other fault for it in this time.
+        var recoverySeconds = 2
+    }
+
+    var traits: Traits {
         switch self {
-        case .workerKill, .workerPause, .workerFreeze, .workerDrain, .workerDiskFull, .workerClock, .databaseMute,
-            .livenessReset:
-            .worker
-        case .leaderKill, .leaderFreeze, .leaderCut: .leader
-        case .webKill: .web
-        case .sessionKill, .sessionFreeze: .session
-        case .dispatcherDrain: .dispatcher
-        case .brokerRestart, .brokerKill, .brokerFreeze, .memoryAlarm, .loginRefused, .consumerTimeout, .queueDelete,
-            .brokerDiskLost, .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss:
-            .broker
-        case .databaseRestart, .databaseCrash, .commitCut, .databaseLock, .commitDelay, .connectionsFull,
-            .databaseDiskFull, .databaseStop, .databaseRestore, .databaseFailover, .databaseSwitch, .openTransaction,
-            .modeSwitch:
-            .database
-        case .linkMute, .linkReset, .linkDelay: .process
+        // No other fault must disturb the measured time until another worker claims its jobs.
+        case .workerKill: Traits(target: .worker, recoverySeconds: 4)
+        case .workerPause: Traits(target: .worker, brisk: 300...1_500, full: 300...3_000)
+        case .workerFreeze: Traits(target: .worker, brisk: 6_000...7_000, full: 6_000...12_000)
+        case .workerDrain: Traits(target: .worker)
+        case .leaderKill: Traits(target: .leader)
+        case .leaderFreeze: Traits(target: .leader, brisk: 1_500...4_000)
+        case .leaderCut: Traits(target: .leader, recoverySeconds: 10)
+        case .dispatcherDrain: Traits(target: .dispatcher)
+        case .workerDiskFull, .workerClock:
+            Traits(target: .worker, brisk: 2_000...4_000, full: 5_000...15_000, recoverySeconds: 3)
+        case .webKill: Traits(target: .web)
+        case .sessionKill: Traits(target: .session)
+        case .sessionFreeze: Traits(target: .session, brisk: 6_000...7_000, full: 6_000...12_000)
+        case .brokerRestart, .brokerKill: Traits(target: .broker, recoverySeconds: 9)
+        case .brokerFreeze: Traits(target: .broker, brisk: 1_000...4_000, full: 1_000...12_000, recoverySeconds: 4)
+        case .memoryAlarm: Traits(target: .broker, brisk: 3_000...4_000, full: 60_000...60_000, recoverySeconds: 4)
+        case .loginRefused: Traits(target: .broker, brisk: 1_000...3_000, full: 1_000...15_000, recoverySeconds: 4)
+        case .consumerTimeout: Traits(target: .broker, brisk: 6_000...8_000, full: 10_000...20_000, recoverySeconds: 4)
+        case .queueDelete: Traits(target: .broker, recoverySeconds: 6)
+        case .brokerDiskLost: Traits(target: .broker, recoverySeconds: 20)
+        case .nodeKill, .majorityLoss: Traits(target: .cluster, brisk: 500...2_000, recoverySeconds: 9)
+        case .nodeFreeze: Traits(target: .cluster, brisk: 1_000...4_000, full: 1_000...12_000, recoverySeconds: 6)
+        case .nodePartition: Traits(target: .cluster, brisk: 3_000...12_000, full: 3_000...60_000, recoverySeconds: 6)
+        case .databaseRestart, .databaseCrash, .databaseDiskFull: Traits(target: .database, recoverySeconds: 4)
+        case .commitCut: Traits(target: .database)
+        case .databaseLock: Traits(target: .database, brisk: 500...3_000)
+        case .commitDelay, .modeSwitch: Traits(target: .database, brisk: 1_000...4_000)
+        case .connectionsFull: Traits(target: .database, brisk: 1_500...2_500, full: 1_500...10_000, recoverySeconds: 4)
+        case .databaseStop: Traits(target: .database, brisk: 2_000...6_000, full: 2_000...15_000, recoverySeconds: 6)
+        case .databaseRestore, .databaseFailover:
+            Traits(target: .database, brisk: 1_000...3_000, full: 8_000...30_000, recoverySeconds: 20)
+        case .databaseSwitch: Traits(target: .database, recoverySeconds: 20)
+        case .openTransaction:
+            Traits(target: .database, brisk: 1_000...3_000, full: 8_000...30_000, recoverySeconds: 10)
+        case .linkMute: Traits(target: .process, brisk: 1_000...4_000, full: 1_000...15_000)
+        case .linkReset: Traits(target: .process)
+        case .linkDelay: Traits(target: .process, brisk: 1_000...4_000)
+        case .databaseMute: Traits(target: .worker, brisk: 6_000...7_000, full: 6_000...20_000, recoverySeconds: 6)
+        case .livenessReset: Traits(target: .worker, brisk: 2_000...4_000, full: 2_000...10_000)
         }
     }
 
     /// Whether no other fault can be active at the same time. A restore stops all processes, so others would have no target.
     var isExclusive: Bool { self == .databaseRestore }
-
-    /// Whether it needs a broker of several nodes (true) or of one node (false); nil if both are possible.
-    var needsCluster: Bool? {
-        switch self {
-        case .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss: true
-        case .brokerRestart, .brokerKill, .brokerFreeze, .memoryAlarm, .loginRefused, .consumerTimeout, .queueDelete,
-            .brokerDiskLost:
-            false
-        default: nil
-        }
-    }
-
-    /// How long it lasts, in milliseconds; 0 if it has no duration.
-    func milliseconds(_ pace: ChaosOptions.Pace) -> ClosedRange<Int> {
-        let isBrisk = pace == .brisk
-        return switch self {
-        case .workerKill, .workerDrain, .leaderKill, .dispatcherDrain, .brokerRestart, .brokerKill, .queueDelete,
-            .databaseRestart, .databaseCrash, .linkReset, .commitCut, .databaseDiskFull, .webKill, .sessionKill,
-            .leaderCut, .brokerDiskLost, .databaseSwitch:
-            0...0
-        case .databaseRestore, .databaseFailover, .openTransaction: isBrisk ? 1_000...3_000 : 8_000...30_000
-        case .nodeKill, .majorityLoss: 500...2_000
-        case .workerPause: 300...(isBrisk ? 1_500 : 3_000)
-        case .workerFreeze, .sessionFreeze: isBrisk ? 6_000...7_000 : 6_000...12_000
-        case .leaderFreeze: 1_500...4_000
-        case .workerDiskFull, .workerClock: isBrisk ? 2_000...4_000 : 5_000...15_000
-        case .brokerFreeze, .nodeFreeze: isBrisk ? 1_000...4_000 : 1_000...12_000
-        case .memoryAlarm: isBrisk ? 3_000...4_000 : 60_000...60_000
-        case .loginRefused: isBrisk ? 1_000...3_000 : 1_000...15_000
-        case .consumerTimeout: isBrisk ? 6_000...8_000 : 10_000...20_000
-        case .nodePartition: isBrisk ? 3_000...12_000 : 3_000...60_000
-        case .databaseLock: 500...3_000
-        case .commitDelay, .modeSwitch: 1_000...4_000
-        case .connectionsFull: isBrisk ? 1_500...2_500 : 1_500...10_000
-        case .linkMute: isBrisk ? 1_000...4_000 : 1_000...15_000
-        case .linkDelay: 1_000...4_000
-        case .databaseMute: isBrisk ? 6_000...7_000 : 6_000...20_000
-        case .livenessReset: isBrisk ? 2_000...4_000 : 2_000...10_000
-        case .databaseStop: isBrisk ? 2_000...6_000 : 2_000...15_000
-        }
-    }
-
-    /// How long the part takes to recover, on a machine with two cores. The schedule has no other fault for it in this time.
-    var recoverySeconds: Int {
-        switch self {
-        case .brokerRestart, .brokerKill: 9
-        case .nodeKill, .majorityLoss: 9
-        case .nodePartition, .nodeFreeze: 6
-        case .databaseRestart, .databaseCrash, .databaseDiskFull, .connectionsFull: 4
-        case .workerDiskFull, .workerClock: 3
-        case .leaderCut, .openTransaction: 10
-        case .brokerDiskLost, .databaseRestore, .databaseFailover, .databaseSwitch: 20
-        // No other fault must disturb the measured time until another worker claims its jobs.
-        case .workerKill: 4
-        case .brokerFreeze, .memoryAlarm, .loginRefused, .consumerTimeout: 4
-        case .queueDelete, .databaseMute, .databaseStop: 6
-        default: 2
-        }
-    }
 }
 
 /// One scheduled fault.
 package struct Injection: Sendable, Codable, Hashable {
-    package let number: Int
+    package var number: Int
     /// Milliseconds after the start of the load.
-    package let at: Int
+    package var at: Int
     package let fault: Fault
     package let part: Fault.Part
     package let milliseconds: Int
@@ -203,11 +180,7 @@ package struct Injection: Sendable, Codable, Hashable {
     package let choice: Int
 
     /// When its part should have recovered.
-    var end: Int { at + milliseconds + fault.recoverySeconds * 1_000 }
-
-    func with(number: Int, at: Int) -> Injection {
-        Injection(number: number, at: at, fault: fault, part: part, milliseconds: milliseconds, choice: choice)
-    }
+    var end: Int { at + milliseconds + fault.traits.recoverySeconds * 1_000 }
 
     package var line: String {
         let seconds = Double(at) / 1_000
