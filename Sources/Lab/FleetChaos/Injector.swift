@@ -232,13 +232,10 @@ final class Injector: Sendable {
     // MARK: Processes
 
     private func supervisor(_ part: Fault.Part) throws -> Supervisor {
-        switch part {
-        case .worker(let number): return fleet.workers[number - 1]
-        case .dispatcher(let number): return fleet.dispatchers[number - 1]
-        case .web(let number): return fleet.webs[number - 1]
-        case .session(let number): return fleet.sessions[number - 1]
-        case .leader, .broker, .database: throw ChaosError("\(part.name) has no supervisor")
+        guard let supervisor = fleet.all.first(where: { $0.name == part.name }) else {
+            throw ChaosError("\(part.name) has no supervisor")
         }
+        return supervisor
     }
 
     /// Gives a session a moment to claim a job, so that the fault usually hits one.

@@ -91,17 +91,12 @@ struct Observer: Sendable {
 
         func add(_ batch: [AMQPDelivery]) {
             let now = Double(WallClock.milliseconds) / 1_000
-            let keys = batch.compactMap { $0.properties.correlationID }
-            times.withLock { times in
-                for key in keys { times[Workload.key(ofWireKey: key)] = now }
-            }
-            seen.withLock { seen in
-                for delivery in batch {
-                    guard let key = delivery.properties.correlationID, let id = delivery.properties.messageID else {
-                        continue
-                    }
-                    seen[Workload.key(ofWireKey: key), default: [:]][id, default: 0] += 1
-                }
+            for delivery in batch {
+                guard let wireKey = delivery.properties.correlationID else { continue }
+                let key = Workload.key(ofWireKey: wireKey)
+                times.withLock { $0[key] = now }
+                guard let id = delivery.properties.messageID else { continue }
+                seen.withLock { $0[key, default: [:]][id, default: 0] += 1 }
             }
         }
     }
@@ -154,7 +149,7 @@ struct Observer: Sendable {
     }
 
     func backlogRows() async throws -> Int {
-        Int(try await insist("select count(*) from gaia.backlog").single().get(0, as: Int64.self))
+        try await insist("select count(*) from gaia.backlog").single().get(0)
     }
 
     /// The state and token of each job that needs a message or a worker to go on.
@@ -192,8 +187,8 @@ struct Observer: Sendable {
         var rows: [String: LedgerRow] = [:]
         for row in try await insist("select key, state, token, attempt, crashes::int4, errors::text from gaia.job") {
             rows[Workload.key(ofWireKey: try row.get(0))] = LedgerRow(
-                state: try row.get(1), token: try row.get(2), attempt: Int(try row.get(3, as: Int32.self)),
-                crashes: Int(try row.get(4, as: Int32.self)), errors: try row.get(5))
+                state: try row.get(1), token: try row.get(2), attempt: try row.get(3),
+                crashes: try row.get(4), errors: try row.get(5))
         }
         return rows
     }
@@ -236,20 +231,17 @@ struct Observer: Sendable {
     }
 
     func deadlocks() async throws -> Int {
-        Int(
-            try await insist("select deadlocks from pg_stat_database where datname = current_database()").single()
-                .get(0, as: Int64.self))
+        try await insist("select deadlocks from pg_stat_database where datname = current_database()").single().get(0)
     }
 
     /// The number of the fleet's connections to the database.
     func connections() async throws -> Int {
-        Int(
-            try await ask(
-                """
-                select count(*) from pg_stat_activity
-                where backend_type = 'client backend' and application_name not like 'chaos%'
-                """
-            ).single().get(0, as: Int64.self))
+        try await ask(
+            """
+            select count(*) from pg_stat_activity
+            where backend_type = 'client backend' and application_name not like 'chaos%'
+            """
+        ).single().get(0)
     }
 
     func ask(_ sql: String) async throws(PostgresError) -> PostgresRows {

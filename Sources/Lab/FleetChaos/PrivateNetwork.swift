@@ -38,7 +38,7 @@ package enum PrivateNetwork {
         var pointers: [UnsafeMutablePointer<CChar>?] = words.map { strdup($0) }
         pointers.append(nil)
         execvp("unshare", pointers)
-        throw ChaosError("cannot execute unshare: \(String(cString: strerror(errno)))")
+        throw ChaosError(system: "cannot execute unshare")
     }
 
     // MARK: Rules

@@ -35,13 +35,11 @@ extension Injector {
         }
     }
 
+    private var brokerLog: [Substring] { ((try? readText(stack.broker.logFile)) ?? "").split(separator: "\n") }
+
     private func refuseLogins(for length: Duration) async throws -> String {
         let broker = stack.broker
-        func count() -> Int {
-            ((try? readText(broker.logFile)) ?? "").split(separator: "\n").count {
-                $0.contains("invalid credentials")
-            }
-        }
+        func count() -> Int { brokerLog.count { $0.contains("invalid credentials") } }
         let before = count()
         _ = try await broker.control(["change_password", PrivateBroker.user, "another"])
         _ = try await broker.control(["close_all_connections", "chaos"])
@@ -63,8 +61,7 @@ extension Injector {
             _ = try await stack.broker.control(["close_all_connections", "chaos"])
         }
         func count() -> Int {
-            ((try? readText(stack.broker.logFile)) ?? "").split(separator: "\n")
-                .count { $0.contains("delivery acknowledgement") || $0.contains("acknowledgement timed out") }
+            brokerLog.count { $0.contains("delivery acknowledgement") || $0.contains("acknowledgement timed out") }
         }
         let before = count()
         // Only some jobs of the workload take longer than a second.
@@ -256,9 +253,11 @@ extension Injector {
         configuration.applicationName = "chaos hog"
         configuration.connectTimeout = .seconds(2)
         let logger = Logger(label: "gaia.chaos") { _ in SwiftLogNoOpLogHandler() }
+        var hogs: [PostgresDedicated] = []
+        var refused = 0
         // Several at once, since each takes some milliseconds to connect.
-        func take() async -> [PostgresDedicated?] {
-            await withTaskGroup(of: PostgresDedicated?.self) { group in
+        func take() async {
+            let taken: [PostgresDedicated?] = await withTaskGroup(of: PostgresDedicated?.self) { group in
                 for _ in 0..<16 {
                     group.addTask { [configuration] in
                         let hog = PostgresDedicated(configuration: configuration, logger: logger)
@@ -273,15 +272,11 @@ extension Injector {
                 }
                 return await group.reduce(into: []) { $0.append($1) }
             }
-        }
-        var hogs: [PostgresDedicated] = []
-        var refused = 0
-        // First use up all free connections. Then close the fleet's, and keep taking connections so that it gets none.
-        while refused == 0 {
-            let taken = await take()
             hogs += taken.compactMap(\.self)
             refused += taken.count(where: { $0 == nil })
         }
+        // First use up all free connections. Then close the fleet's, and keep taking connections so that it gets none.
+        while refused == 0 { await take() }
         _ = try await observer.ask(
             """
             select count(pg_terminate_backend(pid)) from pg_stat_activity
@@ -289,9 +284,7 @@ extension Injector {
             """)
         let deadline = ContinuousClock.now + length
         while ContinuousClock.now < deadline {
-            let taken = await take()
-            hogs += taken.compactMap(\.self)
-            refused += taken.count(where: { $0 == nil })
+            await take()
             try await Task.sleep(for: .milliseconds(20))
         }
         for hog in hogs { await hog.close() }
@@ -346,35 +339,29 @@ struct SmallVolume: Sendable {
     static func mount(at path: String, megabytes: Int) throws -> SmallVolume {
         try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: true)
         let code = Glibc.mount("tmpfs", path, "tmpfs", 0, "size=\(megabytes)m,mode=0755")
-        guard code == 0 else { throw ChaosError("cannot mount at \(path): \(String(cString: strerror(errno)))") }
+        guard code == 0 else { throw ChaosError(system: "cannot mount at \(path)") }
         return SmallVolume(path: path)
     }
 
     func unmount() throws {
-        guard umount2(path, Int32(MNT_DETACH)) == 0 else {
-            throw ChaosError("cannot unmount \(path): \(String(cString: strerror(errno)))")
-        }
-        guard rmdir(path) == 0 else {
-            throw ChaosError("cannot remove \(path): \(String(cString: strerror(errno)))")
-        }
+        guard umount2(path, Int32(MNT_DETACH)) == 0 else { throw ChaosError(system: "cannot unmount \(path)") }
+        guard rmdir(path) == 0 else { throw ChaosError(system: "cannot remove \(path)") }
     }
 
     private var ballast: String { "\(path)/ballast" }
 
     func fill() throws {
         let descriptor = open(ballast, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
-        guard descriptor >= 0 else { throw ChaosError("cannot write to \(path): \(String(cString: strerror(errno)))") }
+        guard descriptor >= 0 else { throw ChaosError(system: "cannot write to \(path)") }
         defer { close(descriptor) }
         for size in [1 << 20, 4_096] {
             let bytes = [UInt8](repeating: 0, count: size)
             while write(descriptor, bytes, size) == size {}
         }
-        guard errno == ENOSPC else { throw ChaosError("cannot fill \(path): \(String(cString: strerror(errno)))") }
+        guard errno == ENOSPC else { throw ChaosError(system: "cannot fill \(path)") }
     }
 
     func empty() throws {
-        guard unlink(ballast) == 0 || errno == ENOENT else {
-            throw ChaosError("cannot remove \(ballast): \(String(cString: strerror(errno)))")
-        }
+        guard unlink(ballast) == 0 || errno == ENOENT else { throw ChaosError(system: "cannot remove \(ballast)") }
     }
 }

@@ -233,6 +233,9 @@ final class Supervisor: Sendable {
 package struct ChaosError: Error, CustomStringConvertible, Sendable {
     package let description: String
     init(_ description: String) { self.description = description }
+
+    /// The last system call has failed.
+    init(system what: String) { description = "\(what): \(String(cString: strerror(errno)))" }
 }
 
 /// Polls until there is a value.

@@ -103,37 +103,28 @@ struct Workload: Sendable {
             return job
         }
 
-        /// These jobs are few. They take longer, so that faults still hit some of them.
-        private func pulled(nonce: String) -> Job {
-            let payload = #"{"ms":\#(milliseconds + 200),"failures":\#(failures),"nonce":"\#(nonce)"}"#
-            return Job(type: Workload.pulledType, key: key, payload: Array(payload.utf8))
-        }
-
         private func parameters(nonce: String) throws -> Job {
-            if let groupName {
-                let work = EffectWork(ms: milliseconds, failures: failures, nonce: nonce, group: groupName)
-                return Job(
-                    type: kind.isPulled ? Workload.pulledType : Workload.groupedType, key: key,
-                    payload: try Job(work, key: key).payload)
+            func effect(_ type: JobType, longerBy extra: Int = 0) throws -> Job {
+                let work = EffectWork(ms: milliseconds + extra, failures: failures, nonce: nonce, group: groupName)
+                return Job(type: type, key: key, payload: try Job(work, key: key).payload)
             }
+            // These jobs are few. They take longer, so that faults still hit some of them.
+            func pulled() throws -> Job { try effect(Workload.pulledType, longerBy: 200) }
+            if group != nil { return try effect(kind.isPulled ? Workload.pulledType : Workload.groupedType) }
             return switch kind {
-            case .effect, .cancelled:
-                try Job(EffectWork(ms: milliseconds, failures: failures, nonce: nonce), key: key)
-            case .novel:
-                Job(
-                    type: Workload.novelType, key: key,
-                    payload: try Job(EffectWork(ms: milliseconds, failures: failures, nonce: nonce), key: key).payload)
+            case .effect, .cancelled: try effect(EffectWork.type)
+            case .novel: try effect(Workload.novelType)
             case .parent: try Job(ParentWork(children: children, nonce: nonce), key: key)
             case .lock: try Job(LockWork(ms: milliseconds, lock: lock, nonce: nonce), key: key)
             case .once: try Job(OnceWork(ms: milliseconds, nonce: nonce), key: key)
             case .failing: try Job(FailingWork(nonce: nonce), key: key)
             case .poison: try Job(PoisonWork(nonce: nonce), key: key)
-            case .pulled: pulled(nonce: nonce)
+            case .pulled: try pulled()
             case .task:
                 // Each session prefers the lesson with its name. One lesson has no session.
                 try Job(
                     SessionTask(
-                        title: nonce, instructions: String(decoding: pulled(nonce: nonce).payload, as: UTF8.self),
+                        title: nonce, instructions: String(decoding: pulled().payload, as: UTF8.self),
                         lesson: "session-\(index / 3 % (ChaosOptions.sessions + 1))", paths: [path]), key: key)
             case .flawed: Job(type: EffectWork.type, key: key, payload: Array(#"{"nonce":"\#(nonce)"}"#.utf8))
             }
