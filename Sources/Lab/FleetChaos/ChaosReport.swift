@@ -1,65 +1,88 @@
+import FleetHost
+import FleetLab
 import FleetModel
-import FleetStack
-import FoundationEssentials
 
 /// The result of a run.
 package struct ChaosReport: Sendable {
-    package struct Count: Sendable, Codable {
-        package let name: String
-        package let value: Int
+    private struct Count {
+        let name: String
+        let value: Int
     }
 
-    package let seed: UInt64
     /// Why the run ended early: a fault could not be injected, so the run proves nothing. nil if all were injected.
     package let failure: ChaosError?
-    /// The number of guarantees that are checked.
-    package static let invariants = Checker.invariants
     package private(set) var violations: [Violation]
-    /// How often each fault was injected.
-    package let faultCounts: [(fault: Fault, count: Int)]
-    package let counts: [Count]
-    /// Seconds from the kill of a worker until another worker claimed its jobs, if no other fault was active.
-    package let rescueSeconds: [Double]
-    /// For each fault whose recovery the harness waited for: how long it took; nil if the fleet did not recover.
-    package let recoveries: [(fault: Fault, seconds: Double?)]
-    /// The histories of some jobs for which a guarantee was violated.
-    package let timelines: [String]
-    /// One line for each injection, with the evidence that it happened.
-    package let injections: [String]
+    private let seed: UInt64
+    private let checker: Checker
+    private var evidence: Evidence { checker.evidence }
+
     /// The memory, descriptors, threads and sockets of the fleet's processes.
-    package let footprint: Footprint
+    package var footprint: Footprint { evidence.footprint }
 
     init(_ options: ChaosOptions, _ evidence: Evidence, failure: ChaosError?) {
         self.failure = failure
-        let checker = Checker(evidence)
-        let violations = checker.violations()
         seed = options.seed
-        footprint = evidence.footprint
-        self.violations = violations
-        rescueSeconds = checker.rescueSeconds
-        recoveries = evidence.injections.filter { $0.outcome.recovery != nil || !$0.outcome.stuck.isEmpty }.map {
-            ($0.injection.fault, $0.outcome.recovery?.inSeconds)
-        }
-        faultCounts = Fault.allCases.compactMap { fault in
-            let count = evidence.injections.filter { $0.injection.fault == fault }.count
-            return count > 0 ? (fault, count) : nil
-        }
-        counts = Self.count(evidence, checker)
-        injections = evidence.injections.map {
-            "\(Seconds.text($0.began.inSeconds)) to \(Seconds.text($0.ended.inSeconds))  \($0.injection.fault.rawValue): \($0.evidence)"
-        }
-        // What a job of a pipeline may do depends on the other jobs of its run.
-        let keys = violations.flatMap { $0.keys.prefix(2) }.flatMap { key in
-            evidence.pipelines.first { $0.keys.contains(key) }?.keys ?? [key]
-        }
-        timelines = Array(Set(keys)).sorted().prefix(10).map { Timeline(evidence, key: $0).text }
+        checker = Checker(evidence)
+        violations = checker.violations()
     }
 
     mutating func add(_ failures: [String]) {
         violations += failures.map { Violation(invariant: "processes stop normally", text: $0, keys: []) }
     }
 
-    private static func count(_ evidence: Evidence, _ checker: Checker) -> [Count] {
+    package func text(verbose: Bool) -> PrintableText {
+        var parts: [PrintableText] = []
+        if verbose { parts.append(injections.map(PrintableText.init(_:)).joined(separator: "\n")) }
+        let faultCounts = Fault.allCases.compactMap { fault -> [String]? in
+            let count = evidence.injections.count { $0.injection.fault == fault }
+            return count > 0 ? [fault.rawValue, Terminal.grouped(count)] : nil
+        }
+        if !faultCounts.isEmpty { parts.append(Terminal.table(["fault", "injections"], faultCounts)) }
+        parts.append(Terminal.table(["what", "count"], counts.map { [$0.name, Terminal.grouped($0.value)] }))
+        if !recoveries.isEmpty { parts.append(Terminal.table(["fault", "recovery"], recoveries)) }
+        let rescueSeconds = checker.rescueSeconds
+        if !rescueSeconds.isEmpty {
+            let spread = Spread(rescueSeconds.map { .milliseconds(Int($0 * 1_000)) })
+            parts.append("time from the kill of a worker until another worker claimed its jobs:\n" + spread.text)
+        }
+        if violations.isEmpty {
+            parts.append("All \(Checker.invariants) guarantees held.")
+        } else {
+            let lines = violations.map { violation -> PrintableText in
+                "VIOLATED  \(violation.invariant): \(violation.text)"
+                    + (violation.keys.isEmpty ? "" : "\n          \(violation.keys.joined(separator: ", "))")
+            }
+            parts.append((["seed \(seed)"] + lines).joined(separator: "\n"))
+            if !timelines.isEmpty { parts.append(PrintableText(lines: timelines.joined(separator: "\n\n"))) }
+        }
+        return parts.joined(separator: "\n\n")
+    }
+
+    /// One line for each injection, with the evidence that it happened.
+    private var injections: [String] {
+        evidence.injections.map {
+            "\(Seconds.text($0.began.inSeconds)) to \(Seconds.text($0.ended.inSeconds))  \($0.injection.fault.rawValue): \($0.evidence)"
+        }
+    }
+
+    /// A row for each fault whose recovery the harness waited for.
+    private var recoveries: [[String]] {
+        evidence.injections.filter { $0.outcome.recovery != nil || !$0.outcome.stuck.isEmpty }.map {
+            record -> [String] in
+            [record.injection.fault.rawValue, record.outcome.recovery.map(Terminal.seconds) ?? "never"]
+        }
+    }
+
+    /// The histories of some jobs for which a guarantee was violated.
+    private var timelines: [String] {
+        // What a job of a pipeline may do depends on the other jobs of its run.
+        let keys = violations.flatMap { $0.keys.prefix(2) }.flatMap { key in
+            evidence.pipelines.first { $0.keys.contains(key) }?.keys ?? [key]
+        }
+        return Array(Set(keys)).sorted().prefix(10).map { Timeline(evidence, key: $0).text }
+    }
+
+    private var counts: [Count] {
         func journal(_ outcome: JournalEntry.Outcome) -> Int {
             evidence.journal.filter { $0.outcome == outcome }.count
         }
@@ -121,10 +144,10 @@ package struct ChaosReport: Sendable {
             Count(name: "most descriptors of a process", value: evidence.footprint.most(\.descriptors)),
             Count(name: "most threads of a process", value: evidence.footprint.most(\.threads)),
         ]
-        return counts + countPipelines(evidence)
+        return counts + pipelineCounts
     }
 
-    private static func countPipelines(_ evidence: Evidence) -> [Count] {
+    private var pipelineCounts: [Count] {
         func finished(_ kind: String) -> Int { evidence.steps.count { $0.kind == kind && $0.state == "succeeded" } }
         let pipelines = evidence.pipelines
         let effects = evidence.effects.filter(\.isAccepted).compactMap { effect in

@@ -252,37 +252,3 @@ extension ChaosCommand {
         return result
     }
 }
-
-extension ChaosReport {
-    func text(verbose: Bool) -> PrintableText {
-        var parts: [PrintableText] = []
-        if verbose { parts.append(injections.map(PrintableText.init(_:)).joined(separator: "\n")) }
-        if !faultCounts.isEmpty {
-            parts.append(
-                Terminal.table(
-                    ["fault", "injections"], faultCounts.map { [$0.fault.rawValue, Terminal.grouped($0.count)] }))
-        }
-        parts.append(Terminal.table(["what", "count"], counts.map { [$0.name, Terminal.grouped($0.value)] }))
-        if !recoveries.isEmpty {
-            let rows = recoveries.map { recovery -> [String] in
-                [recovery.fault.rawValue, recovery.seconds.map { String(format: "%.1f s", $0) } ?? "never"]
-            }
-            parts.append(Terminal.table(["fault", "recovery"], rows))
-        }
-        if !rescueSeconds.isEmpty {
-            let spread = Spread(rescueSeconds.map { .milliseconds(Int($0 * 1_000)) })
-            parts.append("time from the kill of a worker until another worker claimed its jobs:\n" + spread.text)
-        }
-        if violations.isEmpty {
-            parts.append("All \(Self.invariants) guarantees held.")
-        } else {
-            let lines = violations.map { violation -> PrintableText in
-                "VIOLATED  \(violation.invariant): \(violation.text)"
-                    + (violation.keys.isEmpty ? "" : "\n          \(violation.keys.joined(separator: ", "))")
-            }
-            parts.append((["seed \(seed)"] + lines).joined(separator: "\n"))
-            if !timelines.isEmpty { parts.append(PrintableText(lines: timelines.joined(separator: "\n\n"))) }
-        }
-        return parts.joined(separator: "\n\n")
-    }
-}
