@@ -11,29 +11,45 @@ import FoundationEssentials
 import Logging
 import PostgresClient
 import PullWorkersFeature
-import Synchronization
 
 /// One run: starts servers, the fleet, producers and the target, injects the faults, and checks the results.
 package struct ChaosRun: Sendable {
-    package let options: ChaosOptions
-    package let program: ChaosProgram
-    /// The directory for servers and logs. It must not exist.
-    package let directory: String
-    /// Called with a progress text about once a second.
-    package let progress: @Sendable (String) -> Void
+    private let options: ChaosOptions
+    private let plan: ChaosPlan
+    /// The paths of the programs `gaia` and `gaia-lab`.
+    private let gaia, lab: String
+    /// The directory for servers and logs.
+    private let directory: String
     /// When this stream ends, the run injects no more faults, enqueues no more jobs, and checks the results so far.
-    package let halt: AsyncStream<Never>
+    private let halt: AsyncStream<Never>
+    private let clock = RunClock()
 
-    package init(
-        _ options: ChaosOptions, program: ChaosProgram, directory: String, halt: AsyncStream<Never>,
-        progress: @escaping @Sendable (String) -> Void
-    ) {
-        self.options = options
-        self.program = program
-        self.directory = directory
-        self.halt = halt
-        self.progress = progress
+    /// Runs in a new directory. The directory is kept if a guarantee was violated, or if `keep` is set.
+    ///
+    /// - Throws: ``ChaosError`` if the harness itself failed.
+    package static func perform(_ options: ChaosOptions, keep: Bool) async throws -> ChaosReport {
+        let directory = "\(Stack.defaultDirectory())-chaos-\(ProcessInfo.processInfo.processIdentifier)"
+        let (halt, asking) = AsyncStream.makeStream(of: Never.self)
+        let run = ChaosRun(
+            options: options, plan: ChaosPlan(options), gaia: try Programs.path("gaia"),
+            lab: try Programs.path("gaia-lab"), directory: directory, halt: halt)
+        var isKept = true
+        defer {
+            Progress.shared.clear()
+            if isKept { Terminal.error("logs: \(directory)/logs") }
+        }
+        let report = try await onSignal("No more faults; checking the results. Send the signal again to quit at once.")
+        {
+            asking.finish()
+        } during: {
+            try await run.withServers()
+        }
+        isKept = keep || !report.violations.isEmpty || report.failure != nil
+        if !isKept { try FileManager.default.removeItem(atPath: directory) }
+        return report
     }
+
+    private func progress(_ text: String) { Progress.shared.show("\(text)") }
 
     /// The most database connections of a dispatcher and of `gaia web`, as in docs/scaling.md. A worker has fewer.
     private static let connectionsPerProcess = 7, connectionsPerWeb = 11
@@ -43,10 +59,9 @@ package struct ChaosRun: Sendable {
             * Self.connectionsPerWeb + 10
     }
 
-    /// - Throws: ``ChaosError`` if the harness itself failed.
-    package func perform() async throws -> ChaosReport {
-        let plan = ChaosPlan(options)
-        let volume = try walVolume(plan)
+    private func withServers() async throws -> ChaosReport {
+        let needsVolume = plan.injections.contains { $0.fault == .databaseDiskFull }
+        let volume: SmallVolume? = try needsVolume ? SmallVolume.mount(at: "\(directory)-wal", megabytes: 128) : nil
         progress("starting \(options.nodes) broker node(s) and PostgreSQL …")
         var stackOptions = Stack.Options(directory: directory, nodes: options.nodes, management: false)
         if let volume {
@@ -57,18 +72,13 @@ package struct ChaosRun: Sendable {
         return try await withCleanup {
             let stack = try await Stack.up(stackOptions)
             return try await withCleanup {
-                try await perform(plan, stack, volume)
+                try await withObserver(stack, volume)
             } cleanup: {
                 try await stack.down()
             }
         } cleanup: {
             try volume?.unmount()
         }
-    }
-
-    private func walVolume(_ plan: ChaosPlan) throws -> SmallVolume? {
-        guard plan.injections.contains(where: { $0.fault == .databaseDiskFull }) else { return nil }
-        return try SmallVolume.mount(at: "\(directory)-wal", megabytes: 128)
     }
 
     private var logger: Logger {
@@ -78,7 +88,7 @@ package struct ChaosRun: Sendable {
         return logger
     }
 
-    private func perform(_ plan: ChaosPlan, _ stack: Stack, _ volume: SmallVolume?) async throws -> ChaosReport {
+    private func withObserver(_ stack: Stack, _ volume: SmallVolume?) async throws -> ChaosReport {
         let database = try Observer.configuration(stack.database.url)
         var amqp = try AMQPConfiguration(url: stack.environment["GAIA_AMQP_URL"] ?? "")
         amqp.connectionName = "chaos observer"
@@ -95,17 +105,14 @@ package struct ChaosRun: Sendable {
             if let cluster = stack.cluster {
                 for queue in Observer.topology.queues { try await cluster.awaitQuorum(of: queue.name) }
             }
-            return try await withTarget(plan, stack, volume, observer)
+            return try await withTarget(stack, volume, observer)
         } cleanup: {
             await pool.close()
             try await running.value
         }
     }
 
-    private func withTarget(
-        _ plan: ChaosPlan, _ stack: Stack, _ volume: SmallVolume?, _ observer: Observer
-    ) async throws -> ChaosReport {
-        let clock = RunClock()
+    private func withTarget(_ stack: Stack, _ volume: SmallVolume?, _ observer: Observer) async throws -> ChaosReport {
         let target = EffectTarget(clock: clock)
         let consumer = observer.consumer()
         let reading = Task {
@@ -117,7 +124,11 @@ package struct ChaosRun: Sendable {
         return try await withCleanup {
             try await target.serving { port -> ChaosReport in
                 func run(_ databaseURL: String) async throws -> ChaosReport {
-                    try await withFleet(plan, stack, volume, observer, target, port, clock, databaseURL: databaseURL)
+                    let fleet = try await supervisors(observer, targetPort: port, databaseURL: databaseURL)
+                    return try await withFleet(
+                        Injector(
+                            stack: stack, fleet: fleet, observer: observer, clock: clock, target: target,
+                            walVolume: volume))
                 }
                 return try await options.hasPooler ? PrivatePooler.with(.transaction, before: url, run) : run(url)
             }
@@ -143,19 +154,10 @@ package struct ChaosRun: Sendable {
         return secret
     }
 
-    private func supervisors(
-        _ stack: Stack, _ targetPort: Int, _ clock: RunClock, databaseURL url: String, secret: String
-    ) async throws
-        -> Supervisors
-    {
-        let amqp = try AMQPConfiguration(url: stack.environment["GAIA_AMQP_URL"] ?? "")
-        // After a restart of the database, all processes log in at once. If a slow machine needs longer than the timeout for that,
-        // they all start again, for ever.
-        let patientURL = "\(url)?connect_timeout=\(ChaosOptions.patience.components.seconds)"
-        guard let databasePort = url.split(separator: ":").last?.split(separator: "/").first.flatMap({ Int($0) }) else {
-            throw ChaosError("the database URL has no port")
-        }
-        let logs = "\(stack.directory)/logs"
+    private func supervisors(_ observer: Observer, targetPort: Int, databaseURL: String) async throws -> Supervisors {
+        progress("starting \(options.workers) workers, \(options.dispatchers) dispatchers, gaia web and sessions …")
+        let secret = try await preparePull(FleetStore(pool: observer.pool))
+        let logs = "\(directory)/logs"
         try FileManager.default.createDirectory(atPath: logs, withIntermediateDirectories: true)
         var environment = ProcessInfo.processInfo.environment.filter { !$0.key.hasPrefix("GAIA_") }
         environment["GAIA_WORKER_LEASE_MS"] = "\(ChaosOptions.lease.milliseconds)"
@@ -170,40 +172,36 @@ package struct ChaosRun: Sendable {
         {
             try await Supervisor(
                 name, command: command, environment: environment.merging(settings) { $1 },
-                brokerPorts: amqp.endpoints.map(\.port), databasePort: databasePort,
-                brokerURL: { ports in
-                    let hosts = ports.map { "127.0.0.1:\($0)" }.joined(separator: ",")
-                    return "amqp://\(amqp.user):\(amqp.password)@\(hosts)/?heartbeat=5"
-                },
-                databaseURL: { patientURL.replacing(":\(databasePort)/", with: ":\($0)/") }, logs: logs, clock: clock)
+                amqp: observer.amqp, databaseURL: databaseURL, logs: logs, clock: clock)
         }
         var workers: [Supervisor] = []
         for number in 1...options.workers {
             let release = number == 1 && options.workers > 1 ? ["--old-release"] : []
-            workers.append(try await supervisor("worker-\(number)", program.worker + release))
+            workers.append(try await supervisor("worker-\(number)", [lab, "chaos", "worker"] + release))
         }
         let probeWorker = try await supervisor(
-            "probe-worker", program.worker + ["--probes"],
+            "probe-worker", [lab, "chaos", "worker", "--probes"],
             [
                 "GAIA_WORKER_LEASE_MS": "\(ChaosOptions.probeLease.milliseconds)",
                 "GAIA_WORKER_SLOTS_DEFAULT": "\(ProbeJobs.slots)",
             ])
         var dispatchers: [Supervisor] = []
         for number in 1...options.dispatchers {
-            dispatchers.append(try await supervisor("dispatcher-\(number)", program.dispatcher))
+            dispatchers.append(try await supervisor("dispatcher-\(number)", [gaia, "dispatcher"]))
         }
         let ports = try Ports(count: ChaosOptions.webs).numbers.map { Int($0) }
         let addresses = ports.map { "127.0.0.1:\($0)" }
         var webs: [Supervisor] = []
         for (index, address) in addresses.enumerated() {
             let settings = ["GAIA_HTTP_LISTEN": address]
-            webs.append(try await supervisor("web-\(index + 1)", program.web, settings))
+            webs.append(try await supervisor("web-\(index + 1)", [gaia, "web"], settings))
         }
         var sessions: [Supervisor] = []
         for index in 0..<ChaosOptions.sessions {
             // Each session prefers another `gaia web`.
             let urls = addresses.indices.map { "http://\(addresses[($0 + index) % addresses.count])" }
-            var (command, settings) = (program.session + urls, ["GAIA_TOKEN": secret])
+            var command: [String] = [lab, "chaos", "session"] + urls
+            var settings = ["GAIA_TOKEN": secret]
             if let python = options.python, index == ChaosOptions.sessions - 1 {
                 command = [python, "-m", "gaia_fleet", "worker", "chaos_worker:fleet", "--slots", "20"]
                 settings["GAIA_URL"] = urls[0]
@@ -215,15 +213,9 @@ package struct ChaosRun: Sendable {
             live: LiveProbe(ports: ports, token: secret))
     }
 
-    private func withFleet(
-        _ plan: ChaosPlan, _ stack: Stack, _ volume: SmallVolume?, _ observer: Observer, _ target: EffectTarget,
-        _ port: Int, _ clock: RunClock, databaseURL: String
-    ) async throws -> ChaosReport {
-        progress("starting \(options.workers) workers, \(options.dispatchers) dispatchers, gaia web and sessions …")
-        let fleet = try await supervisors(
-            stack, port, clock, databaseURL: databaseURL, secret: preparePull(FleetStore(pool: observer.pool)))
+    private func withFleet(_ injector: Injector) async throws -> ChaosReport {
+        let (stack, fleet, observer) = (injector.stack, injector.fleet, injector.observer)
         let supervisors = fleet.all
-        let sampler = ResourceSampler()
         let keeping = Task {
             try await withThrowingTaskGroup(of: Void.self) { group in
                 for supervisor in supervisors { group.addTask { try await supervisor.run() } }
@@ -239,21 +231,20 @@ package struct ChaosRun: Sendable {
                 let live = try await observer.ask("select count(*) from gaia.worker where state = 'live'").single()
                 return try await observer.leader() != nil && live.get(0, as: Int64.self) == expected
             }
-            ending = .success(
-                try await load(plan, stack, volume, observer, target, clock, fleet, sampler))
+            ending = .success(try await load(injector))
         } catch {
             ending = .failure(error)
         }
         repairing.cancel()
-        var stops: [Supervisor.Exit] = []
+        var failures: [String] = []
         for supervisor in supervisors {
-            if let status = try await supervisor.close(grace: ChaosOptions.patience) {
-                // A poison job may have just killed a worker, and the next one has no signal handler yet.
-                let isWorker = fleet.workers.contains { $0 === supervisor }
-                if status == .signalled(15), isWorker, !supervisor.hasServed { continue }
-                stops.append(
-                    Supervisor.Exit(at: clock.now, process: supervisor.process, status: status, wasRequested: true))
+            guard let status = try await supervisor.close(grace: ChaosOptions.patience), !status.isSuccess else {
+                continue
             }
+            // A poison job may have just killed a worker, and the next one has no signal handler yet.
+            let isWorker = fleet.workers.contains { $0 === supervisor }
+            if status == .signalled(15), isWorker, !supervisor.hasServed { continue }
+            failures.append("\(supervisor.process) \(status) instead of stopping normally")
         }
         try await keeping.value
         for supervisor in supervisors { try await supervisor.closeLinks() }
@@ -262,8 +253,7 @@ package struct ChaosRun: Sendable {
         if case .failure(let error) = repair, !(error is CancellationError) {
             report.add(["the broker could not be restarted: \(error)"])
         }
-        report.add(
-            stops.filter { !$0.status.isSuccess }.map { "\($0.process) \($0.status) instead of stopping normally" })
+        report.add(failures)
         return report
     }
 
@@ -278,18 +268,12 @@ package struct ChaosRun: Sendable {
         }
     }
 
-    private func load(
-        _ plan: ChaosPlan, _ stack: Stack, _ volume: SmallVolume?, _ observer: Observer, _ target: EffectTarget,
-        _ clock: RunClock, _ fleet: Supervisors, _ sampler: ResourceSampler
-    ) async throws -> ChaosReport {
+    private func load(_ injector: Injector) async throws -> ChaosReport {
+        let (fleet, observer, target) = (injector.fleet, injector.observer, injector.target)
         let workload = Workload(
             seed: options.seed, jobs: options.jobs, groups: options.groups, hasPoison: options.hasPoison)
-        let last = Mutex("")
-        let injector = Injector(
-            stack: stack, fleet: fleet, observer: observer, clock: clock, target: target,
-            walVolume: volume, clockLibrary: program.clockLibrary,
-            onInjection: { fault in last.withLock { $0 = fault } })
-        var database = try PostgresConfiguration(url: stack.database.url)
+        let sampler = ResourceSampler()
+        var database = try PostgresConfiguration(url: injector.stack.database.url)
         database.applicationName = "chaos producer"
         (database.acquireTimeout, database.connectTimeout) = (.seconds(5), ChaosOptions.patience)
         let producers = Producers(
@@ -312,7 +296,7 @@ package struct ChaosRun: Sendable {
                 if let count = try? await observer.connections() { sampler.add(connections: count, at: clock.now) }
                 let injections =
                     plan.injections.isEmpty
-                    ? "" : "\(injector.count) of \(plan.injections.count) faults (\(last.withLock { $0 })), "
+                    ? "" : "\(injector.count) of \(plan.injections.count) faults (\(injector.lastFault)), "
                 progress(
                     "\(Seconds.text(clock.now.inSeconds)) of \(plan.length / 1_000) s, \(injections)"
                         + "\(producers.journal.count) enqueues, \(target.count) effects, "
@@ -353,7 +337,7 @@ package struct ChaosRun: Sendable {
             return ChaosReport(options, evidence, failure: failure)
         }
         do {
-            try await inject(plan, injector, producers)
+            try await inject(injector, producers)
         } catch let failure as ChaosError {
             // Check the results so far anyway. If that fails too, report both errors.
             do { return try await check(after: failure) } catch {
@@ -367,7 +351,7 @@ package struct ChaosRun: Sendable {
 
     /// Injects the faults and enqueues the jobs, until all are done or ``halt`` ends. Then the current injections finish first,
     /// while jobs are still enqueued, because some faults need running jobs.
-    private func inject(_ plan: ChaosPlan, _ injector: Injector, _ producers: Producers) async throws {
+    private func inject(_ injector: Injector, _ producers: Producers) async throws {
         let injecting = Task { try await injector.run(plan) }
         let halting = Task {
             for await _ in halt {}

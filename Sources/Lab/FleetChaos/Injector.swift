@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
@@ -80,15 +81,14 @@ final class Injector: Sendable {
     let clock: RunClock
     /// The volume for the write-ahead log; nil if the log is with the data.
     let walVolume: SmallVolume?
-    let clockLibrary: String?
-    let onInjection: @Sendable (String) -> Void
+    private let latest = Mutex("")
     private let records = Mutex<[InjectionRecord]>([])
     private let late = Mutex(Duration.zero)
     private let failure = Mutex<(any Error)?>(nil)
 
     init(
         stack: Stack, fleet: Supervisors, observer: Observer, clock: RunClock, target: EffectTarget,
-        walVolume: SmallVolume?, clockLibrary: String?, onInjection: @escaping @Sendable (String) -> Void
+        walVolume: SmallVolume?
     ) {
         self.target = target
         self.stack = stack
@@ -96,11 +96,11 @@ final class Injector: Sendable {
         self.observer = observer
         self.clock = clock
         self.walVolume = walVolume
-        self.clockLibrary = clockLibrary
-        self.onInjection = onInjection
     }
 
     var count: Int { records.withLock { $0.count } }
+    /// The name of the fault that began last.
+    var lastFault: String { latest.withLock { $0 } }
     var done: [InjectionRecord] { records.withLock { $0.sorted { $0.began < $1.began } } }
 
     /// How long the schedule has stood still so far, because faults took longer than planned.
@@ -146,7 +146,7 @@ final class Injector: Sendable {
     private func carryOut(_ injection: Injection) async throws {
         if injection.part == .broker { try await awaitService(before: injection) }
         if injection.part == .database { await observer.dropCutConnections() }
-        onInjection(injection.fault.rawValue)
+        latest.withLock { $0 = injection.fault.rawValue }
         let began = clock.now
         let probes = ProbeJobs(injection, observer, target)
         defer { probes.openGate() }
@@ -325,7 +325,8 @@ final class Injector: Sendable {
     private func shiftClock(of supervisor: Supervisor, _ injection: Injection, for length: Duration) async throws
         -> String
     {
-        guard let clockLibrary else {
+        let clockLibrary = "\(try Programs.directory())/libClockShift.so"
+        guard FileManager.default.fileExists(atPath: clockLibrary) else {
             throw ChaosError(
                 "libClockShift.so is not in the program's directory. Build the whole package, or skip this fault with "
                     + "--without worker-clock")

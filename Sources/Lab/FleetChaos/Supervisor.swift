@@ -1,32 +1,7 @@
+import AMQPClient
 import FleetStack
-import FoundationEssentials
 import Glibc
 import Synchronization
-
-/// The commands that start the processes of a run: program and arguments. The option `--name` is added.
-package struct ChaosProgram: Sendable {
-    /// Starts a worker with the handlers of ``ChaosSubsystem``.
-    package var worker: [String]
-    package var dispatcher: [String]
-    package var web: [String]
-    /// Starts a ``ChaosSession``.
-    package var session: [String]
-
-    /// The library that shifts the clock of a process; nil if it was not built.
-    var clockLibrary: String? {
-        let executable = worker[0]
-        let directory = executable.lastIndex(of: "/").map { String(executable[..<$0]) } ?? "."
-        let path = "\(directory)/libClockShift.so"
-        return FileManager.default.fileExists(atPath: path) ? path : nil
-    }
-
-    package init(worker: [String], dispatcher: [String], web: [String], session: [String]) {
-        self.worker = worker
-        self.dispatcher = dispatcher
-        self.web = web
-        self.session = session
-    }
-}
 
 /// The supervisors of a run.
 struct Supervisors: Sendable {
@@ -86,19 +61,28 @@ final class Supervisor: Sendable {
     /// The pause before the next process starts.
     private static let respawn: Duration = .milliseconds(300)
 
+    /// - Parameter command: the program and its arguments. The option `--name` is added.
     init(
-        _ name: String, command: [String], environment: [String: String], brokerPorts: [Int],
-        databasePort: Int, brokerURL: ([Int]) -> String, databaseURL: (Int) -> String, logs: String, clock: RunClock
+        _ name: String, command: [String], environment: [String: String], amqp: AMQPConfiguration,
+        databaseURL url: String, logs: String, clock: RunClock
     ) async throws {
+        guard let databasePort = url.split(separator: ":").last?.split(separator: "/").first.flatMap({ Int($0) }) else {
+            throw ChaosError("the database URL has no port")
+        }
         self.name = name
         self.command = command
         self.clock = clock
         var links: [FaultyLink] = []
-        for port in brokerPorts { links.append(try await FaultyLink.start(to: port)) }
+        for endpoint in amqp.endpoints { links.append(try await FaultyLink.start(to: endpoint.port)) }
         brokerLinks = links
         databaseLink = try await FaultyLink.start(to: databasePort)
+        let hosts = links.map { "127.0.0.1:\($0.port)" }.joined(separator: ",")
+        let linkedURL = url.replacing(":\(databasePort)/", with: ":\(databaseLink.port)/")
         self.environment = environment.merging([
-            "GAIA_AMQP_URL": brokerURL(links.map(\.port)), "GAIA_DATABASE_URL": databaseURL(databaseLink.port),
+            "GAIA_AMQP_URL": "amqp://\(amqp.user):\(amqp.password)@\(hosts)/?heartbeat=5",
+            // After a restart of the database, all processes log in at once. If a slow machine needs longer than the timeout for
+            // that, they all start again, for ever.
+            "GAIA_DATABASE_URL": "\(linkedURL)?connect_timeout=\(ChaosOptions.patience.components.seconds)",
         ]) { $1 }
         logFile = "\(logs)/\(name).log"
     }

@@ -17,9 +17,13 @@ extension StackError: ExitStatusError {
 
 /// The programs of one build, which are in one directory.
 package enum Programs {
-    package static func path(_ name: String) throws -> String {
+    package static func directory() throws -> String {
         let own = try FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/exe")
-        let path = "\(own.lastIndex(of: "/").map { own[..<$0] } ?? "")/\(name)"
+        return String(own[..<(own.lastIndex(of: "/") ?? own.startIndex)])
+    }
+
+    package static func path(_ name: String) throws -> String {
+        let path = "\(try directory())/\(name)"
         guard FileManager.default.isExecutableFile(atPath: path) else {
             throw ProcessFailure(
                 .unavailable, "\(path) does not exist; start this program with ./gaia, which builds it")

@@ -152,7 +152,7 @@ struct ChaosCommand: AsyncParsableCommand {
                 "seed \(options.seed): \(Terminal.grouped(options.jobs)) jobs, \(options.workers) workers, "
                     + "\(options.dispatchers) dispatchers, \(options.nodes) broker node(s), "
                     + "\(ChaosPlan(options).injections.count) faults")
-            let result = try await ChaosCommand.perform(options, keep: keep)
+                let result = try await ChaosRun.perform(options, keep: keep)
             Terminal.print(result.text(verbose: verbose))
             if let failure = result.failure { throw failure }
             if !result.violations.isEmpty { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
@@ -216,39 +216,5 @@ struct ChaosCommand: AsyncParsableCommand {
                 logger: loaded.logger)
             try await withCleanup({ try await serve([worker], logger: loaded.logger) }, cleanup: subsystem.close)
         }
-    }
-}
-
-extension ChaosCommand {
-    /// Runs in a new directory. The directory is kept if a guarantee was violated, or if `keep` is set.
-    static func perform(_ options: ChaosOptions, keep: Bool) async throws -> ChaosReport {
-        let directory = "\(Stack.defaultDirectory())-chaos-\(ProcessInfo.processInfo.processIdentifier)"
-        let program = ChaosProgram(
-            worker: [try Programs.path("gaia-lab"), "chaos", "worker"],
-            dispatcher: [try Programs.path("gaia"), "dispatcher"], web: [try Programs.path("gaia"), "web"],
-            session: [try Programs.path("gaia-lab"), "chaos", "session"])
-        let result: ChaosReport
-        do {
-            let (halt, asking) = AsyncStream.makeStream(of: Never.self)
-            result = try await onSignal("No more faults; checking the results. Send the signal again to quit at once.")
-            {
-                asking.finish()
-            } during: {
-                try await ChaosRun(options, program: program, directory: directory, halt: halt) {
-                    Progress.shared.show("\($0)")
-                }.perform()
-            }
-        } catch {
-            Progress.shared.clear()
-            Terminal.error("logs: \(directory)/logs")
-            throw error
-        }
-        Progress.shared.clear()
-        if result.violations.isEmpty, result.failure == nil, !keep {
-            try FileManager.default.removeItem(atPath: directory)
-        } else {
-            Terminal.error("logs: \(directory)/logs")
-        }
-        return result
     }
 }

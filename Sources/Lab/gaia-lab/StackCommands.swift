@@ -162,7 +162,7 @@ struct DevelopCommand: AsyncParsableCommand {
         let environment = ProcessInfo.processInfo.environment
         let added = try developmentVariables(in: stack.directory, given: given).merging(servers) { $1 }
         var exports = added.sorted(by: <).map(ReadyBanner.export)
-        let programs = String(try Programs.path("gaia-lab").dropLast("/gaia-lab".count))
+        let programs = try Programs.directory()
         if environment["PATH"]?.split(separator: ":").contains(programs[...]) != true {
             exports.append(ReadyBanner.export("PATH", programs) + ":\"$PATH\"")
         }
