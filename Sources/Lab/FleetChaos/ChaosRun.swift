@@ -326,12 +326,8 @@ package struct ChaosRun: Sendable {
                 staleWrites: saved.staleWrites + (try await observer.staleWrites()), injections: injector.done,
                 ends: supervisors.flatMap(\.ends).sorted { $0.at < $1.at }, footprint: sampler.footprint,
                 connectionsMax: connectionsMax,
-                deadLetters: deadLetters.map {
-                    (
-                        $0.reason, Workload.key(ofWireKey: $0.key ?? ""),
-                        String(decoding: $0.delivery.body, as: UTF8.self)
-                    )
-                }, leftInQueues: leftInQueues, deadlocks: saved.deadlocks + (try await observer.deadlocks()),
+                deadLetters: deadLetters.map { ($0.reason, Workload.key(ofWireKey: $0.key ?? "")) },
+                leftInQueues: leftInQueues, deadlocks: saved.deadlocks + (try await observer.deadlocks()),
                 epoch: epoch, live: try await fleet.live.settle(within: ChaosOptions.patience),
                 pipelines: pipelines.started, steps: try await observer.steps(), lastResultAt: observer.results.lastAt)
             return ChaosReport(options, evidence, failure: failure)

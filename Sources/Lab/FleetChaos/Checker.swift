@@ -27,7 +27,7 @@ struct Evidence: Sendable {
     /// The limit for the fleet's connections to the database.
     let connectionsMax: Int
     /// The messages in `gaia.dead`.
-    let deadLetters: [(reason: String, key: String, payload: String)]
+    let deadLetters: [(reason: String, key: String)]
     /// Messages, and rows of the backlog.
     let leftInQueues: Int
     /// The deadlocks that PostgreSQL counted.

@@ -19,7 +19,6 @@ struct JournalEntry: Sendable {
     }
 
     let at: Duration
-    let item: Int
     let key: String
     let nonce: String
     let route: Workload.Route
@@ -114,7 +113,7 @@ struct Producers: Sendable {
         let now = clock.now
         journal.add(
             JournalEntry(
-                at: now, item: item.index, key: item.key, nonce: item.nonce(isConflict: isConflict),
+                at: now, key: item.key, nonce: item.nonce(isConflict: isConflict),
                 route: item.route, outcome: outcome, why: why, took: now - began))
         try Task.checkCancellation()
         return outcome

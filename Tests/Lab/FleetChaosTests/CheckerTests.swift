@@ -18,7 +18,7 @@ struct CheckerTests {
         var injections: [InjectionRecord] = []
         var ends: [Supervisor.Exit] = []
         var footprint = Footprint()
-        var deadLetters: [(reason: String, key: String, payload: String)] = []
+        var deadLetters: [(reason: String, key: String)] = []
         var left = 0
         var deadlocks = 0
         var live = LiveProbe.Record(confirmed: [1, 2], received: [[1, 2]])
@@ -84,13 +84,13 @@ struct CheckerTests {
             for step in steps { addEffect(item, step, token: token) }
             ledger[item.key] = Observer.LedgerRow(state: state, token: token, attempt: 1, crashes: 0, errors: "[]")
             results[item.key] = ["chaos/\(item.key)/\(state)": 1]
-            if item.hasConflict { deadLetters.append(("conflict", item.key, "{}")) }
+            if item.hasConflict { deadLetters.append(("conflict", item.key)) }
         }
 
         mutating func note(_ item: Workload.Item, _ outcome: JournalEntry.Outcome) {
             journal.append(
                 JournalEntry(
-                    at: .seconds(item.index), item: item.index, key: item.key, nonce: "first", route: item.route,
+                    at: .seconds(item.index), key: item.key, nonce: "first", route: item.route,
                     outcome: outcome, why: ""))
         }
 
@@ -310,10 +310,10 @@ struct CheckerTests {
             $0.addEffect($0.item(.effect), .effect, token: 2, nonce: "other")
         },
         Defect("a good message in gaia.dead as poison", breaks: "good jobs are not discarded") {
-            $0.deadLetters.append(("poison", $0.item(.effect).key, "{}"))
+            $0.deadLetters.append(("poison", $0.item(.effect).key))
         },
         Defect("a good message in gaia.dead as a conflict", breaks: "good jobs are not discarded") {
-            $0.deadLetters.append(("conflict", $0.item(.effect).key, "{}"))
+            $0.deadLetters.append(("conflict", $0.item(.effect).key))
         },
         Defect("a job discarded for crashes that it did not cause", breaks: "good jobs are not discarded") {
             $0.set(.failing, state: "discarded", errors: #"[{"at": "now", "code": "poison", "attempt": 1}]"#)

@@ -53,7 +53,7 @@ struct LossTests {
         loseChanges(of: item.key, in: &run)
         run.journal.append(
             JournalEntry(
-                at: .seconds(Self.failover + 1), item: item.index, key: item.key, nonce: "first", route: item.route,
+                at: .seconds(Self.failover + 1), key: item.key, nonce: "first", route: item.route,
                 outcome: .ok, why: ""))
         #expect(broken(run) == ["no confirmed job is lost"])
     }
