@@ -60,7 +60,7 @@ public struct CronExpression: Sendable, Equatable, CustomStringConvertible {
 
     /// The first matching minute after `time`, in local time. Nil if there is none.
     package func next(after time: CivilMinute) -> CivilMinute? {
-        var candidate = time.adding(minutes: 1)
+        var candidate = time.nextMinute
         let lastYear = time.year + Self.yearsAhead
         while candidate.year <= lastYear {
             if !months.contains(candidate.month) {
@@ -70,7 +70,7 @@ public struct CronExpression: Sendable, Equatable, CustomStringConvertible {
             } else if !hours.contains(candidate.hour) {
                 candidate = candidate.startOfNextHour
             } else if !minutes.contains(candidate.minute) {
-                candidate = candidate.adding(minutes: 1)
+                candidate = candidate.nextMinute
             } else {
                 return candidate
             }
@@ -165,13 +165,8 @@ package struct CivilMinute: Sendable, Hashable, Comparable, CustomStringConverti
         return (year + year / 4 - year / 100 + year / 400 + shift + day) % 7
     }
 
-    func adding(minutes count: Int) -> CivilMinute {
-        var (hour, minute) = (hour, minute + count)
-        hour += minute / 60
-        minute %= 60
-        guard hour >= 24 else { return CivilMinute(year: year, month: month, day: day, hour: hour, minute: minute) }
-        let next = startOfNextDay
-        return CivilMinute(year: next.year, month: next.month, day: next.day, hour: hour - 24, minute: minute)
+    var nextMinute: CivilMinute {
+        minute < 59 ? CivilMinute(year: year, month: month, day: day, hour: hour, minute: minute + 1) : startOfNextHour
     }
 
     var startOfNextHour: CivilMinute {
@@ -179,7 +174,7 @@ package struct CivilMinute: Sendable, Hashable, Comparable, CustomStringConverti
     }
 
     var startOfNextDay: CivilMinute {
-        day < daysInMonth
+        day < RFC3339.days(in: month, of: year)
             ? CivilMinute(year: year, month: month, day: day + 1, hour: 0, minute: 0) : startOfNextMonth
     }
 
@@ -187,10 +182,5 @@ package struct CivilMinute: Sendable, Hashable, Comparable, CustomStringConverti
         month < 12
             ? CivilMinute(year: year, month: month + 1, day: 1, hour: 0, minute: 0)
             : CivilMinute(year: year + 1, month: 1, day: 1, hour: 0, minute: 0)
-    }
-
-    private var daysInMonth: Int {
-        let isLeap = year % 4 == 0 && year % 100 != 0 || year % 400 == 0
-        return month == 2 ? (isLeap ? 29 : 28) : [4, 6, 9, 11].contains(month) ? 30 : 31
     }
 }

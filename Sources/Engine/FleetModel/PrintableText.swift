@@ -91,11 +91,7 @@ package struct PrintableText: Sendable, Equatable, ExpressibleByStringInterpolat
 
 extension Sequence<PrintableText> {
     package func joined(separator: PrintableText = "") -> PrintableText {
-        PrintableText(joining: map(\.description).joined(separator: separator.description))
+        // The parts are already escaped.
+        PrintableText(stringLiteral: map(\.description).joined(separator: separator.description))
     }
-}
-
-extension PrintableText {
-    /// - Parameter parts: text that is already escaped.
-    fileprivate init(joining parts: String) { self.init(stringLiteral: parts) }
 }
