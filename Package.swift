@@ -316,32 +316,36 @@ let package = Package(
         subsystems.library("DevTools", ["JSONText"] + sockets, isTestable: true),
         subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"] + sockets, isTestable: true),
         subsystems.library(
-            "BrowserPool", ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", metrics],
+            "BrowserPool",
+            ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", "SubsystemKit", metrics],
             isTestable: true),
+        subsystems.library("SubsystemKit", ["FleetModel", "Digests", "RootedFiles", metrics]),
         subsystems.library("Outbound", ["FleetModel", "CurlClient"]),
         subsystems.library(
             "APISubsystem",
             [
-                "FleetModel", "FleetObservability", "CurlClient", "AddressPolicy", "Outbound", "RootedFiles", metrics,
-                tracing,
+                "FleetModel", "FleetObservability", "CurlClient", "AddressPolicy", "Outbound", "RootedFiles",
+                "SubsystemKit", metrics, tracing,
             ],
             isTestable: true),
         subsystems.library(
-            "FileSubsystem", ["FleetModel", "JSONText", "RootedFiles", "CLibXML", metrics], isTestable: true),
+            "FileSubsystem",
+            ["FleetModel", "JSONText", "RootedFiles", "SubsystemKit", "SystemThreads", "CLibXML", metrics],
+            isTestable: true),
         subsystems.library(
             "NetworkSubsystem",
             [
                 "FleetModel", "CurlClient", "Digests", "Outbound", "RootedFiles", "AddressPolicy", "SystemThreads",
-                metrics,
+                "SubsystemKit", metrics,
             ],
             isTestable: true),
-        subsystems.library("ProcessSubsystem", ["FleetModel", "Outbound", "ProcessRunner", "RootedFiles", metrics]),
+        subsystems.library(
+            "ProcessSubsystem", ["FleetModel", "Outbound", "ProcessRunner", "RootedFiles", "SubsystemKit", metrics]),
         subsystems.library(
             "BrowserSubsystem",
             [
                 "FleetModel", "BrowserPool", "CurlClient", "DevTools", "EgressProxy", "Outbound", "ProcessRunner",
-                "RootedFiles",
-                metrics,
+                "RootedFiles", "SubsystemKit", metrics,
             ],
             hasTexts: true, isTestable: true),
 

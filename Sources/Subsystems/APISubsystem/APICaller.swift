@@ -4,6 +4,7 @@ import FleetObservability
 import FoundationEssentials
 import Outbound
 import RootedFiles
+import SubsystemKit
 import Tracing
 
 /// Makes one HTTP call.
@@ -288,14 +289,8 @@ struct APICaller: Sendable {
                 .permanent, code: "api.no-file-root",
                 message: "this worker cannot write files; add a writable directory to file.roots")
         }
-        let path: RootedPath?
-        do throws(FileError) { path = try parameters.file.map { text throws(FileError) in try RootedPath(text) } } catch
-        {
-            throw JobFailure(error, isAnswered: false)
-        }
-        let (type, key, token) = (context.type.name, context.key, context.token)
         return ResponseBody.FileTarget(
-            open: { try await results.sink(type: type, key: key, token: token, at: path, reserving: $0) },
+            open: { try await results.sink(for: context, at: parameters.file, reserving: $0) },
             bytesMax: settings.fileBytesMax, isForAll: destination == .file)
     }
 
@@ -315,7 +310,7 @@ struct APICaller: Sendable {
         switch error {
         case let error as CurlError: JobFailure(error)
         case let error as ResponseBody.TooLarge: JobFailure(error, isFile: isFile)
-        case let error as FileError: JobFailure(error, isAnswered: isAnswered)
+        case let error as FileError: isAnswered ? JobFailure(answeredButNotSaved: error) : JobFailure(error)
         default: error
         }
     }

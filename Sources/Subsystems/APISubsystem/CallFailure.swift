@@ -30,14 +30,9 @@ extension JobFailure {
         )
     }
 
-    /// The failure of a call whose body could not be written to a file.
-    ///
-    /// - Parameter isAnswered: whether the server has already executed a request that must not be repeated.
-    init(_ error: FileError, isAnswered: Bool) {
-        guard isAnswered else {
-            self.init(error.isTransient ? .transient : .permanent, code: error.code, message: error.description)
-            return
-        }
+    /// The failure of a call whose body could not be written to a file, after the server has executed a request that must not be
+    /// repeated.
+    init(answeredButNotSaved error: FileError) {
         self.init(
             .unsafe, code: error.code,
             message:

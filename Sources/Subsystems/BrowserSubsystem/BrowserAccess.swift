@@ -4,6 +4,7 @@ import EgressProxy
 import FleetModel
 import Outbound
 import RootedFiles
+import SubsystemKit
 
 /// What a job needs from its tab.
 struct TabRequirements: Sendable {
@@ -48,6 +49,8 @@ struct BrowserAccess: Sendable {
             return MaskedOutput(json: masked == json ? json : try RawJSON(masked).text)
         } catch let failure as JobFailure {
             throw mask(failure)
+        } catch let error as FileError {
+            throw mask(JobFailure(error))
         }
     }
 

@@ -5,6 +5,7 @@ import EgressProxy
 import FleetModel
 import Outbound
 import RootedFiles
+import SubsystemKit
 
 /// Failures of browser jobs that are caused by the browser or the page.
 enum BrowserFailure {
@@ -128,11 +129,6 @@ extension JobFailure {
         case .closed: self.init(.transient, code: "browser.closed", message: error.message)
         case .cancelled: self.init(CancellationError())
         }
-    }
-
-    /// The failure of writing a result file, or of reading a file to upload.
-    init(_ error: FileError) {
-        self.init(error.isTransient ? .transient : .permanent, code: error.code, message: error.description)
     }
 
     init(_ error: DevToolsError) {

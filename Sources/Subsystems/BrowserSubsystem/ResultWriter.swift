@@ -1,6 +1,7 @@
 import FleetModel
 import Outbound
 import RootedFiles
+import SubsystemKit
 
 /// Writes results that are too large for the job's output to files under a root.
 struct ResultWriter: Sendable {
@@ -16,26 +17,20 @@ struct ResultWriter: Sendable {
     ///   - suffix: added to the name, if the name is derived from the job's key.
     ///   - path: the path from the job's parameters; if nil, the path is derived from the job's key.
     ///   - write: writes the content.
-    /// - Throws: `browser.no-file-root`; `file.…`.
+    /// - Throws: `browser.no-file-root`; `FileError`.
     func file(
         _ suffix: String, at path: String?, _ write: (FileSink) async throws -> Void
     ) async throws -> FileReference {
         guard let results else { throw BrowserFailure.noFileRoot }
+        let sink = try await results.sink(for: context, suffix: suffix, at: path)
         do {
-            let sink = try await results.sink(
-                type: context.type.name, key: context.key, token: context.token, suffix: suffix,
-                at: try path.map { text throws(FileError) in try RootedPath(text) })
-            do {
-                try await write(sink.filtered(by: mask.filter))
-                let file = try await sink.finish { try await context.confirmClaim() }
-                metrics.wroteFile(file.bytes)
-                return file
-            } catch {
-                await sink.abandon()
-                throw error
-            }
-        } catch let error as FileError {
-            throw JobFailure(error)
+            try await write(sink.filtered(by: mask.filter))
+            let file = try await sink.finish { try await context.confirmClaim() }
+            metrics.wroteFile(file.bytes)
+            return file
+        } catch {
+            await sink.abandon()
+            throw error
         }
     }
 
@@ -44,14 +39,7 @@ struct ResultWriter: Sendable {
     /// - Parameter path: the path from the job's parameters.
     func prepare(_ path: String?) async throws {
         guard let results else { throw BrowserFailure.noFileRoot }
-        do {
-            let sink = try await results.sink(
-                type: context.type.name, key: context.key, token: context.token,
-                at: try path.map { text throws(FileError) in try RootedPath(text) },
-                reserving: ResultFiles.reservedBytes)
-            await sink.abandon()
-        } catch let error as FileError {
-            throw JobFailure(error)
-        }
+        let sink = try await results.sink(for: context, at: path, reserving: ResultFiles.reservedBytes)
+        await sink.abandon()
     }
 }

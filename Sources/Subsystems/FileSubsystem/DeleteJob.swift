@@ -1,5 +1,6 @@
 import FleetModel
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of `file.delete.v1`.
 package struct DeleteParameters: FileJob {
@@ -109,7 +110,8 @@ struct Removal: ~Copyable, Sendable {
         guard status.kind == .directory else {
             try directory.remove(name)
             removed += 1
-            if depth == 0 { try removeJournal(of: name, in: directory) }
+            // Append jobs leave a journal next to the file.
+            if depth == 0 { try directory.removeIfPresent(AppendJournal.name(of: name)) }
             return true
         }
         if isRecursive {
@@ -138,10 +140,4 @@ struct Removal: ~Copyable, Sendable {
         return true
     }
 
-    /// Deletes the journal that append jobs left next to the file.
-    private func removeJournal(of name: String, in directory: borrowing RootedDirectory) throws {
-        do {
-            try directory.remove(AppendJournal.name(of: name))
-        } catch  where error.reason == .notFound {}
-    }
 }

@@ -1,6 +1,7 @@
 import Digests
 import FleetModel
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of a file job, and how to run it.
 protocol FileJob: JobParameters {
@@ -63,9 +64,6 @@ struct FileAccess: Sendable {
 }
 
 extension JobFailure {
-    init(_ error: FileError) {
-        self.init(error.isTransient ? .transient : .permanent, code: error.code, message: error.description)
-    }
 
     /// Permanent, since the document would still be the same at the next attempt.
     init(_ error: DocumentError) {

@@ -1,15 +1,10 @@
 import CurlClient
 import FleetModel
-import RootedFiles
 
 extension JobFailure {
     /// The job is not at fault. It is retried later, when other jobs may have finished.
     static func overloaded(_ message: String) -> JobFailure {
         JobFailure(.throttled(retryAfter: .seconds(1)), code: "network.overloaded", message: message)
-    }
-
-    init(_ error: FileError) {
-        self.init(error.isTransient ? .transient : .permanent, code: error.code, message: error.description)
     }
 
     /// The failure of a download after its last try in this attempt.

@@ -2,6 +2,7 @@ import FleetModel
 import Glibc
 import ProcessRunner
 import RootedFiles
+import SubsystemKit
 
 /// Decides what the end of a program means for its job.
 ///
@@ -89,12 +90,5 @@ struct ExitPolicy {
         // A line that is cut starts at another letter for each job, so one reason would make many subgroups of failures.
         let text = lines.dropFirst(words.count > 300 && lines.count > 1 ? 1 : 0).joined(separator: " ")
         return text.isEmpty ? "" : ": \(text)"
-    }
-}
-
-extension JobFailure {
-    /// The failure of a job whose directory or output file cannot be opened.
-    init(_ error: FileError) {
-        self.init(error.isTransient ? .transient : .permanent, code: error.code, message: error.description)
     }
 }

@@ -4,6 +4,7 @@ import Metrics
 import Outbound
 import ProcessRunner
 import RootedFiles
+import SubsystemKit
 
 /// # ProcessSubsystem
 ///
@@ -79,7 +80,12 @@ package struct ProcessSubsystem: Subsystem {
             RunParameters.self, summary: summary, timeout: settings.timeoutMax + settings.graceMax + .seconds(30),
             isRepeatable: isRepeatable
         ) { (parameters: RunParameters, context: JobContext) -> RunOutput in
-            try await run(parameters, context, ExitPolicy(parameters, isRepeatable: isRepeatable))
+            do {
+                return try await run(parameters, context, ExitPolicy(parameters, isRepeatable: isRepeatable))
+            } catch let error as FileError {
+                // The directory or a file for the output cannot be opened, so the program has not run.
+                throw JobFailure(error)
+            }
         }
     }
 
@@ -105,23 +111,18 @@ package struct ProcessSubsystem: Subsystem {
         if case .capture(1...) = command.error { command.onError = { lines.error.take($0) } }
         defer { for output in [lines.output, lines.error] { output.finish() } }
         return try await metrics.measuring {
-            var end: ProcessEnd
             do {
                 command.account = try accounts.next(sharesFiles: true)
-                end = try await metrics.run(command, on: runner)
-            } catch let error as ProcessError {
-                throw exitPolicy.failure(error)
-            } catch let error as FileError {
-                throw exitPolicy.failure(error)
-            }
-            end.output.bytes = Array(mask(end.output.bytes).prefix(outputBytes))
-            end.error.bytes = Array(mask(end.error.bytes).prefix(outputBytes))
-            if end.cause == .cancelled { throw CancellationError() }
-            if let failure = exitPolicy.failure(end) { throw failure }
-            do {
+                var end = try await metrics.run(command, on: runner)
+                end.output.bytes = Array(mask(end.output.bytes).prefix(outputBytes))
+                end.error.bytes = Array(mask(end.error.bytes).prefix(outputBytes))
+                if end.cause == .cancelled { throw CancellationError() }
+                if let failure = exitPolicy.failure(end) { throw failure }
                 return RunOutput(
                     end, stdoutFile: try await finished(stdout, context),
                     stderrFile: try await finished(stderr, context))
+            } catch let error as ProcessError {
+                throw exitPolicy.failure(error)
             } catch let error as FileError {
                 throw exitPolicy.failure(error)
             }
@@ -136,15 +137,9 @@ package struct ProcessSubsystem: Subsystem {
                 .permanent, code: "file.unknown-root",
                 message: "output cannot be written to a file: file.roots has no writable directory")
         }
-        do {
-            return try await results.sink(
-                type: context.type.name, key: context.key, token: context.token, at: try RootedPath(path),
-                // So that a full disk is detected before the program runs.
-                reserving: ResultFiles.reservedBytes
-            ).filtered(by: secrets.mask.filter)
-        } catch let error as FileError {
-            throw JobFailure(error)
-        }
+        // We reserve space, so that a full disk is detected before the program runs.
+        let sink = try await results.sink(for: context, at: path, reserving: ResultFiles.reservedBytes)
+        return sink.filtered(by: secrets.mask.filter)
     }
 
     private func finished(_ sink: FileSink?, _ context: JobContext) async throws -> FileReference? {
@@ -195,12 +190,8 @@ package struct ProcessSubsystem: Subsystem {
 
     private func directory(_ path: String?) async throws -> OpenDirectory? {
         guard let path else { return nil }
-        do {
-            return try await threads.run { [roots] in
-                OpenDirectory(adopting: try roots.directory(try RootedPath(path)).duplicate())
-            }
-        } catch let error as FileError {
-            throw JobFailure(error)
+        return try await threads.run { [roots] in
+            OpenDirectory(adopting: try roots.directory(try RootedPath(path)).duplicate())
         }
     }
 }

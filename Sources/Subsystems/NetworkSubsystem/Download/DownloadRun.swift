@@ -4,6 +4,7 @@ import FleetModel
 import FoundationEssentials
 import Outbound
 import RootedFiles
+import SubsystemKit
 import SystemThreads
 
 extension NetworkSubsystem {

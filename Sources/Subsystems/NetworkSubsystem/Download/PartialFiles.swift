@@ -1,6 +1,7 @@
 import FleetModel
 import FoundationEssentials
 import RootedFiles
+import SubsystemKit
 import Synchronization
 
 /// The unfinished files of downloads. They are in a directory under each root, which `file.list.v1` does not show.
@@ -72,9 +73,7 @@ struct PartialFiles: Sendable {
             }
             return true
         }
-        for name in old {
-            // Another worker may have deleted it.
-            do { try directory.remove(name) } catch  where error.reason == .notFound {}
-        }
+        // Another worker may have deleted some of them.
+        for name in old { try directory.removeIfPresent(name) }
     }
 }
