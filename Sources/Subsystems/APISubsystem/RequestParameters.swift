@@ -1,7 +1,7 @@
 import CurlClient
 import FleetModel
 import Outbound
-import RootedFiles
+import SubsystemKit
 
 /// The parameters of `api.request.v1`.
 package struct RequestParameters: JobParameters {
@@ -108,21 +108,20 @@ package struct RequestParameters: JobParameters {
         if body != nil, json != nil {
             throw InvalidParameters("'body' and 'json' are both set; give only one of them")
         }
-        if let timeoutMilliseconds, !(1...Self.timeoutMillisecondsMax).contains(timeoutMilliseconds) {
-            throw InvalidParameters("'timeout_ms' must be from 1 to \(Self.timeoutMillisecondsMax)")
-        }
+        try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.timeoutMillisecondsMax)
         if let expectedStatus, expectedStatus.isEmpty || !expectedStatus.allSatisfy((100...599).contains) {
             throw InvalidParameters("'expected_status' must list statuses from 100 to 599")
         }
-        if let followRedirects, !(0...CurlRequest.maxRedirects).contains(followRedirects) {
-            throw InvalidParameters("'follow_redirects' must be from 0 to \(CurlRequest.maxRedirects)")
-        }
+        try ParameterCheck.range(followRedirects, "follow_redirects", 0...CurlRequest.maxRedirects)
         try StatusRules.check(retried: retryStatus)
         if let status = retryStatus?.first(where: (expectedStatus ?? []).contains) {
             throw InvalidParameters("\(status) is in 'expected_status' and in 'retry_status'; remove it from one")
         }
         try Secrets.check(secrets, headers: headers)
-        try validateFile()
+        if file != nil, response == .inline {
+            throw InvalidParameters("'file' has no effect with 'response': 'inline'; remove one of them")
+        }
+        try ParameterCheck.path(file, "file")
     }
 
     /// Whether a status means success.
@@ -135,23 +134,10 @@ package struct RequestParameters: JobParameters {
         guard scheme.hasPrefix("http://") || scheme == "https://" else {
             throw InvalidParameters("'url' must start with http:// or https://, but is '\(url.prefix(80))'")
         }
-        do throws(CurlError) { _ = try parsedURL() } catch {
+        // The same parser that the call uses.
+        do throws(CurlError) { _ = try CurlURL(url) } catch {
             throw InvalidParameters("'url' is not valid: \(error.message); write it as http://host/path")
         }
     }
 
-    private func validateFile() throws(InvalidParameters) {
-        guard let file else { return }
-        guard response != .inline else {
-            throw InvalidParameters("'file' has no effect with 'response': 'inline'; remove one of them")
-        }
-        do throws(FileError) { _ = try RootedPath(file) } catch {
-            throw InvalidParameters("'file' is not a valid path: \(error); write it as root:directory/name")
-        }
-    }
-
-    /// Parses the URL with the same parser that the call uses.
-    func parsedURL() throws(CurlError) -> CurlURL {
-        try CurlURL(url)
-    }
 }

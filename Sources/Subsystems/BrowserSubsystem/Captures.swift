@@ -1,5 +1,4 @@
 import FleetModel
-import RootedFiles
 
 /// The options of a screenshot.
 package struct ScreenshotOptions: Codable, Sendable, Hashable {
@@ -22,8 +21,6 @@ package struct ScreenshotOptions: Codable, Sendable, Hashable {
             description: "capture the whole page, up to \(heightMax) pixels, instead of the viewport"),
         "file": .string(description: "the file, as root:path; when absent, a path derived from the job's key"),
     ]
-
-    func validate(_ name: String) throws(InvalidParameters) { try FileParameter.check(file, "\(name).file") }
 }
 
 /// The options of a PDF.
@@ -57,16 +54,4 @@ package struct PDFOptions: Codable, Sendable, Hashable {
         "background": .boolean(description: "print background colours and images; true when absent"),
         "file": .string(description: "the file, as root:path; when absent, a path derived from the job's key"),
     ]
-
-    func validate(_ name: String) throws(InvalidParameters) { try FileParameter.check(file, "\(name).file") }
-}
-
-/// Checks a member that must be a file path.
-enum FileParameter {
-    static func check(_ file: String?, _ name: String) throws(InvalidParameters) {
-        guard let file else { return }
-        do throws(FileError) { _ = try RootedPath(file) } catch {
-            throw InvalidParameters("'\(name)' is not a valid path: \(error); write it as root:directory/name")
-        }
-    }
 }

@@ -1,6 +1,7 @@
 import FleetModel
 import FoundationEssentials
 import Outbound
+import SubsystemKit
 
 /// The member `page` of both job types: how to request and show a page.
 package struct PageOptions: Codable, Sendable, Hashable {
@@ -138,9 +139,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
     private func validateHeaders() throws(InvalidParameters) {
         try Secrets.check(secrets, headers: headers)
         let headers = (headers ?? [:]).merging(secrets ?? [:]) { $1 }
-        if headers.count > Self.headersMax {
-            throw InvalidParameters("'page.headers' has \(headers.count) members; the limit is \(Self.headersMax)")
-        }
+        try ParameterCheck.size(headers.count, "members", "page.headers", atMost: Self.headersMax)
         for (name, value) in headers {
             guard !name.isEmpty, name.utf8.allSatisfy(Self.isTokenByte) else {
                 throw InvalidParameters("'page.headers': '\(name.prefix(80))' is not a valid header name")
@@ -154,9 +153,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
 
     private func validateCookies() throws(InvalidParameters) {
         guard let cookies else { return }
-        if cookies.count > Self.cookiesMax {
-            throw InvalidParameters("'page.cookies' has \(cookies.count) members; the limit is \(Self.cookiesMax)")
-        }
+        try ParameterCheck.size(cookies.count, "members", "page.cookies", atMost: Self.cookiesMax)
         for cookie in cookies {
             guard !cookie.name.isEmpty, !cookie.name.contains(where: { "=; \t\r\n".contains($0) }) else {
                 throw InvalidParameters("'page.cookies': '\(cookie.name.prefix(80))' is not a valid cookie name")
@@ -172,9 +169,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
 
     /// Checks that a value has one line. Text after a line break would be sent as another header.
     private static func checkLine(_ text: String, _ name: String) throws(InvalidParameters) {
-        guard text.utf8.count <= textBytesMax else {
-            throw InvalidParameters("'\(name)' has \(text.utf8.count) bytes; the limit is \(textBytesMax)")
-        }
+        try ParameterCheck.size(text.utf8.count, "bytes", name, atMost: textBytesMax)
         guard text.utf8.allSatisfy({ $0 >= 0x20 && $0 != 0x7f || $0 == 0x09 }) else {
             throw InvalidParameters("'\(name)' contains a control character; write it in one line")
         }

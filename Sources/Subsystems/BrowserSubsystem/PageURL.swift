@@ -1,4 +1,5 @@
 import FleetModel
+import SubsystemKit
 
 /// Checks the text of a URL. Its address is checked when the browser connects.
 enum PageURL {
@@ -11,9 +12,7 @@ enum PageURL {
                 "'\(name)' must start with http:// or https://, but is '\(text.prefix(80))'"
             )
         }
-        guard text.utf8.count <= bytesMax else {
-            throw InvalidParameters("'\(name)' has \(text.utf8.count) bytes; the limit is \(bytesMax)")
-        }
+        try ParameterCheck.size(text.utf8.count, "bytes", name, atMost: bytesMax)
         guard text.unicodeScalars.allSatisfy({ $0.value > 0x20 && $0.value != 0x7f }) else {
             throw InvalidParameters("'\(name)' contains a space or a control character; percent-encode it")
         }

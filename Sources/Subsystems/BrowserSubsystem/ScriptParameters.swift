@@ -1,4 +1,5 @@
 import FleetModel
+import SubsystemKit
 
 /// The parameters of `browser.script.v1`.
 package struct ScriptParameters: JobParameters {
@@ -75,11 +76,8 @@ package struct ScriptParameters: JobParameters {
                 throw InvalidParameters("'steps.\(index).file' is already used by an earlier step; give another one")
             }
         }
-        for (name, value) in [("timeout_ms", timeoutMilliseconds), ("step_timeout_ms", stepTimeoutMilliseconds)] {
-            if let value, !(1...Self.timeoutMillisecondsMax).contains(value) {
-                throw InvalidParameters("'\(name)' must be from 1 to \(Self.timeoutMillisecondsMax)")
-            }
-        }
+        try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.timeoutMillisecondsMax)
+        try ParameterCheck.range(stepTimeoutMilliseconds, "step_timeout_ms", 1...Self.timeoutMillisecondsMax)
         try page?.validate()
     }
 

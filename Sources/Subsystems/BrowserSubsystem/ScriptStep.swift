@@ -1,4 +1,5 @@
 import FleetModel
+import SubsystemKit
 
 /// One step of a script: `{"do": "click", "selector": "#send"}`.
 package struct ScriptStep: Codable, Sendable, Hashable {
@@ -66,10 +67,7 @@ package struct ScriptStep: Codable, Sendable, Hashable {
 
     func validate(_ name: String) throws(InvalidParameters) {
         try PageScript.check(selector: frame, "\(name).frame")
-        if let timeoutMilliseconds, !(1...ScriptParameters.timeoutMillisecondsMax).contains(timeoutMilliseconds) {
-            throw InvalidParameters(
-                "'\(name).timeout_ms' must be from 1 to \(ScriptParameters.timeoutMillisecondsMax)")
-        }
+        try ParameterCheck.range(timeoutMilliseconds, "\(name).timeout_ms", 1...ScriptParameters.timeoutMillisecondsMax)
         for selector in action.selectors { try PageScript.check(selector: selector, "\(name).selector") }
         switch action {
         case .goto(let url, let until, let selector):
@@ -78,13 +76,9 @@ package struct ScriptStep: Codable, Sendable, Hashable {
             if (until == .selector) != (selector != nil) {
                 throw InvalidParameters("'\(name)' needs both 'selector' and 'wait_until': 'selector', or neither")
             }
-        case .click(_, let count):
-            if !(1...3).contains(count) { throw InvalidParameters("'\(name).count' must be from 1 to 3") }
+        case .click(_, let count): try ParameterCheck.range(count, "\(name).count", 1...3)
         case .type(_, let text, _):
-            if text.utf8.count > Self.textBytesMax {
-                throw InvalidParameters(
-                    "'\(name).text' has \(text.utf8.count) bytes; the limit is \(Self.textBytesMax)")
-            }
+            try ParameterCheck.size(text.utf8.count, "bytes", "\(name).text", atMost: Self.textBytesMax)
         case .press(let key, _):
             if KeyStroke(key) == nil {
                 throw InvalidParameters(
@@ -92,9 +86,7 @@ package struct ScriptStep: Codable, Sendable, Hashable {
                 )
             }
         case .select(_, let values):
-            if values.count > Self.valuesMax {
-                throw InvalidParameters("'\(name).values' has \(values.count) members; the limit is \(Self.valuesMax)")
-            }
+            try ParameterCheck.size(values.count, "members", "\(name).values", atMost: Self.valuesMax)
         case .scroll(.by(let x, let y)):
             let bounds = -Self.pixelsMax...Self.pixelsMax
             if !bounds.contains(x) || !bounds.contains(y) {
@@ -106,17 +98,14 @@ package struct ScriptStep: Codable, Sendable, Hashable {
                 throw InvalidParameters("'\(name).text' must have 1 to \(Self.textBytesMax) bytes")
             }
         case .wait(.milliseconds(let milliseconds)):
-            if !(0...Self.waitMillisecondsMax).contains(milliseconds) {
-                throw InvalidParameters("'\(name).ms' must be from 0 to \(Self.waitMillisecondsMax)")
-            }
+            try ParameterCheck.range(milliseconds, "\(name).ms", 0...Self.waitMillisecondsMax)
         case .evaluate(let expression): try PageScript.check(expression: expression, "\(name).expression")
-        case .screenshot(let capture): try capture.validate(name)
-        case .pdf(let capture): try capture.validate(name)
+        case .screenshot, .pdf: try ParameterCheck.path(action.file, "\(name).file")
         case .upload(_, let files):
             guard (1...Self.filesMax).contains(files.count) else {
                 throw InvalidParameters("'\(name).files' must have 1 to \(Self.filesMax) members")
             }
-            for file in files { try FileParameter.check(file, "\(name).files") }
+            for file in files { try ParameterCheck.path(file, "\(name).files") }
         }
     }
 }

@@ -1,5 +1,6 @@
 import FleetModel
 import Outbound
+import SubsystemKit
 
 /// The parameters of `browser.visit.v1`.
 package struct VisitParameters: JobParameters {
@@ -98,12 +99,10 @@ package struct VisitParameters: JobParameters {
             throw InvalidParameters(
                 "'selector' has no effect with 'wait_until': '\(waitUntil.rawValue)'; remove one of them")
         }
-        if let timeoutMilliseconds, !(1...Self.timeoutMillisecondsMax).contains(timeoutMilliseconds) {
-            throw InvalidParameters("'timeout_ms' must be from 1 to \(Self.timeoutMillisecondsMax)")
-        }
+        try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.timeoutMillisecondsMax)
         try PageScript.check(expression: evaluate, "evaluate")
-        try screenshot?.validate("screenshot")
-        try pdf?.validate("pdf")
+        try ParameterCheck.path(screenshot?.file, "screenshot.file")
+        try ParameterCheck.path(pdf?.file, "pdf.file")
         if let one = screenshot?.file, one == pdf?.file {
             throw InvalidParameters("'screenshot.file' and 'pdf.file' are the same file; give two different ones")
         }

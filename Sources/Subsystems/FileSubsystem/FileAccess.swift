@@ -101,12 +101,6 @@ enum FileParameters {
         }
     }
 
-    static func check(_ value: Int?, _ member: String, _ range: ClosedRange<Int>) throws(InvalidParameters) {
-        if let value, !range.contains(value) {
-            throw InvalidParameters("'\(member)' must be from \(range.lowerBound) to \(range.upperBound)")
-        }
-    }
-
     static func check(offset: Int64?) throws(InvalidParameters) {
         if let offset, offset < 0 { throw InvalidParameters("'offset' must not be negative") }
     }

@@ -1,5 +1,6 @@
 import FleetModel
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of `file.list.v1`.
 package struct ListParameters: FileJob {
@@ -44,8 +45,8 @@ package struct ListParameters: FileJob {
                 "'glob' must have 1 to \(Glob.lengthMax) characters, a ']' for each '[', and ranges in order, such as a-z"
             )
         }
-        try FileParameters.check(depth, "depth", 1...Self.depthMax)
-        try FileParameters.check(limit, "limit", 1...Int(Int32.max))
+        try ParameterCheck.range(depth, "depth", 1...Self.depthMax)
+        try ParameterCheck.range(limit, "limit", 1...Int(Int32.max))
         if let types, types.isEmpty {
             throw InvalidParameters("'types' must name at least one kind; leave it out for all kinds")
         }

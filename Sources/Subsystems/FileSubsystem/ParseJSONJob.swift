@@ -1,5 +1,6 @@
 import FleetModel
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of `file.parse-json.v1`.
 package struct ParseJSONParameters: FileJob {
@@ -52,7 +53,7 @@ package struct ParseJSONParameters: FileJob {
             throw InvalidParameters("'pointer': \(error.description)")
         }
         try FileParameters.check(offset: offset)
-        try FileParameters.check(limit, "limit", 1...Int(Int32.max))
+        try ParameterCheck.range(limit, "limit", 1...Int(Int32.max))
         if format != .ndjson, offset != nil || limit != nil || skipMalformed != nil {
             throw InvalidParameters("'offset', 'limit' and 'skip_malformed' are for 'format': 'ndjson'")
         }

@@ -1,5 +1,6 @@
 import FleetModel
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of `file.parse-xml.v1`.
 package struct ParseXMLParameters: FileJob {
@@ -39,8 +40,8 @@ package struct ParseXMLParameters: FileJob {
         } catch {
             throw InvalidParameters("'xpath': \(error.description)")
         }
-        try FileParameters.check(limit, "limit", 1...Int(Int32.max))
-        try FileParameters.check(skip, "skip", 0...Int(Int32.max))
+        try ParameterCheck.range(limit, "limit", 1...Int(Int32.max))
+        try ParameterCheck.range(skip, "skip", 0...Int(Int32.max))
     }
 }
 

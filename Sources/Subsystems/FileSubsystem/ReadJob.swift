@@ -1,6 +1,7 @@
 import FleetModel
 import FoundationEssentials
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of `file.read.v1`.
 package struct ReadParameters: FileJob {
@@ -30,7 +31,7 @@ package struct ReadParameters: FileJob {
     package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         try FileParameters.check(offset: offset)
-        try FileParameters.check(length, "length", 1...Int(Int32.max))
+        try ParameterCheck.range(length, "length", 1...Int(Int32.max))
         if let encoding, !Self.encodings.contains(encoding) {
             throw InvalidParameters("'encoding' must be one of \(Self.encodings.joined(separator: ", "))")
         }

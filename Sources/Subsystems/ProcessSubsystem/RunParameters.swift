@@ -3,6 +3,7 @@ import FoundationEssentials
 import Outbound
 import ProcessRunner
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of `process.run.v1` and `process.run-once.v1`.
 package struct RunParameters: JobParameters {
@@ -124,10 +125,7 @@ package struct RunParameters: JobParameters {
         try Secrets.check(secrets, beside: Array((environment ?? [:]).keys))
         let variables = (environment ?? [:]).merging(secrets ?? [:]) { $1 }
         let texts = (arguments ?? []) + variables.map { "\($0)=\($1)" }
-        if (arguments ?? []).count > Self.argumentsMax {
-            throw InvalidParameters(
-                "'arguments' has \(arguments?.count ?? 0) members; the limit is \(Self.argumentsMax)")
-        }
+        try ParameterCheck.size(arguments?.count, "members", "arguments", atMost: Self.argumentsMax)
         for text in [executable] + texts {
             if text.utf8.contains(0) {
                 throw InvalidParameters("an argument or variable contains U+0000, which cannot be passed to a program")
@@ -147,13 +145,8 @@ package struct RunParameters: JobParameters {
         if let stdinBase64, Data(base64Encoded: stdinBase64) == nil {
             throw InvalidParameters("'stdin_base64' is not valid Base64")
         }
-        for (name, value, least) in [
-            ("timeout_ms", timeoutMilliseconds, 1), ("grace_ms", graceMilliseconds, 0),
-        ] {
-            if let value, !(least...Self.millisecondsMax).contains(value) {
-                throw InvalidParameters("'\(name)' must be from \(least) to \(Self.millisecondsMax)")
-            }
-        }
+        try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.millisecondsMax)
+        try ParameterCheck.range(graceMilliseconds, "grace_ms", 0...Self.millisecondsMax)
         var files: [RootedPath] = []
         for (name, path) in [("stdout_file", stdoutFile), ("stderr_file", stderrFile)] {
             guard let path else { continue }

@@ -3,6 +3,7 @@ import Digests
 import FleetModel
 import Outbound
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of `network.download.v1`.
 package struct DownloadParameters: JobParameters {
@@ -81,13 +82,8 @@ package struct DownloadParameters: JobParameters {
             throw InvalidParameters("'checksum' must be sha256:, sha512: or md5: and the digest in hexadecimal")
         }
         if let size, size < 0 { throw InvalidParameters("'size' must not be negative") }
-        if let bytesPerSecond, !Self.bytesPerSecondRange.contains(bytesPerSecond) {
-            let range = Self.bytesPerSecondRange
-            throw InvalidParameters("'bytes_per_second' must be from \(range.lowerBound) to \(range.upperBound)")
-        }
-        if let timeoutMilliseconds, !(1_000...Self.timeoutMillisecondsMax).contains(timeoutMilliseconds) {
-            throw InvalidParameters("'timeout_ms' must be from 1000 to \(Self.timeoutMillisecondsMax)")
-        }
+        try ParameterCheck.range(bytesPerSecond, "bytes_per_second", Self.bytesPerSecondRange)
+        try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1_000...Self.timeoutMillisecondsMax)
         try StatusRules.check(retried: retryStatus)
         try Secrets.check(secrets, headers: headers)
         try checkHeaders()
