@@ -319,7 +319,7 @@ let package = Package(
             "BrowserPool",
             ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", "SubsystemKit", metrics],
             isTestable: true),
-        subsystems.library("SubsystemKit", ["FleetModel", "Digests", "RootedFiles", metrics]),
+        subsystems.library("SubsystemKit", ["FleetModel", "Digests", "RootedFiles"]),
         subsystems.library("Outbound", ["FleetModel", "CurlClient"]),
         subsystems.library(
             "APISubsystem",

@@ -34,15 +34,15 @@ struct APICaller: Sendable {
     /// - Parameter key: the same for all attempts. It is sent as the idempotency key.
     func call(_ parameters: RequestParameters, key: String, _ context: JobContext) async throws -> RequestOutput {
         let begin = ContinuousClock.now
-        let result: Result<RequestOutput, any Error>
-        do {
-            result = .success(try await answered(parameters, key: key, context))
-        } catch {
-            result = .failure(error)
-        }
-        metrics.ended(result.map { _ in }, after: ContinuousClock.now - begin)
+        var failure: (any Error)?
+        defer {
+            metrics.ended(with: failure, after: ContinuousClock.now - begin)
         metrics.note(curl.statistics, gate.load, of: settings.connections, breakers.counts())
-        return try result.get()
+        }
+        do { return try await answered(parameters, key: key, context) } catch {
+            failure = error
+            throw error
+        }
     }
 
     /// The values that all hops of a call share.

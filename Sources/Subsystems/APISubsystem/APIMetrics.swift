@@ -2,12 +2,13 @@ import AddressPolicy
 import CurlClient
 import FleetModel
 import Metrics
+import SubsystemKit
 import Synchronization
 
 /// The metrics of the api subsystem. No label has a host, because jobs choose the hosts and there can be any number of them.
 final class APIMetrics: Sendable {
-    /// Finished calls by outcome: succeeded, transient, throttled, permanent, unsafe or cancelled.
-    private let requests: [String: Counter]
+    /// Finished calls by outcome.
+    private let requests: [Outcome: Counter]
     /// Failed calls by kind of error; see ``ErrorClass``.
     private let errors: [ErrorClass: Counter]
     /// How long calls took, including the wait for a slot and for the fleet's limits.
@@ -45,7 +46,10 @@ final class APIMetrics: Sendable {
         case circuit = "circuit-open"
     }
 
-    private static let outcomes = ["succeeded", "transient", "throttled", "permanent", "unsafe", "cancelled"]
+    enum Outcome: String, CaseIterable {
+        case succeeded, transient, throttled, permanent, cancelled
+        case unsafe
+    }
 
     init(_ factory: any MetricsFactory) {
         func counter(_ label: String, _ dimensions: [(String, String)] = []) -> Counter {
@@ -54,11 +58,8 @@ final class APIMetrics: Sendable {
         func meter(_ label: String, _ dimensions: [(String, String)] = []) -> Meter {
             Meter(label: "gaia_api_\(label)", dimensions: dimensions, factory: factory)
         }
-        func each<Key: Hashable>(_ keys: [Key], _ make: (Key) -> Counter) -> [Key: Counter] {
-            Dictionary(uniqueKeysWithValues: keys.map { ($0, make($0)) })
-        }
-        requests = each(Self.outcomes) { counter("requests_total", [("outcome", $0)]) }
-        errors = each(ErrorClass.allCases) { counter("errors_total", [("class", $0.rawValue)]) }
+        requests = Dictionary(label: "outcome") { counter("requests_total", $0) }
+        errors = Dictionary(label: "class") { counter("errors_total", $0) }
         seconds = Timer(label: "gaia_api_request_seconds", dimensions: [], factory: factory)
         active = meter("active")
         waiting = meter("waiting")
@@ -66,25 +67,23 @@ final class APIMetrics: Sendable {
         connections = counter("connections_opened_total")
         received = counter("received_bytes_total")
         sent = counter("sent_bytes_total")
-        breakers = Dictionary(
-            uniqueKeysWithValues: CircuitBreaker.State.allCases.map {
-                ($0, meter("breakers", [("state", $0.rawValue)]))
-            })
+        breakers = Dictionary(label: "state") { meter("breakers", $0) }
         breakersOpened = counter("breakers_opened_total")
         retryAfters = counter("retry_after_total")
-        refusedAddresses = each(AddressKind.allCases) { counter("refused_addresses_total", [("kind", $0.rawValue)]) }
+        refusedAddresses = Dictionary(label: "kind") { counter("refused_addresses_total", $0) }
         fileBytes = counter("file_bytes_total")
     }
 
-    func ended(_ result: Result<Void, any Error>, after duration: Duration) {
-        seconds.recordNanoseconds(Int64(duration / .nanoseconds(1)))
-        guard case .failure(let error) = result else {
-            requests["succeeded"]?.increment()
+    /// - Parameter error: nil if the call succeeded.
+    func ended(with error: (any Error)?, after duration: Duration) {
+        seconds.record(duration: duration)
+        guard let error else {
+            requests[.succeeded]?.increment()
             return
         }
         let failure = JobFailure(error)
-        let isCancelled = failure.code == "cancelled"
-        requests[isCancelled ? "cancelled" : failure.kind.name]?.increment()
+        let outcome = failure.code == "cancelled" ? Outcome.cancelled : Outcome(rawValue: failure.kind.name)
+        if let outcome { requests[outcome]?.increment() }
         errors[Self.errorClass(failure, error)]?.increment()
     }
 

@@ -1,4 +1,5 @@
 import Metrics
+import SubsystemKit
 
 /// The pool's metrics.
 struct BrowserMetrics: Sendable {
@@ -29,32 +30,21 @@ struct BrowserMetrics: Sendable {
     private let recycles: [Recycling: Counter]
 
     init(_ factory: any MetricsFactory) {
+        func counter(_ name: String, _ dimensions: [(String, String)] = []) -> Counter {
+            Counter(label: "gaia_browser_\(name)_total", dimensions: dimensions, factory: factory)
+        }
         self.factory = factory
         instances = Meter(label: "gaia_browser_instances", factory: factory)
         memory = Meter(label: "gaia_browser_memory_bytes", factory: factory)
-        leases = Counter(label: "gaia_browser_leases_total", factory: factory)
+        leases = counter("leases")
         leaseWait = Timer(label: "gaia_browser_lease_wait_seconds", factory: factory)
         start = Timer(label: "gaia_browser_start_seconds", factory: factory)
-        popups = Counter(label: "gaia_browser_popups_total", factory: factory)
-        dialogs = Counter(label: "gaia_browser_dialogs_total", factory: factory)
-        refused = Counter(label: "gaia_browser_refused_connections_total", factory: factory)
-        blocked = Counter(label: "gaia_browser_blocked_navigations_total", factory: factory)
-        // Create the counters at zero: Prometheus sees no increase if a counter appears with its first event.
-        crashes = Dictionary(
-            uniqueKeysWithValues: Crash.allCases.map {
-                (
-                    $0,
-                    Counter(label: "gaia_browser_crashes_total", dimensions: [("what", $0.rawValue)], factory: factory)
-                )
-            })
-        recycles = Dictionary(
-            uniqueKeysWithValues: Recycling.allCases.map {
-                (
-                    $0,
-                    Counter(
-                        label: "gaia_browser_recycles_total", dimensions: [("reason", $0.rawValue)], factory: factory)
-                )
-            })
+        popups = counter("popups")
+        dialogs = counter("dialogs")
+        refused = counter("refused_connections")
+        blocked = counter("blocked_navigations")
+        crashes = Dictionary(label: "what") { counter("crashes", $0) }
+        recycles = Dictionary(label: "reason") { counter("recycles", $0) }
         show(BrowserPoolStatus())
     }
 

@@ -1,8 +1,11 @@
 import FleetModel
 import Metrics
+import SubsystemKit
 
 /// The metrics of the handlers. The pool has its own.
 struct BrowserMetrics: Sendable {
+    enum Job: String, CaseIterable { case visit, script }
+
     /// Parts of a job that are measured separately.
     enum Stage: String, CaseIterable {
         /// Opening the page, until it counts as loaded.
@@ -17,56 +20,48 @@ struct BrowserMetrics: Sendable {
     /// Jobs that have a tab or wait for one.
     private let active: Meter
     /// The time of whole jobs, by type.
-    private let seconds: [String: Timer]
+    private let seconds: [Job: Timer]
     private let stages: [Stage: Timer]
     /// Bytes of results written to files.
     private let fileBytes: Counter
     private let downloadsDenied: Counter
 
-    private static let types = ["visit", "script"]
-
     init(_ factory: any MetricsFactory) {
         self.factory = factory
         func counter(_ name: String) -> Counter { Counter(label: "gaia_browser_\(name)_total", factory: factory) }
         active = Meter(label: "gaia_browser_active", factory: factory)
-        seconds = Dictionary(
-            uniqueKeysWithValues: Self.types.map {
-                ($0, Timer(label: "gaia_browser_job_seconds", dimensions: [("type", $0)], factory: factory))
-            })
-        stages = Dictionary(
-            uniqueKeysWithValues: Stage.allCases.map {
-                ($0, Timer(label: "gaia_browser_stage_seconds", dimensions: [("stage", $0.rawValue)], factory: factory))
-            })
+        seconds = Dictionary(label: "type") {
+            Timer(label: "gaia_browser_job_seconds", dimensions: $0, factory: factory)
+        }
+        stages = Dictionary(label: "stage") {
+            Timer(label: "gaia_browser_stage_seconds", dimensions: $0, factory: factory)
+        }
         fileBytes = counter("file_bytes")
         downloadsDenied = counter("downloads_denied")
     }
 
     /// Runs a job, counts it by type and outcome, and measures its time.
-    func measuring<Value>(_ type: String, _ body: () async throws -> Value) async throws -> Value {
+    func measuring<Value>(_ job: Job, _ body: () async throws -> Value) async throws -> Value {
         let begin = ContinuousClock.now
+        var outcome = "succeeded"
         active.increment()
         defer {
+            count("jobs", [("type", job.rawValue), ("outcome", outcome)])
             active.decrement()
-            seconds[type]?.record(duration: ContinuousClock.now - begin)
+            seconds[job]?.record(duration: ContinuousClock.now - begin)
         }
-        do {
-            let value = try await body()
-            count("jobs", [("type", type), ("outcome", "succeeded")])
-            return value
-        } catch {
+        do { return try await body() } catch {
             let failure = JobFailure(error)
-            count("jobs", [("type", type), ("outcome", failure.code == "cancelled" ? "cancelled" : failure.kind.name)])
+            outcome = failure.code == "cancelled" ? "cancelled" : failure.kind.name
             throw error
         }
     }
 
     func timing<Value>(_ stage: Stage, _ body: () async throws -> Value) async rethrows -> Value {
         let begin = ContinuousClock.now
-        defer { record(stage, ContinuousClock.now - begin) }
+        defer { stages[stage]?.record(duration: ContinuousClock.now - begin) }
         return try await body()
     }
-
-    func record(_ stage: Stage, _ duration: Duration) { stages[stage]?.record(duration: duration) }
 
     /// Counts a step of a script, by its action.
     func step(_ kind: ScriptStep.Kind, isSuccess: Bool) {
@@ -75,9 +70,7 @@ struct BrowserMetrics: Sendable {
 
     func wroteFile(_ bytes: Int64) { fileBytes.increment(by: bytes) }
 
-    func note(_ report: PageReport) {
-        downloadsDenied.increment(by: report.downloadsDenied)
-    }
+    func note(_ report: PageReport) { downloadsDenied.increment(by: report.downloadsDenied) }
 
     private func count(_ name: String, _ dimensions: [(String, String)]) {
         Counter(label: "gaia_browser_\(name)_total", dimensions: dimensions, factory: factory).increment()

@@ -86,7 +86,7 @@ package struct BrowserSubsystem: Subsystem {
             timeout: .milliseconds(VisitParameters.timeoutMillisecondsMax) + margin
         ) { (parameters: VisitParameters, context: JobContext) -> BrowserAccess.MaskedOutput in
             let access = try requireAccess()
-            return try await access.metrics.measuring("visit") {
+            return try await access.metrics.measuring(.visit) {
                 try await access.masking(context) {
                     try await VisitRun(parameters: parameters, access: access, writer: $0).run()
                 }
@@ -101,7 +101,7 @@ package struct BrowserSubsystem: Subsystem {
             timeout: .milliseconds(ScriptParameters.timeoutMillisecondsMax) + margin
         ) { (parameters: ScriptParameters, context: JobContext) -> BrowserAccess.MaskedOutput in
             let access = try requireAccess()
-            return try await access.metrics.measuring("script") {
+            return try await access.metrics.measuring(.script) {
                 try await access.masking(context) {
                     try await ScriptRun(parameters: parameters, access: access, writer: $0).run()
                 }

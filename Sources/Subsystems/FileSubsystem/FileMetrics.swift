@@ -1,4 +1,3 @@
-import Dispatch
 import FleetModel
 import Metrics
 import RootedFiles
@@ -44,35 +43,28 @@ struct FileMetrics: Sendable {
         active.increment()
         threadsActive.set(loads.reduce(0) { $0 + $1.active })
         stepsQueued.set(loads.reduce(0) { $0 + $1.queued })
-        let begin = DispatchTime.now().uptimeNanoseconds
+        let begin = ContinuousClock.now
+        var outcome = "succeeded"
         defer {
+            // Finished operations by outcome: `succeeded`, or the kind of failure.
+            count("operations", [("op", operation), ("outcome", outcome)])
             active.decrement()
             // How long operations take, including the wait for a thread.
             Timer(label: "gaia_file_operation_seconds", dimensions: [("op", operation)], factory: factory)
-                .recordNanoseconds(Int64(DispatchTime.now().uptimeNanoseconds - begin))
+                .record(duration: ContinuousClock.now - begin)
         }
-        do {
-            let value = try await body()
-            count(operation, "succeeded")
-            return value
-        } catch {
-            count(operation, JobFailure(error).kind.name)
+        do { return try await body() } catch {
+            outcome = JobFailure(error).kind.name
             if let error = error as? JobFailure, Self.refusals.contains(error.code) {
                 // Refused paths, by reason. They indicate an attack or a wrong configuration.
-                Counter(
-                    label: "gaia_file_refusals_total", dimensions: [("reason", String(error.code.dropFirst(5)))],
-                    factory: factory
-                ).increment()
+                count("refusals", [("reason", String(error.code.dropFirst(5)))])
             }
             throw error
         }
     }
 
-    /// Counts finished operations by outcome: `succeeded`, or the kind of failure.
-    private func count(_ operation: String, _ outcome: String) {
-        Counter(
-            label: "gaia_file_operations_total", dimensions: [("op", operation), ("outcome", outcome)], factory: factory
-        ).increment()
+    private func count(_ name: String, _ dimensions: [(String, String)]) {
+        Counter(label: "gaia_file_\(name)_total", dimensions: dimensions, factory: factory).increment()
     }
 
     private static let refusals: Set<String> = Set(

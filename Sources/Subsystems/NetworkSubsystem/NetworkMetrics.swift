@@ -1,25 +1,43 @@
 import Metrics
+import SubsystemKit
 import Synchronization
 
 /// The metrics of the network subsystem.
 final class NetworkMetrics: Sendable {
+    /// Where the answer to a lookup came from.
+    enum NameSource: String, CaseIterable {
+        case hit, miss
+        case negativeHit = "negative_hit"
+        /// The same lookup was already running.
+        case joined
+    }
+
+    enum QueryEnd: String, CaseIterable { case answered, failed }
+
+    enum DownloadEnd: String, CaseIterable {
+        case done, failed
+        /// The file already existed.
+        case kept
+    }
+
     // MARK: Names
 
-    /// Lookups by source of the answer: `hit`, `negative_hit`, `joined` (the same lookup was already running), `miss`.
-    private let hits, negativeHits, joined, misses: Counter
-    /// Queries to the system by outcome: `answered` or `failed`.
-    private let answered, unanswered: Counter
+    /// Lookups by source of the answer.
+    private let questions: [NameSource: Counter]
+    /// Queries to the system by outcome.
+    private let queries: [QueryEnd: Counter]
     /// How long a query to the system took.
     private let queryTime: Metrics.Timer
     /// The number of answers in the cache.
     private let cacheEntries: Gauge
     /// The cache's hit ratio since the start, from 0 to 1.
     private let hitRatio: Gauge
+    private let lookups = Mutex((all: 0, cached: 0))
 
     // MARK: Downloads
 
-    /// Downloads by outcome: `done`, `kept` (the file already existed), `failed`.
-    private let downloadsDone, downloadsKept, downloadsFailed: Counter
+    /// Downloads by outcome.
+    private let downloads: [DownloadEnd: Counter]
     /// How often a download was resumed.
     private let resumed: Counter
     /// Bytes downloaded.
@@ -27,99 +45,54 @@ final class NetworkMetrics: Sendable {
     /// How long successful downloads took.
     private let downloadTime: Metrics.Timer
     /// Running downloads.
-    private let downloadsActive: Gauge
-
-    private struct State {
-        var cached = 0
-        var asked = 0
-        var downloads = 0
-    }
-
-    private let state = Mutex(State())
+    private let downloadsActive: Meter
 
     init(_ factory: any MetricsFactory) {
         func counter(_ name: String, _ dimensions: [(String, String)] = []) -> Counter {
             Counter(label: "gaia_network_\(name)_total", dimensions: dimensions, factory: factory)
         }
-        func timer(_ name: String) -> Metrics.Timer {
-            Timer(label: "gaia_network_\(name)_seconds", dimensions: [], factory: factory)
-        }
-        func gauge(_ name: String) -> Gauge { Gauge(label: "gaia_network_\(name)", dimensions: [], factory: factory) }
+        questions = Dictionary(label: "source") { counter("name_questions", $0) }
+        queries = Dictionary(label: "outcome") { counter("name_queries", $0) }
+        queryTime = Timer(label: "gaia_network_name_query_seconds", factory: factory)
+        cacheEntries = Gauge(label: "gaia_network_name_cache_entries", factory: factory)
+        hitRatio = Gauge(label: "gaia_network_name_cache_hit_ratio", factory: factory)
 
-        hits = counter("name_questions", [("source", "hit")])
-        negativeHits = counter("name_questions", [("source", "negative_hit")])
-        joined = counter("name_questions", [("source", "joined")])
-        misses = counter("name_questions", [("source", "miss")])
-        answered = counter("name_queries", [("outcome", "answered")])
-        unanswered = counter("name_queries", [("outcome", "failed")])
-        queryTime = timer("name_query")
-        cacheEntries = gauge("name_cache_entries")
-        hitRatio = gauge("name_cache_hit_ratio")
-
-        downloadsDone = counter("downloads", [("outcome", "done")])
-        downloadsKept = counter("downloads", [("outcome", "kept")])
-        downloadsFailed = counter("downloads", [("outcome", "failed")])
+        downloads = Dictionary(label: "outcome") { counter("downloads", $0) }
         resumed = counter("downloads_resumed")
         bytes = counter("download_bytes")
-        downloadTime = timer("download")
-        downloadsActive = gauge("downloads_active")
+        downloadTime = Timer(label: "gaia_network_download_seconds", factory: factory)
+        downloadsActive = Meter(label: "gaia_network_downloads_active", factory: factory)
     }
 
     // MARK: Names
 
-    enum NameSource { case hit, negativeHit, joined, miss }
-
     func asked(_ source: NameSource) {
-        switch source {
-        case .hit: hits.increment()
-        case .negativeHit: negativeHits.increment()
-        case .joined: joined.increment()
-        case .miss: misses.increment()
-        }
-        let ratio = state.withLock { state in
-            state.asked += 1
-            if source == .hit || source == .negativeHit { state.cached += 1 }
-            return Double(state.cached) / Double(state.asked)
+        questions[source]?.increment()
+        let ratio = lookups.withLock { lookups in
+            lookups.all += 1
+            if source == .hit || source == .negativeHit { lookups.cached += 1 }
+            return Double(lookups.cached) / Double(lookups.all)
         }
         hitRatio.record(ratio)
     }
 
     func lookedUp(in duration: Duration, isAnswered: Bool, cacheEntries entries: Int) {
-        (isAnswered ? answered : unanswered).increment()
+        queries[isAnswered ? .answered : .failed]?.increment()
         queryTime.record(duration: duration)
         cacheEntries.record(entries)
     }
 
     // MARK: Downloads
 
-    enum DownloadEnd {
-        case done(Duration)
-        case kept, failed
-    }
-
-    func downloading<Value>(
-        isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value
-    ) async rethrows -> Value {
-        func change(_ by: Int) {
-            downloadsActive.record(
-                state.withLock { state in
-                    state.downloads += by
-                    return state.downloads
-                })
-        }
-        change(1)
-        defer { change(-1) }
+    func downloading<Value>(_ body: () async throws -> Value) async rethrows -> Value {
+        downloadsActive.increment()
+        defer { downloadsActive.decrement() }
         return try await body()
     }
 
-    func downloaded(_ end: DownloadEnd) {
-        switch end {
-        case .done(let duration):
-            downloadsDone.increment()
-            downloadTime.record(duration: duration)
-        case .kept: downloadsKept.increment()
-        case .failed: downloadsFailed.increment()
-        }
+    func downloaded(_ end: DownloadEnd, in duration: Duration? = nil) {
+        downloads[end]?.increment()
+        if let duration { downloadTime.record(duration: duration) }
     }
 
     func received(_ count: Int) { bytes.increment(by: count) }

@@ -32,16 +32,16 @@ struct ProcessMetrics: Sendable {
     }
 
     func measuring<Value>(_ body: () async throws -> Value) async throws -> Value {
+        var outcome = "failed"
         active.increment()
-        defer { active.decrement() }
-        do {
-            let value = try await body()
-            count("succeeded")
-            return value
-        } catch {
-            count("failed")
-            throw error
+        defer {
+            // Finished runs by outcome.
+            Counter(label: "gaia_process_runs_total", dimensions: [("outcome", outcome)], factory: factory).increment()
+            active.decrement()
         }
+        let value = try await body()
+        outcome = "succeeded"
+        return value
     }
 
     /// Runs a program, and records what it uses.
@@ -67,8 +67,4 @@ struct ProcessMetrics: Sendable {
         return end
     }
 
-    /// Counts finished runs by outcome.
-    private func count(_ outcome: String) {
-        Counter(label: "gaia_process_runs_total", dimensions: [("outcome", outcome)], factory: factory).increment()
-    }
 }

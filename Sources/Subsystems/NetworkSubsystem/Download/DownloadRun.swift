@@ -58,7 +58,7 @@ extension NetworkSubsystem {
                         throw FileError(
                             .busy, "\(target)", "was created and deleted again while the download was being saved")
                     }
-                    metrics.downloaded(.done(duration))
+                    metrics.downloaded(.done, in: duration)
                     return DownloadOutput(target, sha256, received, duration)
                 } catch {
                     if Self.isPartUseless(after: error) { try await part.discard() }
