@@ -1,6 +1,7 @@
 import Digests
 import FleetModel
 import RootedFiles
+import SubsystemKit
 
 /// The parameters of `file.hash.v1`.
 package struct HashParameters: FileJob {
@@ -44,53 +45,13 @@ package struct HashOutput: Codable, Sendable {
 }
 
 extension HashParameters {
-    /// The state between steps.
-    struct Progress: ~Copyable, Sendable {
-        var pieces: FilePieces
-        var digest: Digest
-        let before: FileStatus
-
-        init(_ file: consuming RegularFile, _ algorithm: Digest.Algorithm) throws {
-            let digest = try Digest(algorithm)
-            before = try file.status()
-            pieces = FilePieces(file)
-            self.digest = digest
-        }
-
-        /// - Returns: whether the end of the file has been reached.
-        mutating func step() throws -> Bool {
-            for _ in 0..<(FileAccess.stepBytes / RootedFiles.pieceBytes) {
-                let piece: Void? = try pieces.next { digest.update($0) }
-                if piece == nil { return true }
-            }
-            return false
-        }
-    }
-
     func run(_ files: FileAccess, _ context: JobContext) async throws -> HashOutput {
         let path = try RootedPath(path)
         let algorithm = algorithm ?? .sha256
-        let state = try await files.threads.run {
-            StepState<Progress?>(try Progress(try files.roots.file(path), algorithm))
-        }
-        let output = try await files.threads.inSteps {
-            try state.use { state -> FileThreads.Step<HashOutput> in
-                guard var progress = state.take() else { preconditionFailure("a step after the last") }
-                guard try progress.step() else {
-                    if progress.before.bytes > 0 {
-                        context.progress(Double(progress.pieces.offset) / Double(progress.before.bytes))
-                    }
-                    state = consume progress
-                    return .more
-                }
-                let (bytes, after) = (progress.pieces.offset, try progress.pieces.file.status())
-                guard bytes == progress.before.bytes, after.modifiedNanoseconds == progress.before.modifiedNanoseconds
-                else { throw FileError(.busy, "\(path)", "changed while it was being read") }
-                return .done(
-                    HashOutput(
-                        path: "\(path)", algorithm: algorithm, digest: progress.digest.hexadecimal(), bytes: bytes))
-            }
-        }
+        let file = try await files.threads.run { try FileDigest(try files.roots.file(path), algorithm) }
+        let reading = try await file.read(on: files.threads) { context.progress($0) }
+        if reading.hasChanged { throw FileError(.busy, "\(path)", "changed while it was being read") }
+        let output = HashOutput(path: "\(path)", algorithm: algorithm, digest: reading.digest, bytes: reading.bytes)
         files.metrics.read(Int(output.bytes))
         if let expected, expected.lowercased() != output.digest {
             throw JobFailure(

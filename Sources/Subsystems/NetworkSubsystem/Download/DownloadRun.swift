@@ -141,7 +141,8 @@ extension NetworkSubsystem {
     }
 
     private func digest(of target: RootedPath, _ algorithm: Digest.Algorithm) async throws -> String {
-        try await threads.run { [roots] in try SteppedFileDigest(try roots.file(target), algorithm) }.digest(threads)
+        let file = try await threads.run { [roots] in try FileDigest(try roots.file(target), algorithm) }
+        return try await file.read(on: threads).digest
     }
 }
 

@@ -2,6 +2,7 @@ import Digests
 import FleetModel
 import FoundationEssentials
 import RootedFiles
+import SubsystemKit
 import Synchronization
 
 /// The unfinished file of one attempt at a download. Use it from one task, and await each call.
@@ -100,9 +101,9 @@ final class PartialFile: Sendable {
     func digest(_ algorithm: Digest.Algorithm) async throws -> String {
         let reading = try await run { parts in
             try parts.file?.sync()
-            return try SteppedFileDigest(try parts.directory.file(parts.name), algorithm)
+            return try FileDigest(try parts.directory.file(parts.name), algorithm)
         }
-        return try await reading.digest(threads)
+        return try await reading.read(on: threads).digest
     }
 
     /// Renames the file to its target. Confirm the claim right before you call this.
