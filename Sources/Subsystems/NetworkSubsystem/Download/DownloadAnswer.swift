@@ -32,6 +32,9 @@ enum Validator: Sendable, Equatable, Codable {
         }
     }
 
+    /// The header of a response that has it.
+    var header: String { if case .etag = self { "ETag" } else { "Last-Modified" } }
+
     /// The value for `If-Range`.
     var text: String {
         switch self {
@@ -92,13 +95,8 @@ enum DownloadAnswer: Equatable {
             }
         }
         // Some servers ignore If-Range and only look at Range, so check the version here.
-        switch validator {
-        case .etag(let known):
-            if let etag = head.header("ETag"), etag != known { return .mismatch("the file has changed") }
-        case .lastModified(let known):
-            if let modified = head.header("Last-Modified"), modified != known {
-                return .mismatch("the file has changed")
-            }
+        if let version = head.header(validator.header), version != validator.text {
+            return .mismatch("the file has changed")
         }
         return .rest(end: last + 1, total: range.total ?? part.total)
     }

@@ -104,12 +104,9 @@ package struct DownloadParameters: JobParameters {
     func host() throws(InvalidParameters) -> String {
         do throws(CurlError) {
             // The same parser that the request uses.
-            let origin = try CurlURL(url).origin
-            // `https://host:443`
-            return origin.split(separator: "/").last.map {
-                String($0.prefix(upTo: $0.lastIndex(of: ":") ?? $0.endIndex))
-            }
-                ?? origin
+            let url = try CurlURL(self.url)
+            // Unlike `url.host`, this keeps the brackets of an IPv6 address.
+            return String(url.authority.dropLast(":\(url.port)".count))
         } catch {
             throw InvalidParameters("'url' is not valid: \(error.message); write it as http://host/path")
         }

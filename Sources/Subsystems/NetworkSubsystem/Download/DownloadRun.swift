@@ -36,7 +36,8 @@ extension NetworkSubsystem {
         let target = try parameters.target()
         try roots.checkWritable(target)
         let checks = DownloadChecks(parameters, key: context.key, bytesMax: settings.downloadBytesMax)
-        if let present = try await present(target, parameters.ifExists ?? .replace, checks) { return present }
+        let ifExists = parameters.ifExists ?? .replace
+        if let present = try await present(target, ifExists, checks) { return present }
         // First the worker's own limit, so that no slot of the fleet is held while waiting for it.
         return try await semaphore.withPermit(within: settings.limitWait) {
             try await context.limits.withPermit("network.connections") {
@@ -52,7 +53,10 @@ extension NetworkSubsystem {
                     let received = try await transfer.run()
                     let duration = ContinuousClock.now - begin
                     let sha256 = try await verified(part, checks, isInOnePiece: received.resumed == 0)
-                    guard try await commit(part, parameters, checks, context) else {
+                    try await context.confirmClaim()
+                    do {
+                        try await part.commit(replacing: ifExists == .replace, mark: checks.mark)
+                    } catch let error as FileError where error.reason == .exists && ifExists == .keep {
                         try await part.discard()
                         if let present = try await present(target, .keep, checks) { return present }
                         throw FileError(
@@ -89,10 +93,8 @@ extension NetworkSubsystem {
         do {
             try checks.check(size: part.state.offset)
             let sha256 = try await part.digest(.sha256)
-            switch checks.checksum {
-            case nil: break
-            case let checksum? where checksum.algorithm == .sha256: try checks.check(digest: sha256)
-            case let checksum?: try checks.check(digest: try await part.digest(checksum.algorithm))
+            if let algorithm = checks.checksum?.algorithm {
+                try await checks.check(digest: algorithm == .sha256 ? sha256 : part.digest(algorithm))
             }
             return sha256
         } catch let failure as JobFailure where failure.kind == .permanent && !isInOnePiece {
@@ -102,37 +104,21 @@ extension NetworkSubsystem {
         }
     }
 
-    /// Renames the file to its target.
-    ///
-    /// - Returns: false if a file exists there that the job wants to keep.
-    private func commit(
-        _ part: PartialFile, _ parameters: DownloadParameters, _ checks: DownloadChecks, _ context: JobContext
-    ) async throws -> Bool {
-        let ifExists = parameters.ifExists ?? .replace
-        try await context.confirmClaim()
-        do {
-            try await part.commit(replacing: ifExists == .replace, mark: checks.mark)
-            return true
-        } catch let error as FileError where error.reason == .exists && ifExists == .keep {
-            return false
-        } catch let error as FileError where error.reason == .exists {
-            throw JobFailure(error)
-        }
-    }
-
     /// The output if the file already exists and no download is needed; nil otherwise.
     private func present(
         _ target: RootedPath, _ ifExists: DownloadParameters.ExistingFile, _ checks: DownloadChecks
     ) async throws -> DownloadOutput? {
         if ifExists == .replace { return nil }
-        let mark = checks.mark
         let found = try await threads.run { [roots] () throws -> (isOurs: Bool, bytes: Int64)? in
             guard try roots.status(target) != nil else { return nil }
             let file = try roots.file(target)
-            return (file.hasMark(mark), try file.status().bytes)
+            return (file.hasMark(checks.mark), try file.status().bytes)
         }
         guard let found else { return nil }
-        guard ifExists == .keep || found.isOurs else { throw JobFailure(FileError.taken(target)) }
+        guard ifExists == .keep || found.isOurs else {
+            throw FileError(
+                .exists, "\(target)", "already exists; delete it, or set 'if_exists' to 'replace' or 'keep'")
+        }
         try checks.check(size: found.bytes)
         let sha256 = try await digest(of: target, .sha256)
         if let checksum = checks.checksum { try checks.check(digest: try await digest(of: target, checksum.algorithm)) }
@@ -151,19 +137,15 @@ struct DownloadChecks: Sendable {
     let checksum: Checksum?
     private let size: Int64?
     private let bytesMax: Int64
-    private let key: String
-    private let effect: String
+    /// Identifies the file of this job, so that a repeat recognises it.
+    let mark: FileMark
 
     init(_ parameters: DownloadParameters, key: String, bytesMax: Int64) {
         checksum = parameters.checksum.flatMap { Checksum($0) }
         size = parameters.size
         self.bytesMax = bytesMax
-        self.key = key
-        effect = "download \(parameters.url) \(parameters.path)"
+        mark = FileMark(key: key, effect: "download \(parameters.url) \(parameters.path)")
     }
-
-    /// Identifies the file of this job, so that a repeat recognises it.
-    var mark: FileMark { FileMark(key: key, effect: effect) }
 
     /// Checks the size. Also used for the announced size, so that a wrong one fails before the download.
     func check(size bytes: Int64) throws(JobFailure) {
@@ -196,12 +178,6 @@ struct DownloadChecks: Sendable {
                 message:
                     "the file has the \(checksum.algorithm.rawValue) checksum \(digest), expected \(checksum.digest)")
         }
-    }
-}
-
-extension FileError {
-    fileprivate static func taken(_ target: RootedPath) -> FileError {
-        FileError(.exists, "\(target)", "already exists; delete it, or set 'if_exists' to 'replace' or 'keep'")
     }
 }
 

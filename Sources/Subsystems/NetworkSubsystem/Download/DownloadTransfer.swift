@@ -153,14 +153,14 @@ actor DownloadTransfer {
         case .whole(let validator, let total):
             received.inherited = 0
             received.resumed = 0
-            try announce(total)
+            if let total { try checks.check(size: total) }
             try await part.begin(validator, total: total)
             end = total
         case .rest(let last, let total):
             received.resumed = state.offset
             end = total ?? last
             subsystem.metrics.downloadResumed()
-            try announce(total)
+            if let total { try checks.check(size: total) }
         case .complete: received.resumed = state.offset
         case .mismatch(let reason): throw Mismatch(reason: reason)
         case .failed(let failure):
@@ -168,10 +168,6 @@ actor DownloadTransfer {
             throw failure
         }
         received.head = head
-    }
-
-    private func announce(_ total: Int64?) throws(JobFailure) {
-        if let total { try checks.check(size: total) }
     }
 
     private func take(_ bytes: [UInt8]) async throws {
@@ -185,5 +181,4 @@ actor DownloadTransfer {
         let done = state.total.map { Double(state.offset) / Double(max($0, 1)) } ?? 0
         context.progress(done, "\(state.offset) bytes" + (state.total.map { " of \($0)" } ?? ""))
     }
-
 }

@@ -18,6 +18,7 @@ final class PartialFile: Sendable {
 
     private struct Parts: ~Copyable {
         let directory: RootedDirectory
+        let recordName: String
         var file: RegularFile?
         var name = ""
         var state = PartialState()
@@ -41,15 +42,14 @@ final class PartialFile: Sendable {
         in directory: consuming RootedDirectory, target: RootedPath, url: String, writer: FileWriter, roots: FileRoots,
         threads: FileThreads
     ) throws(FileError) {
-        let digest = Digest.sha256("\(writer.key)\u{0}\(target)")
-        stem = String(digest.prefix(32))
+        stem = String(Digest.sha256("\(writer.key)\u{0}\(target)").prefix(32))
         self.target = target
         self.url = url
         self.writer = writer
         self.roots = roots
         self.threads = threads
-        var parts = Parts(directory: directory)
-        try Self.continueEarlier(&parts, recordName: "\(stem).json", stem: stem, url: url)
+        var parts = Parts(directory: directory, recordName: "\(stem).json")
+        try Self.continueEarlier(&parts, stem: stem, url: url)
         self.parts = Mutex(parts)
     }
 
@@ -57,7 +57,7 @@ final class PartialFile: Sendable {
         parts.withLock { parts in
             guard parts.state.validator == nil, !parts.name.isEmpty else { return }
             // Without a validator it cannot be resumed. If deleting it fails, it is deleted later, when it is old.
-            do { try Self.removeIfPresent(parts.name, in: parts.directory) } catch {}
+            do { try parts.directory.removeIfPresent(parts.name) } catch {}
         }
     }
 
@@ -68,11 +68,11 @@ final class PartialFile: Sendable {
     /// Starts a new file for another version, and deletes the previous one.
     func begin(_ validator: Validator?, total: Int64?) async throws {
         try await run { [self] parts in
-            try Self.removeIfPresent(parts.name, in: parts.directory)
+            if !parts.name.isEmpty { try parts.directory.removeIfPresent(parts.name) }
             parts.filesStarted += 1
             parts.name = "\(stem)-\(writer.token)-\(parts.filesStarted).part"
             // A file with this name can exist if an earlier attempt had the same token.
-            try Self.removeIfPresent(parts.name, in: parts.directory)
+            try parts.directory.removeIfPresent(parts.name)
             parts.file = .some(try parts.directory.file(parts.name, .creating(mode: 0o600)))
             parts.state = PartialState(offset: 0, validator: validator, total: total)
             // Reserve disk space for the whole file, so that a full disk is detected now. The file's size does not change.
@@ -91,9 +91,7 @@ final class PartialFile: Sendable {
     }
 
     /// Deletes the partial file. The next request asks for the whole file.
-    func discard() async throws {
-        try await run { [self] parts in try Self.remove(&parts, recordName: "\(stem).json") }
-    }
+    func discard() async throws { try await run { parts in try Self.remove(&parts) } }
 
     // MARK: Finishing
 
@@ -121,7 +119,7 @@ final class PartialFile: Sendable {
             try AtomicFile.open(name, in: directory, writer: writer).commit(
                 placement, with: parts.name, in: parts.directory)
             parts.name = ""
-            try Self.remove(&parts, recordName: "\(stem).json")
+            try Self.remove(&parts)
         }
     }
 
@@ -146,10 +144,14 @@ final class PartialFile: Sendable {
     }
 
     /// Continues the partial file of an earlier attempt, if it is from the same URL and no other attempt is writing to it.
-    private static func continueEarlier(
-        _ parts: inout Parts, recordName: String, stem: String, url: String
-    ) throws(FileError) {
-        guard let record = try readRecord(recordName, in: parts.directory), record.part.hasPrefix(stem) else { return }
+    private static func continueEarlier(_ parts: inout Parts, stem: String, url: String) throws(FileError) {
+        let recorded: [UInt8]
+        do { recorded = try parts.directory.file(parts.recordName).read(at: 0, count: recordBytesMax) } catch
+            where error.reason == .notFound
+        { return }
+        // A record that a crash has truncated is ignored.
+        guard let record = try? JSONDecoder().decode(Record.self, from: Data(recorded)), record.part.hasPrefix(stem)
+        else { return }
         var file: RegularFile
         // An attempt that died in its commit can have left the file with the permissions of a read-only target.
         do { file = try parts.directory.file(record.part, .writing) } catch
@@ -165,25 +167,10 @@ final class PartialFile: Sendable {
         parts.state = PartialState(offset: bytes, validator: record.validator, total: record.total)
     }
 
-    private static func readRecord(
-        _ name: String, in directory: borrowing RootedDirectory
-    ) throws(FileError) -> Record? {
-        let bytes: [UInt8]
-        do {
-            bytes = try directory.file(name).read(at: 0, count: recordBytesMax)
-        } catch  where error.reason == .notFound {
-            return nil
-        }
-        // A record that a crash has truncated is ignored.
-        do { return try JSONDecoder().decode(Record.self, from: Data(bytes)) } catch { return nil }
-    }
-
     /// Replaces the record atomically, by a rename. Without a validator there is no record, because the file cannot be resumed.
     private func writeRecord(_ parts: inout Parts) throws {
-        let recordName = "\(stem).json"
         guard let validator = parts.state.validator else {
-            try Self.removeIfPresent(recordName, in: parts.directory)
-            return
+            return try parts.directory.removeIfPresent(parts.recordName)
         }
         // Locked until the file is closed, so that no other attempt continues it.
         guard try parts.file?.tryLock() == true else {
@@ -192,22 +179,18 @@ final class PartialFile: Sendable {
         let record = Record(url: url, validator: validator, total: parts.state.total, part: parts.name)
         let bytes = Array(try JSONEncoder().encode(record))
         let temporary = "\(stem)-\(writer.token).tmp"
-        try Self.removeIfPresent(temporary, in: parts.directory)
+        try parts.directory.removeIfPresent(temporary)
         let file = try parts.directory.file(temporary, .creating(mode: 0o600))
         try bytes.withUnsafeBytes { try file.write($0, at: 0) }
-        try parts.directory.rename(temporary, to: parts.directory, recordName, replacing: true)
+        try parts.directory.rename(temporary, to: parts.directory, parts.recordName, replacing: true)
     }
 
-    private static func remove(_ parts: inout Parts, recordName: String) throws(FileError) {
-        try removeIfPresent(recordName, in: parts.directory)
-        try removeIfPresent(parts.name, in: parts.directory)
+    private static func remove(_ parts: inout Parts) throws(FileError) {
+        try parts.directory.removeIfPresent(parts.recordName)
+        if !parts.name.isEmpty { try parts.directory.removeIfPresent(parts.name) }
         parts.file = nil
         parts.name = ""
         parts.state = PartialState()
     }
 
-    private static func removeIfPresent(_ name: String, in directory: borrowing RootedDirectory) throws(FileError) {
-        if name.isEmpty { return }
-        do { try directory.remove(name) } catch  where error.reason == .notFound {}
-    }
 }

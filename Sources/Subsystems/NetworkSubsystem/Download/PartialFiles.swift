@@ -16,30 +16,17 @@ import Synchronization
 /// Two versions are never mixed in one file. A file only gets bytes of the version in its record, each at its offset. An attempt
 /// that starts again creates a new file, with its token in the name. So if an attempt continues
 /// to write after it lost its claim, it writes the same bytes again, or it writes to a file that is no longer used.
-struct PartialFiles: Sendable {
+final class PartialFiles: Sendable {
     static let directoryName = "\(RootedFiles.reservedPrefix)downloads"
 
     let roots: FileRoots
     let threads: FileThreads
     let keptFor: Duration
-    private let sweeps = SweepTimes()
+    /// When each root was last swept.
+    private let sweptAt = Mutex<[String: ContinuousClock.Instant]>([:])
 
     /// How often to look for old files under a root.
     static let sweepInterval: Duration = .seconds(3_600)
-
-    /// Remembers when each root was last swept.
-    private final class SweepTimes: Sendable {
-        private let last = Mutex<[String: ContinuousClock.Instant]>([:])
-
-        func isDue(_ root: String) -> Bool {
-            last.withLock { last in
-                let now = ContinuousClock.now
-                if let at = last[root], now - at < PartialFiles.sweepInterval { return false }
-                last[root] = now
-                return true
-            }
-        }
-    }
 
     init(roots: FileRoots, threads: FileThreads, keptFor: Duration) {
         self.roots = roots
@@ -51,7 +38,7 @@ struct PartialFiles: Sendable {
     func open(_ target: RootedPath, url: String, writer: FileWriter) async throws -> PartialFile {
         try await threads.run { [self] in
             let directory = try directory(of: target)
-            if sweeps.isDue(target.root) { try sweep(directory) }
+            if isSweepDue(target.root) { try sweep(directory) }
             return try PartialFile(
                 in: directory, target: target, url: url, writer: writer, roots: roots, threads: threads)
         }
@@ -61,6 +48,15 @@ struct PartialFiles: Sendable {
         let root = try roots.directory(try RootedPath("\(target.root):"), for: .writing)
         try root.makeDirectory(Self.directoryName, mode: 0o700)
         return try root.directory(Self.directoryName)
+    }
+
+    private func isSweepDue(_ root: String) -> Bool {
+        sweptAt.withLock { sweptAt in
+            let now = ContinuousClock.now
+            if let last = sweptAt[root], now - last < Self.sweepInterval { return false }
+            sweptAt[root] = now
+            return true
+        }
     }
 
     /// Deletes files that no attempt has continued for `keptFor`.
