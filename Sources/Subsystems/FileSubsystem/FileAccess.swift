@@ -8,13 +8,7 @@ protocol FileJob: JobParameters {
     associatedtype Output: Encodable & Sendable
     /// One line about the job type, for `gaia types`.
     static var summary: String { get }
-    static var timeout: Duration { get }
     func run(_ files: FileAccess, _ context: JobContext) async throws -> Output
-}
-
-extension FileJob {
-    /// Enough for a large file on a slow disk. Most jobs take milliseconds.
-    static var timeout: Duration { .seconds(1_800) }
 }
 
 /// The roots, threads, settings and metrics that all file jobs share.
@@ -29,10 +23,12 @@ struct FileAccess: Sendable {
 
     /// How many bytes of a large file one step processes. After that, about a millisecond, other jobs can use the thread.
     static let stepBytes = 1 << 20
+    /// The time limit of a job: enough for a large file on a slow disk. Most jobs take milliseconds.
+    static let timeout = Duration.seconds(1_800)
 
     func definition<Job: FileJob>(_: Job.Type) -> JobDefinition {
         let operation = String(Job.type.name.split(separator: ".")[1])
-        return JobDefinition(Job.self, summary: Job.summary, timeout: Job.timeout) {
+        return JobDefinition(Job.self, summary: Job.summary, timeout: Self.timeout) {
             (parameters: Job, context: JobContext) -> Job.Output in
             try await metrics.measured(operation, [threads.load, parseThreads.load]) {
                 do {
