@@ -3,12 +3,11 @@ import RootedFiles
 
 /// An open document, which the parse threads read.
 final class DocumentFile: Sendable {
-    let path: RootedPath
     let bytes: Int64
     private let pieces: StepState<FilePieces>
 
-    fileprivate init(_ file: consuming RegularFile, from offset: Int64, bytesMax: Int64) throws {
-        path = file.path
+    init(_ file: consuming RegularFile, from offset: Int64, bytesMax: Int64) throws {
+        let path = file.path
         bytes = try file.status().bytes
         if bytes > bytesMax {
             throw FileError(.tooLarge, "\(path)", "has \(bytes) bytes; the limit for documents is \(bytesMax)")
@@ -16,19 +15,17 @@ final class DocumentFile: Sendable {
         pieces = StepState(FilePieces(file, from: offset))
     }
 
-    /// Passes the next megabyte or so to the reader, in pieces.
-    ///
-    /// - Returns: true if the reader needs no more, false at the end of the document, nil if there is more to read.
+    /// Passes the next megabyte or so to the reader, in pieces. The result says whether the reader stopped before the end.
     fileprivate func step(
         _ context: JobContext, _ feed: (UnsafeRawBufferPointer) throws -> Bool
-    ) throws -> Bool? {
-        try pieces.use { pieces in
+    ) throws -> FileThreads.Step<Bool> {
+        try pieces.use { pieces -> FileThreads.Step<Bool> in
             for _ in 0..<(FileAccess.stepBytes / RootedFiles.pieceBytes) {
-                guard let isEnough = try pieces.next(feed) else { return false }
-                if isEnough { return true }
+                guard let isEnough = try pieces.next(feed) else { return .done(false) }
+                if isEnough { return .done(true) }
             }
             if bytes > 0 { context.progress(Double(pieces.offset) / Double(bytes)) }
-            return nil
+            return .more
         }
     }
 }
@@ -48,9 +45,6 @@ extension FileAccess {
         _ document: DocumentFile, _ context: JobContext,
         _ feed: @escaping @Sendable (UnsafeRawBufferPointer) throws -> Bool
     ) async throws -> Bool {
-        try await parseThreads.inSteps {
-            guard let isEnough = try document.step(context, feed) else { return .more }
-            return .done(isEnough)
-        }
+        try await parseThreads.inSteps { try document.step(context, feed) }
     }
 }

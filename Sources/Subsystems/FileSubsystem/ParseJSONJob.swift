@@ -76,38 +76,32 @@ package struct ParseJSONOutput: EncodedOutput {
 
     /// For one document: whether the value exists, and the value.
     init(_ path: RootedPath, _ finding: JSONFinding?, bytesRead: Int) {
-        var text = JSONWriter()
-        text.beginObject()
-        text.member("path", "\(path)")
-        text.member("found", json: finding == nil ? "false" : "true")
-        if let finding {
-            text.member("kind", finding.kind.rawValue)
-            text.member("value", json: finding.json)
-        }
-        text.member("bytes_read", bytesRead)
-        text.endObject()
-        json = text.text
+        json =
+            JSONWriter.object { text in
+                text.member("path", "\(path)")
+                text.member("found", json: finding == nil ? "false" : "true")
+                if let finding {
+                    text.member("kind", finding.kind.rawValue)
+                    text.member("value", json: finding.json)
+                }
+                text.member("bytes_read", bytesRead)
+            }.text
     }
 
     /// For a page of NDJSON lines.
     init(_ path: RootedPath, _ lines: JSONLines, start: Int64, isLast: Bool) {
-        var text = JSONWriter()
-        text.beginObject()
-        text.member("path", "\(path)")
-        text.member("values", json: "[\(lines.values.joined(separator: ","))]")
-        text.member("lines", lines.lines)
-        text.member("missing", lines.missing)
-        text.member("malformed", lines.malformed)
-        text.member("bytes_read", lines.nextOffset)
-        if !isLast { text.member("next_offset", start + Int64(lines.nextOffset)) }
-        text.endObject()
-        json = text.text
+        json =
+            JSONWriter.object { text in
+                text.member("path", "\(path)")
+                text.member("values", json: "[\(lines.values.joined(separator: ","))]")
+                text.member("lines", lines.lines)
+                text.member("missing", lines.missing)
+                text.member("malformed", lines.malformed)
+                text.member("bytes_read", lines.nextOffset)
+                if !isLast { text.member("next_offset", start + Int64(lines.nextOffset)) }
+            }.text
     }
 
-    package func encode(to encoder: any Encoder) throws {
-        var container = encoder.singleValueContainer()
-        try container.encode(json)
-    }
 }
 
 extension ParseJSONParameters {

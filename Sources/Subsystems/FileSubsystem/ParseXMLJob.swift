@@ -47,18 +47,10 @@ package struct ParseXMLParameters: FileJob {
 
 /// The output of `file.parse-xml.v1`.
 package struct ParseXMLOutput: Codable, Sendable {
-    package struct Finding: Codable, Sendable {
-        /// The element's name, or `@` and the attribute's name.
-        package let name: String
-        /// The attribute's value, the text of the element and its descendants, or one text node.
-        package let text: String
-        package let attributes: [String: String]?
-        package let xml: String?
-    }
 
     package let path: String
     /// In document order.
-    package let findings: [Finding]
+    package let findings: [XMLFinding]
     /// Matches in the part of the document that was read. That is all of it if `whole` was set or `more` is false.
     package let matches: Int
     /// Whether there can be more matches; get them with `skip`.
@@ -88,11 +80,7 @@ extension ParseXMLParameters {
         let output = try await files.parseThreads.run {
             try reader.use { reader in
                 if !isEnough { try reader.finish() }
-                let findings = reader.findings.map {
-                    ParseXMLOutput.Finding(
-                        name: $0.name, text: $0.text, attributes: $0.attributes.isEmpty ? nil : $0.attributes,
-                        xml: $0.xml)
-                }
+                let findings = reader.findings
                 return ParseXMLOutput(
                     path: "\(path)", findings: findings, matches: reader.matches,
                     more: isEnough || reader.matches > (skip ?? 0) + findings.count, bytesRead: reader.bytes)

@@ -1,5 +1,6 @@
-import FileSubsystem
 import Testing
+
+@testable import FileSubsystem
 
 @Suite("NDJSON")
 struct JSONLinesTests {

@@ -1,8 +1,9 @@
 import CLibXML
-import FileSubsystem
 import FleetStack
 import Foundation
 import Testing
+
+@testable import FileSubsystem
 
 @Suite("XMLReader")
 struct XMLReaderTests {

@@ -29,7 +29,7 @@ package struct DocumentError: Error, Sendable, Equatable, CustomStringConvertibl
     package let kind: Kind
     package let description: String
 
-    package init(_ kind: Kind, _ description: String) {
+    init(_ kind: Kind, _ description: String) {
         self.kind = kind
         self.description = description
     }

@@ -12,12 +12,6 @@ package struct JSONLines: Sendable {
         /// Whether to count and skip lines that are not valid JSON. Otherwise such a line is an error.
         package var skipsMalformed: Bool
 
-        package init(valuesMax: Int, bytesMax: Int, depthMax: Int, skipsMalformed: Bool) {
-            self.valuesMax = valuesMax
-            self.bytesMax = bytesMax
-            self.depthMax = depthMax
-            self.skipsMalformed = skipsMalformed
-        }
     }
 
     /// The values found, in order, as compact JSON.

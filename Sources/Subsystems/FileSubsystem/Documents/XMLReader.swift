@@ -25,18 +25,6 @@ package struct XMLReader: ~Copyable, @unchecked Sendable {
         /// The memory limit of the parser, in bytes. A single tag must fit in it too.
         package var parserBytesMax: Int
 
-        package init(
-            findingsMax: Int, skip: Int = 0, bytesMax: Int, depthMax: Int, wantsMarkup: Bool = false,
-            readsToEnd: Bool = false, parserBytesMax: Int = 8 << 20
-        ) {
-            self.findingsMax = findingsMax
-            self.skip = skip
-            self.bytesMax = bytesMax
-            self.depthMax = depthMax
-            self.wantsMarkup = wantsMarkup
-            self.readsToEnd = readsToEnd
-            self.parserBytesMax = parserBytesMax
-        }
     }
 
     private let engine: Engine

@@ -1,11 +1,11 @@
 /// A match of an XPath.
-package struct XMLFinding: Sendable, Hashable {
+package struct XMLFinding: Codable, Sendable {
     /// The element's name, or `@` and the attribute's name.
     package let name: String
     /// The attribute's value, the text of the element and its descendants, or one text node.
     package let text: String
-    /// The element's attributes; empty for an attribute.
-    package let attributes: [String: String]
+    /// The element's attributes; nil if there are none.
+    package let attributes: [String: String]?
     /// The element as markup, if requested.
     package let xml: String?
 }
@@ -115,7 +115,8 @@ struct XMLSelection {
     private mutating func closeMatch() {
         guard let last = open.last, last.depth == frames.count else { return }
         results[last.resultIndex] = XMLFinding(
-            name: last.name, text: String(decoding: last.text, as: UTF8.self), attributes: last.attributes,
+            name: last.name, text: String(decoding: last.text, as: UTF8.self),
+            attributes: last.attributes.isEmpty ? nil : last.attributes,
             xml: keepsMarkup ? String(decoding: last.xml, as: UTF8.self) : nil)
         open.removeLast()
     }
@@ -125,7 +126,7 @@ struct XMLSelection {
         case .attribute(let wanted):
             for (name, value) in tag.attributes where name.matches(wanted) && isWanted() {
                 let finding = XMLFinding(
-                    name: "@\(name)", text: String(decoding: value, as: UTF8.self), attributes: [:], xml: nil)
+                    name: "@\(name)", text: String(decoding: value, as: UTF8.self), attributes: nil, xml: nil)
                 try spend(finding.name.utf8.count + value.count)
                 results.append(finding)
             }
