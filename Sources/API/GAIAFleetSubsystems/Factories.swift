@@ -69,7 +69,7 @@ extension SubsystemFactory {
                         try settings.user == context.settings.settings(BrowserSettings.self).pool.user
                 }
                 let (files, secrets) = (try context.files(), try context.secrets())
-                do throws(ProcessSettingsError) {
+                do throws(InvalidSetting) {
                     return try ProcessSubsystem(
                         settings, roots: files.roots, threads: files.threads, secrets: secrets, metrics: context.metrics
                     )

@@ -1,3 +1,5 @@
+import SubsystemKit
+
 /// The text encodings that file jobs can read.
 enum TextEncoding: String, Sendable, Codable, CaseIterable {
     case utf8 = "utf-8"
@@ -24,7 +26,7 @@ enum TextEncoding: String, Sendable, Codable, CaseIterable {
         if beginning.starts(with: [0xFF, 0xFE]) { return Detection(encoding: .utf16LittleEndian, markBytes: 2) }
         if beginning.starts(with: [0xFE, 0xFF]) { return Detection(encoding: .utf16BigEndian, markBytes: 2) }
         if beginning.contains(where: isControl) { return Detection(encoding: nil, markBytes: 0) }
-        let text = isWhole ? beginning[...] : beginning.dropLast(TextEncoding.utf8.cutOff(beginning))
+        let text = isWhole ? beginning[...] : beginning.dropLast(beginning.cutCharacterBytes)
         if String(validating: text, as: UTF8.self) != nil { return Detection(encoding: .utf8, markBytes: 0) }
         let isWindows = beginning.allSatisfy { $0 < 0x80 || windows1252Letter($0) != nil }
         return Detection(encoding: isWindows ? .windows1252 : nil, markBytes: 0)
@@ -39,15 +41,7 @@ enum TextEncoding: String, Sendable, Codable, CaseIterable {
             guard bytes.count >= 2 + odd else { return odd }
             let high = bytes[bytes.count - odd - (self == .utf16LittleEndian ? 1 : 2)]
             return (0xD8...0xDB).contains(high) ? 2 + odd : odd
-        case .utf8:
-            for back in 1...4 where back <= bytes.count {
-                let byte = bytes[bytes.count - back]
-                if byte < 0x80 { return 0 }
-                if byte < 0xC0 { continue }
-                let length = byte >= 0xF0 ? 4 : byte >= 0xE0 ? 3 : 2
-                return back < length ? back : 0
-            }
-            return 0
+        case .utf8: return bytes.cutCharacterBytes
         }
     }
 

@@ -35,11 +35,11 @@ package struct ProcessSubsystem: Subsystem {
     ///   - roots: the directories in which programs can run, and to which their output can go.
     ///   - threads: for opening files and directories. The caller closes them, after ``close()``.
     ///   - factory: where the metrics go.
-    /// - Throws: ``ProcessSettingsError`` if an executable cannot be run or the user does not exist.
+    /// - Throws: `InvalidSetting` if an executable cannot be run or the user does not exist.
     package init(
         _ settings: ProcessSettings, roots: FileRoots, threads: FileThreads, secrets: Secrets = Secrets(),
         metrics factory: any MetricsFactory = MetricsSystem.factory
-    ) throws(ProcessSettingsError) {
+    ) throws(InvalidSetting) {
         self.settings = settings
         self.roots = roots
         self.threads = threads
@@ -49,18 +49,18 @@ package struct ProcessSubsystem: Subsystem {
                 roots.roots.contains(where: \.isWritable)
                 ? try ResultFiles(roots: roots, threads: threads, bytesMax: Int64(settings.fileBytesMax)) : nil
         } catch {
-            throw ProcessSettingsError("program output cannot be written to files: \(error)")
+            throw InvalidSetting("program output cannot be written to files: \(error)")
         }
         metrics = ProcessMetrics(factory)
         var executables: [ExactText: ExecutableFile] = [:]
         for path in settings.executables {
             do throws(ExecutableFile.Problem) { executables[path] = try ExecutableFile(path: path) } catch {
-                throw ProcessSettingsError("\(path) cannot be run: \(error.words)")
+                throw InvalidSetting("\(path) cannot be run: \(error.words)")
             }
         }
         self.executables = executables
         do throws(ProgramUserError) { accounts = try ProgramAccounts(settings.user) } catch {
-            throw ProcessSettingsError("\(error)")
+            throw InvalidSetting("\(error)")
         }
     }
 
@@ -194,12 +194,6 @@ package struct ProcessSubsystem: Subsystem {
             OpenDirectory(adopting: try roots.directory(try RootedPath(path)).duplicate())
         }
     }
-}
-
-/// An invalid setting. The subsystem cannot start.
-package struct ProcessSettingsError: Error, Sendable, Equatable, CustomStringConvertible {
-    package let description: String
-    init(_ description: String) { self.description = description }
 }
 
 extension ExecutableFile.Problem {

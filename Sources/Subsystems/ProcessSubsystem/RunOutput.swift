@@ -1,6 +1,7 @@
 import FoundationEssentials
 import ProcessRunner
 import RootedFiles
+import SubsystemKit
 
 /// The output of `process.run.v1` and `process.run-once.v1`.
 package struct RunOutput: Codable, Sendable {
@@ -21,19 +22,13 @@ package struct RunOutput: Codable, Sendable {
                 (text, base64) = (nil, nil)
                 return
             }
-            let kept = output.isTruncated ? Self.withoutCutCharacter(output.bytes) : output.bytes[...]
+            // Without an incomplete character at its end, truncated text is still valid text.
+            let kept = output.bytes.dropLast(output.isTruncated ? output.bytes.cutCharacterBytes : 0)
             let text = String(validating: kept, as: UTF8.self)
             self.text = text
             base64 = text == nil ? Data(output.bytes).base64EncodedString() : nil
         }
 
-        /// Removes an incomplete character at the end, so that truncated text is still valid text.
-        static func withoutCutCharacter(_ bytes: [UInt8]) -> ArraySlice<UInt8> {
-            let continuations = bytes.reversed().prefix(3).prefix { $0 & 0xC0 == 0x80 }.count
-            guard let lead = bytes.dropLast(continuations).last, lead >= 0xC0 else { return bytes[...] }
-            let length = lead >= 0xF0 ? 4 : lead >= 0xE0 ? 3 : 2
-            return continuations + 1 < length ? bytes.dropLast(continuations + 1) : bytes[...]
-        }
     }
 
     package let exit: Int32

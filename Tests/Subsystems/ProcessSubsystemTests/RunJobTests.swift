@@ -171,10 +171,10 @@ struct RunJobTests {
             }
         }
         try await ProcessFixture.use { fixture in
-            await #expect(throws: ProcessSettingsError.self) {
+            await #expect(throws: InvalidSetting.self) {
                 _ = try await fixture.run(#"{"executable":"/bin/sh"}"#) { $0.executables = ["/nowhere/program"] }
             }
-            await #expect(throws: ProcessSettingsError.self) {
+            await #expect(throws: InvalidSetting.self) {
                 _ = try await fixture.run(#"{"executable":"/bin/sh"}"#) { $0.executables = [fixture.directory] }
             }
         }
