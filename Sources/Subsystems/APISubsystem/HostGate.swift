@@ -7,21 +7,30 @@ import Synchronization
 ///
 /// `CurlMulti` has the same limits. But a call that waits there has already made its checks, so it would still be sent after
 /// the fleet has stopped calls to the host.
-package final class HostGate: Sendable {
+final class HostGate: Sendable {
+    private typealias Waiter = CheckedContinuation<Void, any Error>
+
     private struct State {
         var admission: Admission
-        var waiters: [UInt64: CheckedContinuation<Bool, Never>] = [:]
-        /// Calls that got a slot before they started to wait for it.
-        var early: Set<UInt64> = []
-        var lastID: UInt64 = 0
+        var waiters: [UInt64: Waiter] = [:]
+
+        /// Gives free slots to waiting calls. The caller resumes them, outside of the lock.
+        mutating func admit() -> [Waiter] {
+            var admitted: [Waiter] = []
+            while let id = admission.startNext(), let waiter = waiters.removeValue(forKey: id) {
+                admitted.append(waiter)
+            }
+            return admitted
+        }
     }
 
-    private let state: Mutex<State>
-    private let waitingMax: Int
+    private static let waitingMax = 16_384
 
-    package init(calls: Int, callsPerHost: Int, waitingMax: Int = 16_384) {
+    private let state: Mutex<State>
+    private let lastID = Atomic<UInt64>(0)
+
+    init(calls: Int, callsPerHost: Int) {
         state = Mutex(State(admission: Admission(limits: .init(inFlight: calls, perHost: callsPerHost))))
-        self.waitingMax = waitingMax
     }
 
     var load: (active: Int, waiting: Int) { state.withLock { ($0.admission.inFlight, $0.admission.waiting) } }
@@ -29,64 +38,49 @@ package final class HostGate: Sendable {
     /// Waits for a slot. Release it with ``leave(_:)``.
     ///
     /// - Throws: `CancellationError`, or a transient failure if too many calls are waiting.
-    package func enter(_ host: String) async throws -> UInt64 {
-        let (id, isIn): (UInt64, Bool) = try state.withLock { state in
-            guard state.admission.waiting < waitingMax else {
-                throw JobFailure(
-                    .transient, code: "api.overloaded",
-                    message: "too many calls are waiting in this worker (\(waitingMax))")
-            }
-            state.lastID += 1
-            let id = state.lastID
-            state.admission.arrive(id, host: host, needsLookup: false)
-            wake(&state)
-            return (id, state.early.remove(id) != nil)
-        }
-        if isIn { return id }
-        let hasSlot = await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                let isIn = state.withLock { state in
-                    if state.early.remove(id) != nil { return true }
-                    state.waiters[id] = continuation
-                    return false
-                }
-                if isIn { return continuation.resume(returning: true) }
+    func enter(_ host: String) async throws -> UInt64 {
+        let id = lastID.add(1, ordering: .relaxed).newValue
+        try await withTaskCancellationHandler {
+            try await withCheckedThrowingContinuation { (waiter: Waiter) in
+                do { try enqueue(id, host, waiter) } catch { waiter.resume(throwing: error) }
                 // The task may have been cancelled just before the continuation was stored.
                 if Task.isCancelled { cancel(id) }
             }
         } onCancel: {
             cancel(id)
         }
-        guard hasSlot else { throw CancellationError() }
         return id
     }
 
-    package func leave(_ id: UInt64) {
-        state.withLock { state in
+    func leave(_ id: UInt64) {
+        let admitted = state.withLock { state -> [Waiter] in
             state.admission.leave(id)
-            wake(&state)
+            return state.admit()
         }
+        for waiter in admitted { waiter.resume() }
     }
 
-    private func cancel(_ id: UInt64) {
-        let waiter = state.withLock { state in
-            guard let waiter = state.waiters.removeValue(forKey: id) else {
-                return nil as CheckedContinuation<Bool, Never>?
+    private func enqueue(_ id: UInt64, _ host: String, _ waiter: Waiter) throws {
+        let admitted = try state.withLock { state -> [Waiter] in
+            guard state.admission.waiting < Self.waitingMax else {
+                throw JobFailure(
+                    .transient, code: "api.overloaded",
+                    message: "too many calls are waiting in this worker (\(Self.waitingMax))")
             }
+            state.waiters[id] = waiter
+            state.admission.arrive(id, host: host, needsLookup: false)
+            return state.admit()
+        }
+        for waiter in admitted { waiter.resume() }
+    }
+
+    /// Does nothing if the call has its slot. A call that waits has none, so no other call can start.
+    private func cancel(_ id: UInt64) {
+        let waiter = state.withLock { state -> Waiter? in
+            guard let waiter = state.waiters.removeValue(forKey: id) else { return nil }
             state.admission.leave(id)
-            wake(&state)
             return waiter
         }
-        waiter?.resume(returning: false)
-    }
-
-    private func wake(_ state: inout State) {
-        while let id = state.admission.startNext() {
-            if let waiter = state.waiters.removeValue(forKey: id) {
-                waiter.resume(returning: true)
-            } else {
-                state.early.insert(id)
-            }
-        }
+        waiter?.resume(throwing: CancellationError())
     }
 }
