@@ -191,13 +191,14 @@ struct APICaller: Sendable {
                 }
                 try await body.take(stream.finish())
             } catch is ResponseBody.StopReading {}
-            if let status = response?.status ?? body.head?.status { Self.end(span, status) }
-            if let next = body.next {
+            let head = await body.head
+            if let status = response?.status ?? head?.status { Self.end(span, status) }
+            if let next = await body.next {
                 await body.abandon()
                 end = .success
                 return .redirect(next)
             }
-            if let head = body.head, !body.isExpected {
+            if let head, await !body.isExpected {
                 end = head.status >= 500 && head.hostPause == nil ? .failure : .success
                 if let pause = head.hostPause {
                     metrics.retryAfterHonoured()
@@ -206,7 +207,7 @@ struct APICaller: Sendable {
                 let kind = StatusRules.kind(
                     of: head.status, retryAfter: head.retryAfter, retried: call.parameters.retryStatus,
                     hasEffect: trail.hasEffect)
-                throw JobFailure(kind, status: head.status, excerpt: body.excerpt)
+                throw JobFailure(kind, status: head.status, excerpt: await body.excerpt)
             }
             guard var response else { preconditionFailure("an expected response was cut short") }
             end = .success
@@ -221,9 +222,8 @@ struct APICaller: Sendable {
             if let error = error as? CurlError { end = Self.verdict(error, request) }
             // Ignored if the response has already ended the span.
             span.fail((error as? CurlError)?.kind.code ?? "\(type(of: error))")
-            throw Self.failure(
-                error, isFile: call.fileTarget != nil,
-                isAnswered: body.isExpected && trail.hasEffect)
+            let isExpected = await body.isExpected
+            throw Self.failure(error, isFile: call.fileTarget != nil, isAnswered: isExpected && trail.hasEffect)
         }
     }
 

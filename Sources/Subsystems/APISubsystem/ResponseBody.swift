@@ -1,7 +1,6 @@
 import CurlClient
 import FleetModel
 import RootedFiles
-import Synchronization
 
 /// Receives a response piece by piece. It keeps small bodies in memory and writes large ones to a file. If the status is not
 /// expected, it only keeps the start of the body, for the error message.
@@ -15,7 +14,7 @@ import Synchronization
 /// ```
 ///
 /// Use it from one task, and await each call.
-final class ResponseBody: Sendable {
+actor ResponseBody {
     /// The received body.
     enum Content: Sendable {
         case inline([UInt8])
@@ -36,16 +35,15 @@ final class ResponseBody: Sendable {
         let isForAll: Bool
     }
 
-    private struct State {
-        var head: CurlHead?
-        var isExpected = false
-        var next: RedirectChain?
-        var kept: [UInt8] = []
-        var bytes = 0
-        var sink: FileSink?
-    }
+    /// Nil until it has arrived.
+    private(set) var head: CurlHead?
+    private(set) var isExpected = false
+    /// The next hop, if the response is a redirect to follow.
+    private(set) var next: RedirectChain?
+    private var kept: [UInt8] = []
+    private var bytes = 0
+    private var sink: FileSink?
 
-    private let state = Mutex(State())
     private let trail: RedirectChain
     private let expects: @Sendable (Int) -> Bool
     private let hasBody: Bool
@@ -72,31 +70,20 @@ final class ResponseBody: Sendable {
         self.fileTarget = fileTarget
     }
 
-    /// Nil until it has arrived.
-    var head: CurlHead? { state.withLock { $0.head } }
-    var isExpected: Bool { state.withLock { $0.isExpected } }
-    /// The next hop, if the response is a redirect to follow.
-    var next: RedirectChain? { state.withLock { $0.next } }
     /// The start of the body, if the status was not expected.
-    var excerpt: [UInt8] { state.withLock { Array($0.kept.prefix(Self.excerptBytes)) } }
+    var excerpt: [UInt8] { Array(kept.prefix(Self.excerptBytes)) }
 
     /// If the body always goes to a file, creates it and reserves disk space. So a full disk or a missing permission is detected
     /// before the request is sent.
     func prepare() async throws {
         guard let fileTarget, fileTarget.isForAll else { return }
-        let sink = try await fileTarget.open(ResultFiles.reservedBytes)
-        state.withLock { $0.sink = sink }
+        sink = try await fileTarget.open(ResultFiles.reservedBytes)
     }
 
     func begin(_ head: CurlHead) async throws {
-        let next = try trail.next(after: head)
-        let isExpected = next == nil && expects(head.status)
-        let sink = state.withLock { state in
-            state.head = head
-            state.isExpected = isExpected
-            state.next = next
-            return state.sink
-        }
+        next = try trail.next(after: head)
+        isExpected = next == nil && expects(head.status)
+        self.head = head
         // Fail early if the announced length is too large. A compressed body can be longer than announced.
         guard isExpected, hasBody, let announced = head.header("content-length").flatMap({ Int($0) }) else { return }
         if announced > bytesMax { throw TooLarge(bytesMax: bytesMax) }
@@ -107,50 +94,28 @@ final class ResponseBody: Sendable {
 
     func take(_ piece: [UInt8]) async throws {
         if piece.isEmpty { return }
-        enum Next {
-            case nothing
-            case write(FileSink, [UInt8])
-            case open
+        bytes += piece.count
+        guard isExpected else {
+            if kept.count < Self.excerptBytes { kept += piece.prefix(Self.excerptBytes) }
+            if bytes > Self.unexpectedBytesMax { throw StopReading() }
+            return
         }
-        let next: Next = try state.withLock { state in
-            state.bytes += piece.count
-            guard state.isExpected else {
-                if state.kept.count < Self.excerptBytes { state.kept += piece.prefix(Self.excerptBytes) }
-                if state.bytes > Self.unexpectedBytesMax { throw StopReading() }
-                return .nothing
-            }
-            guard state.bytes <= bytesMax else { throw TooLarge(bytesMax: bytesMax) }
-            if let sink = state.sink { return .write(sink, piece) }
-            state.kept += piece
-            return state.kept.count > inlineBytesMax ? .open : .nothing
-        }
-        switch next {
-        case .nothing: break
-        case .write(let sink, let piece): try await sink.write(piece)
-        case .open: try await moveToFile()
-        }
-    }
-
-    private func moveToFile() async throws {
-        guard let fileTarget else { throw TooLarge(bytesMax: inlineBytesMax) }
-        let sink = try await fileTarget.open(0)
-        let kept = state.withLock { state in
-            state.sink = sink
-            defer { state.kept = [] }
-            return state.kept
-        }
-        if !kept.isEmpty { try await sink.write(kept) }
+        guard bytes <= bytesMax else { throw TooLarge(bytesMax: bytesMax) }
+        if let sink { return try await sink.write(piece) }
+        kept += piece
+        guard kept.count > inlineBytesMax, let fileTarget else { return }
+        sink = try await fileTarget.open(0)
+        try await sink?.write(exchange(&kept, with: []))
     }
 
     /// Call this when the whole body has been received.
     ///
     /// - Parameter confirm: called right before the file is renamed to its final name.
-    func finish(confirm: () async throws -> Void) async throws -> Content {
-        let (sink, kept) = state.withLock { ($0.sink, $0.kept) }
-        guard let sink else { return .inline(kept) }
+    nonisolated func finish(confirm: () async throws -> Void) async throws -> Content {
+        guard let sink = await self.sink else { return .inline(await kept) }
         return .file(try await sink.finish(confirm: confirm))
     }
 
     /// Deletes the unfinished file, if there is one.
-    func abandon() async { await state.withLock { $0.sink }?.abandon() }
+    func abandon() async { await sink?.abandon() }
 }
