@@ -46,10 +46,7 @@ final class APIMetrics: Sendable {
         case circuit = "circuit-open"
     }
 
-    enum Outcome: String, CaseIterable {
-        case succeeded, transient, throttled, permanent, cancelled
-        case unsafe
-    }
+    enum Outcome: String, CaseIterable { case succeeded, transient, throttled, permanent, unsafe, cancelled }
 
     init(_ factory: any MetricsFactory) {
         func counter(_ label: String, _ dimensions: [(String, String)] = []) -> Counter {

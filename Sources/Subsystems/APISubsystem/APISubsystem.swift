@@ -48,7 +48,7 @@ package struct APISubsystem: Subsystem {
     package var status: APIStatus {
         let load = caller.gate.load
         return APIStatus(
-            active: load.active, waiting: load.waiting, connectionsMax: caller.settings.connections,
+            active: load.active, waiting: load.waiting,
             breakers: caller.breakers.statuses(atMost: APIStatus.breakersMax))
     }
 
@@ -82,18 +82,13 @@ package struct APISubsystem: Subsystem {
 }
 
 /// The state of an ``APISubsystem``.
-package struct APIStatus: Codable, Sendable, Hashable {
+package struct APIStatus: Sendable {
     /// Calls that have a slot, and calls that wait for one.
     package let active: Int
     package let waiting: Int
-    package let connectionsMax: Int
     /// Circuit breakers that are open or have recent failures, the worst first.
     package let breakers: [BreakerStatus]
 
     static let breakersMax = 100
 
-    enum CodingKeys: String, CodingKey {
-        case active, waiting, breakers
-        case connectionsMax = "connections_max"
-    }
 }

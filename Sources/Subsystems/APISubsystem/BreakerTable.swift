@@ -75,7 +75,7 @@ final class BreakerTable: Sendable {
 }
 
 /// The state of a host's circuit breaker, for people.
-package struct BreakerStatus: Codable, Sendable, Hashable {
+package struct BreakerStatus: Sendable {
     /// With its port.
     package let host: String
     /// `closed`, `open` or `half-open`.
@@ -86,8 +86,4 @@ package struct BreakerStatus: Codable, Sendable, Hashable {
     /// How much longer the breaker stops calls, in milliseconds.
     package let pauseMilliseconds: Int?
 
-    enum CodingKeys: String, CodingKey {
-        case host, state, calls, failures
-        case pauseMilliseconds = "pause_ms"
-    }
 }

@@ -10,7 +10,7 @@
 ///
 /// Each call gets a permit and returns it with its result. Results of permits from before the last change of state are ignored.
 struct CircuitBreaker: Sendable {
-    enum State: String, Sendable, Codable, CaseIterable {
+    enum State: String, Sendable, CaseIterable {
         case closed
         case open
         case halfOpen = "half-open"
