@@ -30,18 +30,12 @@ package final class EgressProxy: Sendable {
     private let loop: EgressLoop
     private let isClosed = Mutex(false)
 
-    /// - Parameters:
-    ///   - user: the id of the user that browsers run as. Only its connections are accepted.
-    ///   - connectionsMax: the limit for all listeners together.
-    ///   - nameThreads: how many names are resolved at once.
-    package convenience init(user: UInt32, connectionsMax: Int = 8_192, nameThreads: Int = 16) {
-        self.init(
-            user: user, connectionsMax: connectionsMax,
-            names: NameResolver(threads: nameThreads, waitingMax: Self.waitingNamesMax))
+    /// - Parameter user: the id of the user that browsers run as. Only its connections are accepted.
+    package convenience init(user: UInt32) {
+        self.init(user: user, connectionsMax: 8_192, names: NameResolver(threads: 16, waitingMax: 4_096))
     }
 
-    private static let waitingNamesMax = 4_096
-
+    /// - Parameter connectionsMax: the limit for all listeners together.
     init(user: UInt32, connectionsMax: Int, names: NameResolver) {
         loop = EgressLoop(user: user, connectionsMax: connectionsMax, names: names)
     }

@@ -32,11 +32,6 @@ package struct EgressFailure: Sendable, Hashable {
     package var port: UInt16
     package var reason: Reason
 
-    package init(host: String, port: UInt16, reason: Reason) {
-        self.host = host
-        self.port = port
-        self.reason = reason
-    }
 }
 
 /// Statistics of a listener since it was opened.
@@ -56,7 +51,6 @@ package struct EgressReport: Sendable, Hashable {
 
     package static let failuresMax = 100
 
-    package init() {}
 }
 
 /// Limits of one listener.

@@ -1,4 +1,4 @@
-import Glibc
+import AddressPolicy
 
 /// Parses the handshake of a SOCKS 5 client (RFC 1928) as it arrives. It supports what browsers use: CONNECT without a password.
 struct SocksHandshake {
@@ -71,7 +71,7 @@ struct SocksHandshake {
         guard bytes.count >= start + count + 2 else { return .wait }
         let address = Array(bytes[start..<(start + count)])
         let port = UInt16(bytes[start + count]) << 8 | UInt16(bytes[start + count + 1])
-        guard let host = bytes[3] == 3 ? Self.name(address) : Self.text(address), port > 0 else {
+        guard let host = bytes[3] == 3 ? Self.name(address) : IPAddress(bytes: address)?.description, port > 0 else {
             return .refuse(Reply.addressUnknown.bytes)
         }
         bytes.removeFirst(start + count + 2)
@@ -85,10 +85,4 @@ struct SocksHandshake {
         return text.hasPrefix("[") && text.hasSuffix("]") ? String(text.dropFirst().dropLast()) : text
     }
 
-    private static func text(_ address: [UInt8]) -> String? {
-        var text = [CChar](repeating: 0, count: Int(INET6_ADDRSTRLEN))
-        let family = address.count == 4 ? AF_INET : AF_INET6
-        guard inet_ntop(family, address, &text, socklen_t(text.count)) != nil else { return nil }
-        return String(decoding: text.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
-    }
 }
