@@ -33,14 +33,7 @@ final class PoolCore: Sendable {
         self.environment = environment
         self.profiles = profiles
         self.threads = threads
-        let settings = environment.settings
-        inner = Mutex(
-            Inner(
-                state: PoolState(
-                    PoolState.Limits(
-                        instancesMax: settings.instancesMax, tabsMax: settings.tabsMax,
-                        tabsPerInstanceMax: settings.tabsPerInstanceMax, warmTabs: settings.warmTabs,
-                        leasesPerInstanceMax: settings.leasesPerInstanceMax, waitingMax: settings.waitingMax))))
+        inner = Mutex(Inner(state: PoolState(environment.settings)))
         (actions, actionInput) = AsyncStream.makeStream()
     }
 
@@ -71,30 +64,25 @@ final class PoolCore: Sendable {
         return tab
     }
 
-    func release(_ tab: BrowserTab) {
-        apply { $0.release(tab.number) }
-    }
+    func release(_ tab: BrowserTab) { apply { $0.state.release(tab.number) } }
 
     private static let cancelled = BrowserPoolError(.cancelled, "the task was cancelled")
 
     private func requestTab(_ id: UInt64, _ continuation: CheckedContinuation<Lease, Never>) {
         var refusal: BrowserPoolError?
-        apply { state in
-            if state.isClosed {
+        apply { inner in
+            if inner.state.isClosed {
                 refusal = BrowserPoolError(.closed, "the browser pool is closed")
-            } else if let actions = state.request(id) {
+            } else if let actions = inner.state.request(id) {
+                inner.waiters[id] = continuation
                 return actions
             } else {
                 refusal = BrowserPoolError(
                     .exhausted, "\(settings.waitingMax) jobs already wait for a browser tab; try again later")
             }
             return []
-        } before: { inner in
-            inner.waiters[id] = continuation
         }
-        guard let refusal else { return }
-        _ = inner.withLock { $0.waiters.removeValue(forKey: id) }
-        continuation.resume(returning: .failure(refusal))
+        if let refusal { continuation.resume(returning: .failure(refusal)) }
     }
 
     private func reject(_ id: UInt64, _ error: BrowserPoolError) {
@@ -107,12 +95,9 @@ final class PoolCore: Sendable {
     // MARK: Events and actions
 
     /// Updates the state with an event, and performs the resulting actions.
-    private func apply(
-        _ event: (inout PoolState) -> [PoolState.Action], before prepare: (inout Inner) -> Void = { _ in }
-    ) {
+    private func apply(_ event: (inout Inner) -> [PoolState.Action]) {
         let (answers, rest, isOver) = inner.withLock { inner in
-            prepare(&inner)
-            let actions = event(&inner.state)
+            let actions = event(&inner)
             var answers: [(CheckedContinuation<Lease, Never>, Lease)] = []
             var rest: [PoolState.Action] = []
             for action in actions {
@@ -171,11 +156,11 @@ final class PoolCore: Sendable {
         }
         await environment.runner.close()
         await environment.proxy.close()
-        await onThread("removing the profiles") { [profiles] in try profiles.removeAll() }
+        await removeFiles { [profiles] in try profiles.removeAll() }
         await threads.close()
     }
 
-    func close() { apply { $0.isClosed ? [] : $0.close() } }
+    func close() { apply { $0.state.isClosed ? [] : $0.state.close() } }
 
     private func carryOut(_ action: PoolState.Action) async {
         switch action {
@@ -194,10 +179,9 @@ final class PoolCore: Sendable {
         guard let instance = inner.withLock({ $0.instances[instanceNumber] }) else { return }
         do {
             let tab = try await instance.openTab(number) { [weak self] in self?.crashed(number) }
-            apply {
-                $0.opened(number)
-            } before: {
-                $0.tabs[number] = tab
+            apply { inner in
+                inner.tabs[number] = tab
+                return inner.state.opened(number)
             }
         } catch let error as DevToolsError where error.reason == .closed {
             // Its browser has ended, and that event removes the tab.
@@ -206,14 +190,14 @@ final class PoolCore: Sendable {
                 inner.launchError = BrowserPoolError(.launchFailed, "a browser cannot open tabs: \(error)")
             }
             if inner.withLock({ $0.state.isWanted(instanceNumber) }) { metrics.recycled(.trouble) }
-            apply { $0.openingFailed(number) }
+            apply { $0.state.openingFailed(number) }
         }
     }
 
     private func crashed(_ number: Int) {
         metrics.crashed(.tab)
         inner.withLock { $0.counts.tabCrashes += 1 }
-        apply { $0.crashed(number) }
+        apply { $0.state.crashed(number) }
     }
 
     private func close(_ number: Int) async {
@@ -229,7 +213,7 @@ final class PoolCore: Sendable {
                 recycle(instance.number, .trouble)
             }
         }
-        apply { $0.closed(number) }
+        apply { $0.state.closed(number) }
     }
 
     // MARK: Instances
@@ -238,7 +222,7 @@ final class PoolCore: Sendable {
         guard inner.withLock({ $0.state.instances[number]?.phase == .ready }) else { return }
         metrics.recycled(reason)
         inner.withLock { $0.counts.recycles += 1 }
-        apply { $0.drain(number) }
+        apply { $0.state.drain(number) }
     }
 
     /// Runs a browser, from creating its profile to deleting it.
@@ -262,10 +246,10 @@ final class PoolCore: Sendable {
                         try await instance.start()
                         hasStarted.set()
                         metrics.started(after: .now - start)
-                        apply { $0.started(number) }
+                        apply { $0.state.started(number) }
                         try await watch(instance, since: start)
                     } catch {
-                        apply { $0.lost(number) }
+                        apply { $0.state.lost(number) }
                         instance.connection.close("the browser does not respond: \(error)")
                     }
                 }
@@ -281,10 +265,8 @@ final class PoolCore: Sendable {
             }
         }
         cleanUp(number, hasStarted.isSet)
-        await onThread("removing a profile") { [profiles] in try profiles.remove(number) }
-        apply {
-            $0.ended(number, wasStarting: !hasStarted.isSet)
-        }
+        await removeFiles { [profiles] in try profiles.remove(number) }
+        apply { $0.state.ended(number, wasStarting: !hasStarted.isSet) }
     }
 
     /// Releases the tabs of a browser that has ended.
@@ -309,8 +291,8 @@ final class PoolCore: Sendable {
             try await instance.check()
             if let process = instance.processID {
                 let (bytes, processes) = try await threads.run { ProcessTreeMemory.size(of: process) }
-                apply { state in
-                    state.measured(instance.number, bytes: bytes, processes: processes)
+                apply { inner in
+                    inner.state.measured(instance.number, bytes: bytes, processes: processes)
                     return []
                 }
                 // Do not recycle a browser that is too large before its first lease: the next one would be too.
@@ -325,7 +307,7 @@ final class PoolCore: Sendable {
     }
 
     /// Errors here must not stop the pool: the next pool deletes what is left.
-    private func onThread(_ what: String, _ body: @escaping @Sendable () throws -> Void) async {
+    private func removeFiles(_ body: @escaping @Sendable () throws -> Void) async {
         do { try await threads.run(body) } catch { metrics.crashed(.removal) }
     }
 

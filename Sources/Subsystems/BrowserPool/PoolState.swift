@@ -44,15 +44,6 @@ struct PoolState {
         var phase = TabPhase.opening
     }
 
-    struct Limits {
-        var instancesMax: Int
-        var tabsMax: Int
-        var tabsPerInstanceMax: Int
-        var warmTabs: Int
-        var leasesPerInstanceMax: Int
-        var waitingMax: Int
-    }
-
     /// Maximum number of tabs to open at once in one browser. More would not be ready sooner.
     static let openingMax = 8
     /// The same when no job waits and half of the warm tabs are ready. Opening more would slow down running jobs.
@@ -60,7 +51,7 @@ struct PoolState {
     /// After this many failures in a row to open a tab, the machine is the problem and not one browser.
     static let failuresMax = 3
 
-    private let limits: Limits
+    private let settings: BrowserPoolSettings
     private(set) var instances: [Int: Instance] = [:]
     private(set) var tabs: [Int: Tab] = [:]
     /// Oldest first.
@@ -74,13 +65,13 @@ struct PoolState {
     private var isActive = false
     private(set) var isClosed = false
 
-    init(_ limits: Limits) { self.limits = limits }
+    init(_ settings: BrowserPoolSettings) { self.settings = settings }
 
     // MARK: Jobs
 
     /// A job asks for a tab. Nil if too many are waiting.
     mutating func request(_ waiter: UInt64) -> [Action]? {
-        guard waiters.count < limits.waitingMax else { return nil }
+        guard waiters.count < settings.waitingMax else { return nil }
         isActive = true
         waiters.append(waiter)
         return plan()
@@ -219,12 +210,12 @@ struct PoolState {
             guard let instance = tabs[tab]?.instance else { continue }
             tabs[tab]?.phase = .leased
             instances[instance]?.leases += 1
-            if instances[instance]?.leases == limits.leasesPerInstanceMax { actions += drainQuietly(instance) }
+            if instances[instance]?.leases == settings.leasesPerInstanceMax { actions += drainQuietly(instance) }
         }
         guard isActive else { return actions }
         let coming = instances.values.reduce(0) { $0 + ($1.phase == .ready ? $1.opening : 0) }
         var missing = waiters.count + keptReady - warm.count - coming
-        while missing > 0, tabs.count < limits.tabsMax, let instance = leastLoaded() {
+        while missing > 0, tabs.count < settings.tabsMax, let instance = leastLoaded() {
             lastTab += 1
             tabs[lastTab] = Tab(instance: instance)
             instances[instance]?.tabs += 1
@@ -234,11 +225,11 @@ struct PoolState {
         }
         // The tabs that existing browsers can still open.
         var room = instances.values.reduce(0) { $0 + self.room($1) }
-        while missing > room, tabs.count + room < limits.tabsMax, instances.count < limits.instancesMax {
+        while missing > room, tabs.count + room < settings.tabsMax, instances.count < settings.instancesMax {
             lastInstance += 1
             instances[lastInstance] = Instance()
             actions.append(.startInstance(lastInstance))
-            room += limits.tabsPerInstanceMax
+            room += settings.tabsPerInstanceMax
         }
         return actions
     }
@@ -247,7 +238,7 @@ struct PoolState {
     /// as jobs may soon ask for.
     private var keptReady: Int {
         let lent = tabs.values.count { $0.phase == .leased }
-        return lent == 0 ? limits.warmTabs : min(limits.warmTabs, max(lent, Self.openingMax))
+        return lent == 0 ? settings.warmTabs : min(settings.warmTabs, max(lent, Self.openingMax))
     }
 
     /// Like ``drain(_:)``, but without another call of `plan()`.
@@ -260,7 +251,7 @@ struct PoolState {
     /// How many more tabs a browser can have.
     private func room(_ instance: Instance) -> Int {
         guard instance.phase == .ready || instance.phase == .starting else { return 0 }
-        return limits.tabsPerInstanceMax - instance.tabs
+        return settings.tabsPerInstanceMax - instance.tabs
     }
 
     private func leastLoaded() -> Int? {

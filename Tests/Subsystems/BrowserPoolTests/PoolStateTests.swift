@@ -4,11 +4,13 @@ import Testing
 
 @Suite("Decisions of the pool")
 struct PoolStateTests {
-    private func state(_ change: (inout PoolState.Limits) -> Void = { _ in }) -> PoolState {
-        var limits = PoolState.Limits(
-            instancesMax: 2, tabsMax: 6, tabsPerInstanceMax: 4, warmTabs: 1, leasesPerInstanceMax: 100, waitingMax: 10)
-        change(&limits)
-        return PoolState(limits)
+    private func state(_ change: (inout BrowserPoolSettings) -> Void = { _ in }) -> PoolState {
+        var settings = BrowserPoolSettings(instancesMax: 2, tabsMax: 6, warmTabs: 1)
+        settings.tabsPerInstanceMax = 4
+        settings.leasesPerInstanceMax = 100
+        settings.waitingMax = 10
+        change(&settings)
+        return PoolState(settings)
     }
 
     @Test("The first job starts a browser with its tab and a warm one")
