@@ -34,7 +34,7 @@ package enum BrowserExecutable {
 /// set-user-id program, and programs that the worker starts cannot gain privileges.
 enum SandboxCheck {
     /// Returns what is missing and what to do; nil if the sandbox can work.
-    static func problem(isRoot: Bool, read: (String) -> String? = content) -> String? {
+    static func problem(isRoot: Bool, read: (String) -> String? = ProcessTreeMemory.content) -> String? {
         if isRoot {
             return
                 "Chromium's sandbox does not work for root; set browser.user to another user, or browser.sandbox to off"
@@ -57,12 +57,4 @@ enum SandboxCheck {
         return nil
     }
 
-    private static func content(_ path: String) -> String? {
-        let file = open(path, O_RDONLY | O_CLOEXEC)
-        guard file >= 0 else { return nil }
-        defer { close(file) }
-        var bytes = [UInt8](repeating: 0, count: 64)
-        let count = read(file, &bytes, bytes.count)
-        return count > 0 ? String(decoding: bytes[..<count], as: UTF8.self) : nil
-    }
 }

@@ -38,18 +38,13 @@ package final class BrowserPool: Sendable {
     package init(_ settings: BrowserPoolSettings, metrics factory: any MetricsFactory = MetricsSystem.factory)
         throws(BrowserPoolError)
     {
-        try Self.check(settings)
+        let (account, executable) = try Self.check(settings)
         self.settings = settings
-        let account = try Self.account(settings)
         self.account = account
-        if settings.sandbox == .required, let problem = SandboxCheck.problem(isRoot: geteuid() == 0 && account == nil) {
-            throw BrowserPoolError(.notSandboxed, problem)
-        }
         let shell: ExecutableFile
         do throws(ExecutableFile.Problem) { shell = try ExecutableFile(path: "/bin/sh") } catch {
             throw BrowserPoolError(.launchFailed, "/bin/sh cannot be executed")
         }
-        let executable = try BrowserExecutable.located(settings)
         let profiles = try ProfileDirectories(in: settings.profileParent)
         try profiles.removeLeftovers()
         let environment = BrowserInstance.Environment(
@@ -96,15 +91,15 @@ package final class BrowserPool: Sendable {
 
     // MARK: Checks
 
-    static func account(_ settings: BrowserPoolSettings) throws(BrowserPoolError) -> Account? {
-        do {
-            return try ProgramAccounts(settings.user).next()
-        } catch {
-            throw BrowserPoolError(.badSetting, "browser.user: \(error)")
-        }
+    /// Returns why a pool with these settings cannot work on this machine: a missing browser, no sandbox, or an invalid setting.
+    /// Returns nil if it can. Starts nothing.
+    package static func problem(_ settings: BrowserPoolSettings) -> BrowserPoolError? {
+        do throws(BrowserPoolError) { _ = try check(settings) } catch { return error }
+        return nil
     }
 
-    static func check(_ settings: BrowserPoolSettings) throws(BrowserPoolError) {
+    /// - Returns: the user that browsers run as, and their program.
+    private static func check(_ settings: BrowserPoolSettings) throws(BrowserPoolError) -> (Account?, String) {
         func require(_ condition: Bool, _ message: String) throws(BrowserPoolError) {
             if !condition { throw BrowserPoolError(.badSetting, message) }
         }
@@ -120,5 +115,14 @@ package final class BrowserPool: Sendable {
                 access("\(path)/manifest.json", R_OK) == 0,
                 "\(path) contains no browser extension: it has no readable manifest.json")
         }
+        let account: Account?
+        do { account = try ProgramAccounts(settings.user).next() } catch {
+            throw BrowserPoolError(.badSetting, "browser.user: \(error)")
+        }
+        let executable = try BrowserExecutable.located(settings)
+        if settings.sandbox == .required, let problem = SandboxCheck.problem(isRoot: geteuid() == 0 && account == nil) {
+            throw BrowserPoolError(.notSandboxed, problem)
+        }
+        return (account, executable)
     }
 }

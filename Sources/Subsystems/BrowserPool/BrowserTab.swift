@@ -120,11 +120,7 @@ package final class BrowserTab: Sendable {
 
     /// Stops answering its events, and closes its connections.
     func detach() {
-        let observers = state.withLock { state in
-            defer { state.observers = [] }
-            return state.observers
-        }
-        for observer in observers { observer.cancel() }
+        for observer in state.withLock({ exchange(&$0.observers, with: []) }) { observer.cancel() }
         listener.close()
     }
 

@@ -1,3 +1,4 @@
+import FoundationEssentials
 import Glibc
 
 /// Measures the memory of a process and its descendants.
@@ -34,21 +35,13 @@ enum ProcessTreeMemory {
 
     /// /proc lists children per thread, and any thread of a browser can fork.
     private static func children(of process: Int32) -> [Int32] {
-        guard let directory = opendir("/proc/\(process)/task") else { return [] }
-        defer { closedir(directory) }
-        var children: [Int32] = []
-        while let entry = readdir(directory) {
-            let thread = withUnsafePointer(to: &entry.pointee.d_name) { pointer in
-                pointer.withMemoryRebound(to: CChar.self, capacity: 256) { String(cString: $0) }
-            }
-            guard thread.first != "." else { continue }
-            let ids = content("/proc/\(process)/task/\(thread)/children") ?? ""
-            children += ids.split(separator: " ").compactMap { Int32($0) }
-        }
-        return children
+        let threads = (try? FileManager.default.contentsOfDirectory(atPath: "/proc/\(process)/task")) ?? []
+        let lists = threads.compactMap { content("/proc/\(process)/task/\($0)/children") }
+        return lists.flatMap { $0.split(separator: " ") }.compactMap { Int32($0) }
     }
 
-    private static func content(_ path: String) -> String? {
+    /// The text of a file in /proc; nil if it cannot be read.
+    static func content(_ path: String) -> String? {
         let file = open(path, O_RDONLY | O_CLOEXEC)
         guard file >= 0 else { return nil }
         defer { close(file) }
