@@ -62,14 +62,12 @@ struct DescribeNode: DevToolsCommand {
 }
 
 struct SetTouchEmulation: DevToolsCommand {
-    typealias Answer = NoAnswer
     static let method = "Emulation.setTouchEmulationEnabled"
     var enabled = true
 }
 
 /// Continues a request that was intercepted.
 struct ContinueRequest: DevToolsCommand {
-    typealias Answer = NoAnswer
     static let method = "Fetch.continueRequest"
     var requestId: String
     /// All headers to send; unchanged when nil.

@@ -18,7 +18,7 @@ package enum DevTools {}
 ///
 /// The command's properties are its parameters as JSON; nil ones are left out.
 package protocol DevToolsCommand: Encodable, Sendable {
-    associatedtype Answer: DevToolsAnswer
+    associatedtype Answer: DevToolsAnswer = NoAnswer
     /// The method in the protocol, such as `Page.navigate`.
     static var method: String { get }
 }

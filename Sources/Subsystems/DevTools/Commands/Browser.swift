@@ -11,7 +11,6 @@ package enum Browser {
     /// Sets what happens to downloads of a browser context.
     package struct SetDownloadBehavior: DevToolsCommand {
         package static let method = "Browser.setDownloadBehavior"
-        package typealias Answer = NoAnswer
         package enum Behavior: String, Encodable, Sendable {
             case deny
             /// Files get the download's id as their name, so a page cannot choose it.
@@ -31,7 +30,6 @@ package enum Browser {
 
     package struct CancelDownload: DevToolsCommand {
         package static let method = "Browser.cancelDownload"
-        package typealias Answer = NoAnswer
         package var guid: String
         package var browserContextId: String?
 

@@ -2,7 +2,6 @@
 package enum Input {
     package struct DispatchMouseEvent: DevToolsCommand {
         package static let method = "Input.dispatchMouseEvent"
-        package typealias Answer = NoAnswer
         package enum Kind: String, Encodable, Sendable { case mousePressed, mouseReleased, mouseMoved, mouseWheel }
         package enum Button: String, Encodable, Sendable { case none, left, middle, right }
         package var type: Kind
@@ -24,7 +23,6 @@ package enum Input {
 
     package struct DispatchKeyEvent: DevToolsCommand {
         package static let method = "Input.dispatchKeyEvent"
-        package typealias Answer = NoAnswer
         package enum Kind: String, Encodable, Sendable { case keyDown, keyUp, rawKeyDown, char }
         package var type: Kind
         /// The sum of 1 (alt), 2 (control), 4 (meta) and 8 (shift).
@@ -52,7 +50,6 @@ package enum Input {
 
     package struct InsertText: DevToolsCommand {
         package static let method = "Input.insertText"
-        package typealias Answer = NoAnswer
         package var text: String
         package init(text: String) { self.text = text }
     }
@@ -62,7 +59,6 @@ package enum Input {
 package enum DOM {
     package struct SetFileInputFiles: DevToolsCommand {
         package static let method = "DOM.setFileInputFiles"
-        package typealias Answer = NoAnswer
         package var files: [String]
         package var objectId: String
         package init(files: [String], objectId: String) {
@@ -77,7 +73,6 @@ package enum DOM {
 package enum Emulation {
     package struct SetDeviceMetricsOverride: DevToolsCommand {
         package static let method = "Emulation.setDeviceMetricsOverride"
-        package typealias Answer = NoAnswer
         package var width: Int
         package var height: Int
         package var deviceScaleFactor: Double
@@ -92,7 +87,6 @@ package enum Emulation {
 
     package struct SetUserAgentOverride: DevToolsCommand {
         package static let method = "Emulation.setUserAgentOverride"
-        package typealias Answer = NoAnswer
         package var userAgent: String
         package var acceptLanguage: String?
         package init(userAgent: String, acceptLanguage: String? = nil) {
@@ -103,14 +97,12 @@ package enum Emulation {
 
     package struct SetLocaleOverride: DevToolsCommand {
         package static let method = "Emulation.setLocaleOverride"
-        package typealias Answer = NoAnswer
         package var locale: String
         package init(locale: String) { self.locale = locale }
     }
 
     package struct SetTimezoneOverride: DevToolsCommand {
         package static let method = "Emulation.setTimezoneOverride"
-        package typealias Answer = NoAnswer
         package var timezoneId: String
         package init(timezoneId: String) { self.timezoneId = timezoneId }
     }

@@ -2,7 +2,6 @@
 package enum Network {
     package struct Enable: DevToolsCommand {
         package static let method = "Network.enable"
-        package typealias Answer = NoAnswer
         /// The browser need not keep response bodies for later commands.
         let maxTotalBufferSize = 0
         let maxResourceBufferSize = 0
@@ -11,7 +10,6 @@ package enum Network {
 
     package struct SetCookies: DevToolsCommand {
         package static let method = "Network.setCookies"
-        package typealias Answer = NoAnswer
         package struct Cookie: Encodable, Sendable {
             package var name: String
             package var value: String
@@ -63,7 +61,6 @@ package enum Network {
 package enum Fetch {
     package struct Enable: DevToolsCommand {
         package static let method = "Fetch.enable"
-        package typealias Answer = NoAnswer
         struct Pattern: Encodable { var urlPattern: String }
         let patterns: [Pattern]
         /// - Parameter urls: patterns with `*` and `?`.
@@ -72,7 +69,6 @@ package enum Fetch {
 
     package struct FailRequest: DevToolsCommand {
         package static let method = "Fetch.failRequest"
-        package typealias Answer = NoAnswer
         package var requestId: String
         let errorReason = "BlockedByClient"
         package init(requestId: String) { self.requestId = requestId }

@@ -2,7 +2,6 @@
 package enum Page {
     package struct Enable: DevToolsCommand {
         package static let method = "Page.enable"
-        package typealias Answer = NoAnswer
         package init() {}
     }
 
@@ -22,7 +21,6 @@ package enum Page {
 
     package struct SetLifecycleEventsEnabled: DevToolsCommand {
         package static let method = "Page.setLifecycleEventsEnabled"
-        package typealias Answer = NoAnswer
         let enabled = true
         package init() {}
     }
@@ -37,7 +35,6 @@ package enum Page {
     /// Answers a dialog that a script has opened. Until then the page is blocked.
     package struct HandleJavaScriptDialog: DevToolsCommand {
         package static let method = "Page.handleJavaScriptDialog"
-        package typealias Answer = NoAnswer
         package var accept: Bool
         package var promptText: String?
         package init(accept: Bool, promptText: String? = nil) {
@@ -49,7 +46,6 @@ package enum Page {
     /// Crashes the page's process, for tests.
     package struct Crash: DevToolsCommand {
         package static let method = "Page.crash"
-        package typealias Answer = NoAnswer
         package init() {}
     }
 

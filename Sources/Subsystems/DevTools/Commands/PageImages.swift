@@ -83,7 +83,6 @@ package enum IO {
 
     package struct Close: DevToolsCommand {
         package static let method = "IO.close"
-        package typealias Answer = NoAnswer
         package var handle: String
         package init(handle: String) { self.handle = handle }
     }

@@ -2,14 +2,12 @@
 package enum Runtime {
     package struct Enable: DevToolsCommand {
         package static let method = "Runtime.enable"
-        package typealias Answer = NoAnswer
         package init() {}
     }
 
     /// Stops the running script. This works even if the page is in an endless loop.
     package struct TerminateExecution: DevToolsCommand {
         package static let method = "Runtime.terminateExecution"
-        package typealias Answer = NoAnswer
         package init() {}
     }
 
@@ -115,7 +113,6 @@ package enum Runtime {
 package enum Log {
     package struct Enable: DevToolsCommand {
         package static let method = "Log.enable"
-        package typealias Answer = NoAnswer
         package init() {}
     }
 

@@ -18,7 +18,6 @@ package enum Target {
     /// Closes all pages of a context without running their unload handlers, and deletes its data.
     package struct DisposeBrowserContext: DevToolsCommand {
         package static let method = "Target.disposeBrowserContext"
-        package typealias Answer = NoAnswer
         package var browserContextId: String
         package init(browserContextId: String) { self.browserContextId = browserContextId }
     }
@@ -45,7 +44,6 @@ package enum Target {
 
     package struct CloseTarget: DevToolsCommand {
         package static let method = "Target.closeTarget"
-        package typealias Answer = NoAnswer
         package var targetId: String
         package init(targetId: String) { self.targetId = targetId }
     }
@@ -53,7 +51,6 @@ package enum Target {
     /// Reports when targets appear, change and disappear.
     package struct SetDiscoverTargets: DevToolsCommand {
         package static let method = "Target.setDiscoverTargets"
-        package typealias Answer = NoAnswer
         let discover = true
         package init() {}
     }
