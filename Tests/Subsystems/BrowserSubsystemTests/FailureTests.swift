@@ -67,7 +67,7 @@ extension BrowserTests {
             do {
                 _ = try await inside.withPage(use, inside.writer(context)) { page, _, deadline in
                     try await page.open(server.url("small"), until: .load, selector: nil, deadline)
-                    page.session.post(Page.Crash())
+                    page.session.post(CrashPage())
                     if sendsCommand {
                         _ = try await page.evaluate("globalThis.kept = new Promise(() => {})", in: page.top, deadline)
                     } else {
@@ -131,4 +131,8 @@ extension BrowserTests {
             #expect(failure.kind == kind)
         }
     }
+}
+
+private struct CrashPage: DevToolsCommand {
+    static let method = "Page.crash"
 }

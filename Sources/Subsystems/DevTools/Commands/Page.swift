@@ -43,12 +43,6 @@ package enum Page {
         }
     }
 
-    /// Crashes the page's process, for tests.
-    package struct Crash: DevToolsCommand {
-        package static let method = "Page.crash"
-        package init() {}
-    }
-
     package struct LifecycleEvent: DevToolsEvent {
         package static let method = "Page.lifecycleEvent"
         package var frameId: String

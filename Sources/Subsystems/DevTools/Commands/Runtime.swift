@@ -5,12 +5,6 @@ package enum Runtime {
         package init() {}
     }
 
-    /// Stops the running script. This works even if the page is in an endless loop.
-    package struct TerminateExecution: DevToolsCommand {
-        package static let method = "Runtime.terminateExecution"
-        package init() {}
-    }
-
     package struct Evaluate: DevToolsCommand {
         package static let method = "Runtime.evaluate"
         package typealias Answer = Evaluation

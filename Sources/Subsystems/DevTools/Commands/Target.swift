@@ -55,14 +55,6 @@ package enum Target {
         package init() {}
     }
 
-    package struct GetTargets: DevToolsCommand {
-        package static let method = "Target.getTargets"
-        package struct Answer: DevToolsAnswer, Decodable {
-            package var targetInfos: [Info]
-        }
-        package init() {}
-    }
-
     package struct Info: Decodable, Sendable {
         package var targetId: String
         /// `page`, `iframe`, `worker`, `service_worker` and others.
