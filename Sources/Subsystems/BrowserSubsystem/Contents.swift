@@ -99,10 +99,9 @@ extension OpenPage {
     /// Prints the page.
     func pdf(_ capture: PDFOptions, to sink: FileSink, _ deadline: Deadline) async throws {
         let size = (capture.paper ?? .a4).size
-        var command = Page.PrintToPDF()
-        command.landscape = capture.landscape ?? false
-        command.printBackground = capture.background ?? true
-        (command.paperWidth, command.paperHeight) = size
+        let command = Page.PrintToPDF(
+            landscape: capture.landscape ?? false, printBackground: capture.background ?? true, paperWidth: size.width,
+            paperHeight: size.height)
         let stream = try await send(command, deadline).stream
         try await session.read(stream: stream, within: try deadline.remaining()) { piece in
             try await sink.write(Array(piece))

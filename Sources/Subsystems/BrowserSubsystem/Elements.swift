@@ -166,7 +166,7 @@ extension OpenPage {
         _ kind: Input.DispatchMouseEvent.Kind, at point: Point, count: Int, _ deadline: Deadline
     ) async throws {
         let button: Input.DispatchMouseEvent.Button = kind == .mouseMoved ? .none : .left
-        let event = Input.DispatchMouseEvent(kind, x: point.x, y: point.y, button: button, clickCount: count)
+        let event = Input.DispatchMouseEvent(type: kind, x: point.x, y: point.y, button: button, clickCount: count)
         try await send(event, deadline)
     }
 
@@ -196,10 +196,9 @@ extension OpenPage {
     private func key(
         _ kind: Input.DispatchKeyEvent.Kind, _ stroke: KeyStroke, _ text: String?, _ deadline: Deadline
     ) async throws {
-        var event = Input.DispatchKeyEvent(
-            kind, key: stroke.key, code: stroke.code, text: text, modifiers: stroke.modifiers.rawValue,
-            windowsVirtualKeyCode: stroke.number)
-        if kind != .keyUp { event.commands = stroke.commands }
+        let event = Input.DispatchKeyEvent(
+            type: kind, modifiers: stroke.modifiers.rawValue, text: text, key: stroke.key, code: stroke.code,
+            windowsVirtualKeyCode: stroke.number, commands: kind == .keyUp ? nil : stroke.commands)
         try await send(event, deadline)
     }
 
@@ -238,8 +237,8 @@ extension OpenPage {
     /// Turns the mouse wheel, and waits until scrolling has stopped.
     func scroll(x: Int, y: Int, in frame: Frame, _ deadline: Deadline) async throws {
         let origin = try await origin(of: frame, scrolls: false, deadline)
-        var wheel = Input.DispatchMouseEvent(.mouseWheel, x: origin.x + 1, y: origin.y + 1)
-        (wheel.deltaX, wheel.deltaY) = (Double(x), Double(y))
+        let wheel = Input.DispatchMouseEvent(
+            type: .mouseWheel, x: origin.x + 1, y: origin.y + 1, deltaX: Double(x), deltaY: Double(y))
         try await send(wheel, deadline)
         let patience = min(try deadline.remaining(), Self.scrollMax)
         let _: Readiness = try await call(

@@ -39,7 +39,7 @@ struct PageSetUp {
                 Emulation.SetDeviceMetricsOverride(
                     width: viewport.width, height: viewport.height, deviceScaleFactor: viewport.scale ?? 1,
                     mobile: viewport.mobile ?? false), deadline)
-            if viewport.mobile == true { try await page.send(SetTouchEmulation(), deadline) }
+            if viewport.mobile == true { try await page.send(Emulation.SetTouchEmulationEnabled(), deadline) }
         }
         if options.userAgent != nil || options.locale != nil {
             try await page.send(
@@ -62,17 +62,13 @@ struct PageSetUp {
 
     private func applyCookies() async throws {
         guard let cookies = use.options.cookies, !cookies.isEmpty else { return }
+        let all = cookies.map {
+            Network.SetCookies.Cookie(
+                name: $0.name, value: $0.value, url: $0.url, domain: $0.domain, path: $0.path, secure: $0.secure,
+                httpOnly: $0.httpOnly, sameSite: $0.sameSite?.rawValue)
+        }
         try await accepted("page.cookies", "one of them") {
-            try await page.send(
-                Network.SetCookies(
-                    cookies: cookies.map { cookie in
-                        var set = Network.SetCookies.Cookie(name: cookie.name, value: cookie.value)
-                        (set.url, set.domain, set.path) = (cookie.url, cookie.domain, cookie.path)
-                        (set.secure, set.httpOnly, set.sameSite) = (
-                            cookie.secure, cookie.httpOnly, cookie.sameSite?.rawValue
-                        )
-                        return set
-                    }), deadline)
+            try await page.send(Network.SetCookies(cookies: all), deadline)
         }
     }
 

@@ -12,6 +12,8 @@
 ///
 /// Sessions are flat: each message of a page has the session's id, and all sessions share one socket. A command always ends: with
 /// an answer, at its deadline, or when the session or the connection closes. Messages without a receiver are dropped and counted.
+///
+/// This module has the commands that a pool of browsers needs. Other modules define their own, as ``DevToolsCommand``.
 package enum DevTools {}
 
 /// A command with typed parameters and a typed answer.

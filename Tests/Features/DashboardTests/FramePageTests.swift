@@ -14,7 +14,7 @@ struct FramePageTests {
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/activity", showing: "Activity")
                 for width in [320, 400, 800, 1_120, 1_600] {
-                    try await visitor.tab.session.send(Emulation.SetDeviceMetricsOverride(width: width, height: 600))
+                    try await visitor.resize(width: width)
                     try await visitor.wait("innerWidth === \(width)")
                     let fits = """
                         [...document.querySelectorAll("body > header *")].map((part) => part.getBoundingClientRect())
@@ -22,8 +22,7 @@ struct FramePageTests {
                         """
                     #expect(try await visitor.value(fits) == "true", "\(width)")
                     try await visitor.value("$('[popovertarget]').focus()")
-                    try await visitor.tab.session.send(
-                        Input.DispatchKeyEvent(.keyDown, key: "Enter", text: "\r", windowsVirtualKeyCode: 13))
+                    try await visitor.press("Enter", text: "\r", code: 13)
                     try await visitor.wait("$('#menu:popover-open')")
                     let shown = try await visitor.value(
                         "[...document.querySelectorAll('nav a')].filter((link) => link.checkVisibility()).map((link) => link.text)"

@@ -22,3 +22,13 @@ extension Target {
         }
     }
 }
+
+/// Presses or releases the left mouse button near the corner of the page.
+struct LeftButton: DevToolsCommand {
+    static let method = "Input.dispatchMouseEvent"
+    var type: String
+    var x = 9
+    var y = 9
+    var button = "left"
+    var clickCount = 1
+}

@@ -124,10 +124,8 @@ extension Browsers {
                     #expect(tab.dialogCount == 302 && tab.dialogs.count == 100)
                     #expect(tab.dialogs.first?.message == "0" && tab.dialogs.first?.type == "alert")
                     // A page can ask this only after a user's click.
-                    try await tab.session.send(
-                        Input.DispatchMouseEvent(.mousePressed, x: 9, y: 9, button: .left, clickCount: 1))
-                    try await tab.session.send(
-                        Input.DispatchMouseEvent(.mouseReleased, x: 9, y: 9, button: .left, clickCount: 1))
+                    try await tab.session.send(LeftButton(type: "mousePressed"))
+                    try await tab.session.send(LeftButton(type: "mouseReleased"))
                     try await tab.open(server.url)
                     #expect(try await tab.value("document.title") == "next")
                 }

@@ -24,7 +24,7 @@ package struct Visitor: Sendable {
         do {
             try await pool.withTab(within: testTimeout) { tab in
                 let visitor = Visitor(tab: tab, site: site)
-                try await tab.session.send(Emulation.SetDeviceMetricsOverride(width: 400, height: 600))
+                try await visitor.resize(width: 400)
                 let source = """
                     for (const name of ["error", "securitypolicyviolation"]) {
                       addEventListener(name, (event) => sessionStorage.problem = event.message ?? event.violatedDirective);
@@ -100,8 +100,25 @@ package struct Visitor: Sendable {
         try await value("$('main [name=\"\(name)\"]:not([type=hidden])').value = \(quoted(text))")
     }
 
-    package func press(_ key: String) async throws {
-        try await tab.session.send(Input.DispatchKeyEvent(.keyDown, key: key, text: key))
+    package func press(_ key: String, text: String? = nil, code: Int? = nil) async throws {
+        struct Event: Encodable, Sendable {
+            var type = "keyDown"
+            var key: String
+            var text: String
+            var windowsVirtualKeyCode: Int?
+        }
+        let event = Event(key: key, text: text ?? key, windowsVirtualKeyCode: code)
+        _ = try await tab.session.call("Input.dispatchKeyEvent", event)
+    }
+
+    package func resize(width: Int) async throws {
+        struct Window: Encodable, Sendable {
+            var width: Int
+            var height = 600
+            var deviceScaleFactor = 1
+            var mobile = false
+        }
+        _ = try await tab.session.call("Emulation.setDeviceMetricsOverride", Window(width: width))
     }
 
     /// Clicks the first button whose title starts like this, in the open dialog or else in the page.

@@ -102,23 +102,3 @@ package enum Runtime {
         }
     }
 }
-
-/// The browser's own log messages about a page.
-package enum Log {
-    package struct Enable: DevToolsCommand {
-        package static let method = "Log.enable"
-        package init() {}
-    }
-
-    package struct EntryAdded: DevToolsEvent {
-        package static let method = "Log.entryAdded"
-        package var entry: Entry
-        package struct Entry: Decodable, Sendable {
-            package var source: String
-            /// `verbose`, `info`, `warning` or `error`.
-            package var level: String
-            package var text: String
-            package var url: String?
-        }
-    }
-}

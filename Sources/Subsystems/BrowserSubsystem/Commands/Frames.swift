@@ -61,44 +61,6 @@ struct DescribeNode: DevToolsCommand {
     }
 }
 
-struct SetTouchEmulation: DevToolsCommand {
-    static let method = "Emulation.setTouchEmulationEnabled"
-    var enabled = true
-}
-
-/// Continues a request that was intercepted.
-struct ContinueRequest: DevToolsCommand {
-    static let method = "Fetch.continueRequest"
-    var requestId: String
-    /// All headers to send; unchanged when nil.
-    var headers: [Header]?
-
-    struct Header: Encodable, Sendable {
-        var name: String
-        var value: String
-    }
-}
-
-struct RequestStopped: DevToolsEvent {
-    static let method = "Fetch.requestPaused"
-    var requestId: String
-    var request: Request
-    /// The request whose response redirected to this one.
-    var redirectedRequestId: String?
-    var frameId: String?
-    /// Such as `Document` or `Image`.
-    var resourceType: String?
-
-    struct Request: Decodable, Sendable {
-        var url: String
-        var headers: [String: String]
-        var method: String?
-
-        /// - Parameter name: in lower case.
-        func header(_ name: String) -> String? { headers.first { $0.key.lowercased() == name }?.value }
-    }
-}
-
 /// A script, link or form requested a navigation.
 struct FrameRequestedNavigation: DevToolsEvent {
     static let method = "Page.frameRequestedNavigation"
@@ -133,5 +95,23 @@ struct ExecutionContextCreated: DevToolsEvent {
         /// Whether it is the context of the frame's own scripts.
         var isDefault: Bool?
         var frameId: String?
+    }
+}
+
+/// The browser's own log messages about a page.
+enum Log {
+    struct Enable: DevToolsCommand {
+        static let method = "Log.enable"
+    }
+
+    struct EntryAdded: DevToolsEvent {
+        static let method = "Log.entryAdded"
+        var entry: Entry
+        struct Entry: Decodable, Sendable {
+            /// `verbose`, `info`, `warning` or `error`.
+            var level: String
+            var text: String
+            var url: String?
+        }
     }
 }

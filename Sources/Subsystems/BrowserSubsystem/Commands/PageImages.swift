@@ -1,13 +1,14 @@
+import DevTools
 import FoundationEssentials
 
 extension Page {
     /// Takes a screenshot of the page.
-    package struct CaptureScreenshot: DevToolsCommand {
-        package static let method = "Page.captureScreenshot"
-        package struct Answer: DevToolsAnswer {
+    struct CaptureScreenshot: DevToolsCommand {
+        static let method = "Page.captureScreenshot"
+        struct Answer: DevToolsAnswer {
             /// The image file, decoded.
-            package var data: Data
-            package init(json: JSONSlice) throws {
+            var data: Data
+            init(json: JSONSlice) throws {
                 guard let text = json["data"] else {
                     throw DevToolsError(.malformed, "the browser sent a screenshot without data")
                 }
@@ -28,7 +29,7 @@ extension Page {
         let captureBeyondViewport: Bool
 
         /// - Parameter size: how much of the page to capture, from its upper left corner; nil for the viewport.
-        package init(size: (width: Double, height: Double)?) {
+        init(size: (width: Double, height: Double)?) {
             clip = size.map { Clip(width: $0.width, height: $0.height) }
             captureBeyondViewport = size != nil
         }
@@ -36,30 +37,29 @@ extension Page {
 
     /// Prints the page as a PDF. The result is always a stream: read it with
     /// ``DevToolsSession/read(stream:within:_:)``.
-    package struct PrintToPDF: DevToolsCommand {
-        package static let method = "Page.printToPDF"
-        package struct Answer: DevToolsAnswer, Decodable {
-            package var stream: String
+    struct PrintToPDF: DevToolsCommand {
+        static let method = "Page.printToPDF"
+        struct Answer: DevToolsAnswer, Decodable {
+            var stream: String
         }
         let transferMode = "ReturnAsStream"
-        package var landscape: Bool?
-        package var printBackground: Bool?
+        var landscape: Bool?
+        var printBackground: Bool?
         /// In inches.
-        package var paperWidth: Double?
-        package var paperHeight: Double?
+        var paperWidth: Double?
+        var paperHeight: Double?
         let preferCSSPageSize = true
-        package init() {}
     }
 }
 
 /// Reads streams that the browser provides.
-package enum IO {
-    package struct Read: DevToolsCommand {
-        package static let method = "IO.read"
-        package struct Answer: DevToolsAnswer {
-            package var data: Data
-            package var isEnd: Bool
-            package init(json: JSONSlice) throws {
+enum IO {
+    struct Read: DevToolsCommand {
+        static let method = "IO.read"
+        struct Answer: DevToolsAnswer {
+            var data: Data
+            var isEnd: Bool
+            init(json: JSONSlice) throws {
                 struct Flags: Decodable {
                     var eof: Bool
                     var base64Encoded: Bool?
@@ -75,16 +75,14 @@ package enum IO {
                     ? try text.base64Decoded() : Data(try text.decode(String.self).utf8)
             }
         }
-        package var handle: String
+        var handle: String
         /// In bytes, before base64.
         let size = 1 << 20
-        package init(handle: String) { self.handle = handle }
     }
 
-    package struct Close: DevToolsCommand {
-        package static let method = "IO.close"
-        package var handle: String
-        package init(handle: String) { self.handle = handle }
+    struct Close: DevToolsCommand {
+        static let method = "IO.close"
+        var handle: String
     }
 }
 
@@ -93,7 +91,7 @@ extension DevToolsSession {
     ///
     /// - Parameter limit: the time limit for each piece.
     /// - Throws: ``DevToolsError``, or what `take` throws.
-    package func read(
+    func read(
         stream: String, within limit: Duration? = nil, _ take: (Data) async throws -> Void
     ) async throws {
         defer { post(IO.Close(handle: stream)) }
