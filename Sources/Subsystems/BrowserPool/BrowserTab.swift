@@ -131,9 +131,7 @@ package final class BrowserTab: Sendable {
             state.dialogCount += 1
             if let opening, state.dialogs.count < Self.dialogsMax {
                 state.dialogs.append(
-                    TabDialog(
-                        type: opening.type, message: String(opening.message.prefix(Self.dialogCharactersMax)),
-                        url: opening.url))
+                    TabDialog(type: opening.type, message: String(opening.message.prefix(Self.dialogCharactersMax))))
             }
             return state.dialogAnswer
         }

@@ -27,7 +27,6 @@ package struct TabOptions: Sendable, Hashable {
 package struct TabDialog: Sendable, Hashable {
     /// `alert`, `confirm`, `prompt` or `beforeunload`.
     package var type: String
-    /// The first 1,000 characters.
+    /// The first 10,000 characters.
     package var message: String
-    package var url: String
 }

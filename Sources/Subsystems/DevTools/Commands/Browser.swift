@@ -76,9 +76,6 @@ package enum SystemInfo {
 package enum Extensions {
     package struct LoadUnpacked: DevToolsCommand {
         package static let method = "Extensions.loadUnpacked"
-        package struct Answer: DevToolsAnswer, Decodable {
-            package var id: String
-        }
         package var path: String
         /// It also works in separate browser contexts.
         let enableInIncognito = true

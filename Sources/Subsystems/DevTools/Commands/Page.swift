@@ -9,7 +9,6 @@ package enum Page {
     package struct Navigate: DevToolsCommand {
         package static let method = "Page.navigate"
         package struct Answer: DevToolsAnswer, Decodable {
-            package var frameId: String
             /// Nil if only the fragment changed.
             package var loaderId: String?
             /// An error such as `net::ERR_NAME_NOT_RESOLVED`. The browser then shows an error page.
@@ -58,7 +57,6 @@ package enum Page {
 
     package struct JavaScriptDialogOpening: DevToolsEvent {
         package static let method = "Page.javascriptDialogOpening"
-        package var url: String
         package var message: String
         /// `alert`, `confirm`, `prompt` or `beforeunload`.
         package var type: String

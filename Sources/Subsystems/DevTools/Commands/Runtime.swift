@@ -30,23 +30,17 @@ package enum Runtime {
     package struct Evaluation: DevToolsAnswer {
         /// Its value as unchanged JSON, if it was requested by value and is not `undefined`.
         package var value: JSONSlice?
-        /// Such as `object`, `string` or `undefined`.
-        package var type: String
         package var objectId: String?
         /// The exception, if it threw one.
         package var exception: Exception?
 
         package init(json: JSONSlice) throws {
             struct Parts: Decodable {
-                struct Result: Decodable {
-                    var type: String
-                    var objectId: String?
-                }
+                struct Result: Decodable { var objectId: String? }
                 var result: Result
                 var exceptionDetails: Exception?
             }
             let parts = try json.decode(Parts.self)
-            type = parts.result.type
             objectId = parts.result.objectId
             exception = parts.exceptionDetails
             value = json["result"]?["value"]
@@ -60,7 +54,6 @@ package enum Runtime {
         }
         /// Such as `Uncaught`.
         package var text: String
-        package var url: String?
         var exception: Thrown?
 
         /// Its message, with the stack if it is an `Error`.
