@@ -13,7 +13,7 @@ final class ConnectionCore: Sendable {
     }
 
     private struct State {
-        var pending = PendingCalls()
+        var pending: [Int: PendingCall] = [:]
         var subscribers: [Interest: [UInt64: Subscriber]] = [:]
         var statistics = DevToolsStatistics()
         var closed: DevToolsError?
@@ -24,6 +24,11 @@ final class ConnectionCore: Sendable {
         var unsentBytes = 0
         /// Set for the earliest deadline of the pending calls, or earlier.
         var timer: (due: ContinuousClock.Instant, task: Scheduled<Void>)?
+
+        mutating func takePending(where condition: (PendingCall) -> Bool) -> [PendingCall] {
+            let ids = pending.filter { condition($0.value) }.keys
+            return ids.compactMap { pending.removeValue(forKey: $0) }
+        }
 
         /// Why the connection or this session cannot be used any more.
         func loss(of session: String?) -> DevToolsError? {
@@ -70,7 +75,7 @@ final class ConnectionCore: Sendable {
             if let loss = state.loss(of: call.session) { return loss }
             guard write(bytes, &state) else { return Self.overloaded(call.method) }
             state.statistics.sent += 1
-            state.pending.add(id, call)
+            state.pending[id] = call
             expire(at: call.deadline, &state)
             return nil
         }
@@ -83,9 +88,8 @@ final class ConnectionCore: Sendable {
         }
     }
 
-    func abandon(_ id: Int, _ error: DevToolsError) {
-        let call = state.withLock { $0.pending.take(id) }
-        call?.continuation.resume(returning: .failure(error))
+    func cancel(_ id: Int) {
+        state.withLock { $0.pending.removeValue(forKey: id) }?.fail(.cancelled, "the task was cancelled")
     }
 
     /// Returns false if too much is waiting.
@@ -140,15 +144,13 @@ final class ConnectionCore: Sendable {
                 state.closers = [:]
             }
             return (
-                state.pending.takeAll(), state.subscribers.values.flatMap(\.values),
+                state.takePending { _ in true }, state.subscribers.values.flatMap(\.values),
                 state.closers.values.map(\.continuation)
             )
         }
         // Queued, so that the commands that were posted before are sent first.
         loop.execute { self.channel.futureResult.whenSuccess { $0.close(promise: nil) } }
-        for call in calls {
-            call.continuation.resume(returning: .failure(DevToolsError(.closed, "\(call.method): \(reason)")))
-        }
+        for call in calls { call.fail(.closed, reason) }
         // Released outside the lock, because a subscriber can own a subscription, which takes the lock when it ends.
         withExtendedLifetime(subscribers) {}
         for closer in closers { closer.resume(returning: error) }
@@ -203,15 +205,12 @@ final class ConnectionCore: Sendable {
         let due = state.withLock { state in
             state.timer?.task.cancel()
             state.timer = nil
-            let due = state.pending.takeDue(.now)
-            if let next = state.pending.soonest { expire(at: next, &state) }
+            let now = ContinuousClock.now
+            let due = state.takePending { $0.deadline <= now }
+            if let next = state.pending.values.lazy.map(\.deadline).min() { expire(at: next, &state) }
             return due
         }
-        for call in due {
-            call.continuation.resume(
-                returning: .failure(
-                    DevToolsError(.timeout, "\(call.method): the browser did not answer within \(call.limit)")))
-        }
+        for call in due { call.fail(.timeout, "the browser did not answer within \(call.limit)") }
     }
 
     // MARK: Delivering
@@ -223,13 +222,9 @@ final class ConnectionCore: Sendable {
             case .tooLarge(let beginning):
                 let call = state.withLock { state in
                     state.statistics.dropped += 1
-                    return MessageScanner.id(ofBeginning: beginning).flatMap { state.pending.take($0) }
+                    return MessageScanner.id(ofBeginning: beginning).flatMap { state.pending.removeValue(forKey: $0) }
                 }
-                call?.continuation.resume(
-                    returning: .failure(
-                        DevToolsError(
-                            .tooLarge,
-                            "\(call?.method ?? ""): the answer is larger than \(limits.messageBytesMax) bytes")))
+                call?.fail(.tooLarge, "the answer is larger than \(limits.messageBytesMax) bytes")
             case .message(let bytes): deliver(bytes, now)
             }
         }
@@ -243,11 +238,11 @@ final class ConnectionCore: Sendable {
         if let id = message.id {
             let call = state.withLock { state -> PendingCall? in
                 state.statistics.received += 1
-                let call = state.pending.take(id)
+                let call = state.pending.removeValue(forKey: id)
                 if call == nil { state.statistics.lateAnswers += 1 }
                 return call
             }
-            if let call { call.continuation.resume(returning: Self.answer(bytes, message, call)) }
+            call?.answer(with: message, in: bytes)
         } else if let method = message.method {
             let event = DevToolsEventMessage(
                 method: method, sessionID: message.session,
@@ -259,25 +254,6 @@ final class ConnectionCore: Sendable {
             for subscriber in subscribers ?? [] { subscriber(event) }
             endSession(event)
         }
-    }
-
-    private static func answer(_ bytes: [UInt8], _ message: Message, _ call: PendingCall) -> PendingCall.Answer {
-        guard let error = message.error else {
-            return .success(message.result.map { JSONSlice(bytes, $0) } ?? .emptyObject)
-        }
-        struct Refusal: Decodable {
-            var code: Int
-            var message: String
-        }
-        guard let refusal = try? JSONSlice(bytes, error).decode(Refusal.self) else {
-            // `try?`: it is an error in any case.
-            return .failure(
-                DevToolsError(.malformed, "\(call.method): the browser returned an error with an unexpected format"))
-        }
-        return .failure(
-            DevToolsError(
-                .refused(code: refusal.code, message: refusal.message),
-                "\(call.method): the browser returned an error: \(refusal.message.prefix(300))"))
     }
 
     /// Fails a session's commands when its page is gone.
@@ -300,12 +276,9 @@ final class ConnectionCore: Sendable {
         let (calls, closers) = state.withLock { state in
             let closers = state.closers.filter { $0.value.session == session }
             for ticket in closers.keys { state.closers[ticket] = nil }
-            return (state.pending.take(session: session), closers.values.map(\.continuation))
+            return (state.takePending { $0.session == session }, closers.values.map(\.continuation))
         }
         for closer in closers { closer.resume(returning: error) }
-        for call in calls {
-            call.continuation.resume(
-                returning: .failure(DevToolsError(error.reason, "\(call.method): \(error.message)")))
-        }
+        for call in calls { call.fail(error.reason, error.message) }
     }
 }

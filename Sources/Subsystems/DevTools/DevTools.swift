@@ -7,7 +7,7 @@
 ///  session.send(command) ──JSON, NUL──▶ socket ──▶ browser
 ///       ▲                                             │
 ///       │ answer                                      ▼
-///  PendingCalls ◀── MessageScanner ◀── MessageFrames ◀── an event loop of NIO
+///  PendingCall  ◀── MessageScanner ◀── MessageFrames ◀── an event loop of NIO
 ///  subscribers  ◀──┘  finds the parts of a message; the receiver decodes them
 ///
 /// Sessions are flat: each message of a page has the session's id, and all sessions share one socket. A command always ends: with

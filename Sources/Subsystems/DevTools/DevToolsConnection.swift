@@ -26,9 +26,7 @@ package final class DevToolsConnection: Sendable {
 
     /// Waits until the connection closes and returns the reason. If the task is cancelled, it returns an error with the reason
     /// `cancelled`.
-    package func waitUntilClosed() async -> DevToolsError { await waitUntilLost(nil) }
-
-    func waitUntilLost(_ session: String?) async -> DevToolsError { await core.waitUntilLost(session) }
+    package func waitUntilClosed() async -> DevToolsError { await core.waitUntilLost(nil) }
 
     func call(_ method: String, params: [UInt8], session: String?, within limit: Duration?)
         async throws(DevToolsError) -> JSONSlice
@@ -43,20 +41,16 @@ package final class DevToolsConnection: Sendable {
                     continuation: continuation)
                 core.send(id, call, bytes)
                 // The cancellation handler may have run before the command was registered.
-                if Task.isCancelled { core.abandon(id, DevToolsError(.cancelled, "\(method): the task was cancelled")) }
+                if Task.isCancelled { core.cancel(id) }
             }
         } onCancel: {
-            core.abandon(id, DevToolsError(.cancelled, "\(method): the task was cancelled"))
+            core.cancel(id)
         }
         return try answer.get()
     }
 
     func post(_ method: String, params: [UInt8], session: String?) {
         core.post(Self.frame(core.nextID(), method, params, session))
-    }
-
-    func subscribe(_ methods: [String], session: String?, _ subscriber: @escaping Subscriber) -> EventSubscription {
-        core.subscribe(methods, session: session, subscriber)
     }
 
     private static func frame(_ id: Int, _ method: String, _ params: [UInt8], _ session: String?) -> [UInt8] {

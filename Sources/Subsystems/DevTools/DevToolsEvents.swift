@@ -26,11 +26,5 @@ package final class EventSubscription: Sendable {
     deinit { cancel() }
 
     /// After this returns no further event is delivered, except one that is being delivered right now.
-    package func cancel() {
-        let cancel = onCancel.withLock { action in
-            defer { action = nil }
-            return action
-        }
-        cancel?()
-    }
+    package func cancel() { onCancel.withLock { $0.take() }?() }
 }

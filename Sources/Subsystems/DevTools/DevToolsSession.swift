@@ -39,7 +39,7 @@ package struct DevToolsSession: Sendable {
     }
 
     /// Waits until the page crashes or is closed, the connection ends, or the task is cancelled. Returns the reason.
-    package func waitUntilLost() async -> DevToolsError { await connection.waitUntilLost(id) }
+    package func waitUntilLost() async -> DevToolsError { await connection.core.waitUntilLost(id) }
 
     /// Calls `body` with each event, in order, on the connection's event loop. It must return quickly, because it delays all other
     /// messages. It can send commands with ``post(_:)``. The subscription is active when this returns, so subscribe before you
@@ -47,6 +47,6 @@ package struct DevToolsSession: Sendable {
     package func observe(_ methods: [String], _ body: @escaping @Sendable (DevToolsEventMessage) -> Void)
         -> EventSubscription
     {
-        connection.subscribe(methods, session: id, body)
+        connection.core.subscribe(methods, session: id, body)
     }
 }
