@@ -38,23 +38,19 @@ struct BrowserAccess: Sendable {
     }
 
     /// Runs a job, and masks secrets in its files, its output and its failure.
-    func masking(
-        _ context: JobContext, _ run: (ResultWriter) async throws -> some EncodedOutput
-    ) async throws -> MaskedOutput {
+    func masking(_ context: JobContext, _ run: (ResultWriter) async throws -> some Encodable) async throws -> RawJSON {
         // A page loads from many hosts, so all secrets are masked.
         let mask = secrets.mask
         do {
-            let json = try await run(writer(context)).json
+            let json = try PayloadCoding.encode(try await run(writer(context)))
             let masked = mask(json)
-            return MaskedOutput(json: masked == json ? json : try RawJSON(masked).text)
+            return masked == json ? RawJSON(unchecked: json) : try RawJSON(masked)
         } catch let failure as JobFailure {
             throw mask(failure)
         } catch let error as FileError {
             throw mask(JobFailure(error))
         }
     }
-
-    struct MaskedOutput: EncodedOutput { let json: String }
 
     /// Runs `body` with a new page, and closes it afterwards.
     ///

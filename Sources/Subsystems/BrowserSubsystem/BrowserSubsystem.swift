@@ -84,12 +84,9 @@ package struct BrowserSubsystem: Subsystem {
         JobDefinition(
             VisitParameters.self, summary: "opens a web page in a browser; returns text, links, a screenshot and so on",
             timeout: .milliseconds(VisitParameters.timeoutMillisecondsMax) + margin
-        ) { (parameters: VisitParameters, context: JobContext) -> BrowserAccess.MaskedOutput in
-            let access = try requireAccess()
-            return try await access.metrics.measuring(.visit) {
-                try await access.masking(context) {
-                    try await VisitRun(parameters: parameters, access: access, writer: $0).run()
-                }
+        ) { (parameters: VisitParameters, context: JobContext) -> RawJSON in
+            try await perform(.visit, context) {
+                try await VisitRun(parameters: parameters, access: $0, writer: $1).run()
             }
         }
     }
@@ -99,20 +96,21 @@ package struct BrowserSubsystem: Subsystem {
             ScriptParameters.self,
             summary: "runs steps in a browser: open, click, type, read; returns the result of each",
             timeout: .milliseconds(ScriptParameters.timeoutMillisecondsMax) + margin
-        ) { (parameters: ScriptParameters, context: JobContext) -> BrowserAccess.MaskedOutput in
-            let access = try requireAccess()
-            return try await access.metrics.measuring(.script) {
-                try await access.masking(context) {
-                    try await ScriptRun(parameters: parameters, access: access, writer: $0).run()
-                }
+        ) { (parameters: ScriptParameters, context: JobContext) -> RawJSON in
+            try await perform(.script, context) {
+                try await ScriptRun(parameters: parameters, access: $0, writer: $1).run()
             }
         }
     }
 
-    private func requireAccess() throws(JobFailure) -> BrowserAccess {
+    private func perform<Output: Encodable>(
+        _ job: BrowserMetrics.Job, _ context: JobContext, _ body: (BrowserAccess, ResultWriter) async throws -> Output
+    ) async throws -> RawJSON {
         guard let access else {
             throw JobFailure(.transient, code: "browser.launch", message: "this process only describes browser jobs")
         }
-        return access
+        return try await access.metrics.measuring(job) {
+            try await access.masking(context) { try await body(access, $0) }
+        }
     }
 }

@@ -4,7 +4,7 @@ import SubsystemKit
 /// The parameters of `browser.script.v1`.
 package struct ScriptParameters: JobParameters {
     package static let type: JobType = "browser.script.v1"
-    package static let outputSchema = ScriptOutput.schema
+    package static let outputSchema = JSONSchema.inferred(from: ScriptOutput.self)
 
     /// What to do if an attempt is interrupted or fails.
     package enum Retry: String, Codable, Sendable, CaseIterable {

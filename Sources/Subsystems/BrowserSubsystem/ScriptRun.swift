@@ -89,7 +89,7 @@ struct ScriptRun: Sendable {
         let begin = ContinuousClock.now
         do {
             let deadline = whole.capped(time(of: step))
-            var outcome = StepOutcome(step.action.kind)
+            var outcome = StepOutcome(kind: step.action.kind)
             try await perform(step, page, exchange, options, index, &outcome, log, deadline)
             outcome.milliseconds = (ContinuousClock.now - begin).milliseconds
             log.state.withLock { $0.outcomes.append(outcome) }
@@ -199,7 +199,7 @@ struct ScriptRun: Sendable {
                 return state.valueBytes > bytesMax
             }
             if isTooLarge { throw BrowserFailure.tooLarge("the total of this script's values", bytesMax) }
-            outcome.value = value
+            outcome.value = RawJSON(unchecked: value)
         case .screenshot(let capture):
             outcome.picture = try await access.screenshot(
                 capture, of: page, options, "-\(index + 1).png", writer, deadline)

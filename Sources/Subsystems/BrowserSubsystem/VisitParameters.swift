@@ -5,7 +5,7 @@ import SubsystemKit
 /// The parameters of `browser.visit.v1`.
 package struct VisitParameters: JobParameters {
     package static let type: JobType = "browser.visit.v1"
-    package static let outputSchema = VisitOutput.schema
+    package static let outputSchema = JSONSchema.inferred(from: VisitOutput.self)
 
     /// When a page counts as loaded.
     package enum WaitCondition: String, Codable, Sendable, CaseIterable {

@@ -62,7 +62,7 @@ struct VisitRun: Sendable {
         }
         var output = VisitOutput(
             finalURL: snapshot.url, status: snapshot.status == 0 ? nil : snapshot.status, title: snapshot.title)
-        output.value = value
+        output.value = value.map { RawJSON(unchecked: $0) }
         output.links = snapshot.links?.list
         output.linksTotal = snapshot.links?.total
         output.timings = snapshot.timings
