@@ -62,7 +62,6 @@ package struct PageOptions: Codable, Sendable, Hashable {
             case httpOnly = "http_only"
             case sameSite = "same_site"
         }
-
     }
 
     package enum DialogAnswer: String, Codable, Sendable, CaseIterable { case accept, dismiss }
@@ -73,8 +72,6 @@ package struct PageOptions: Codable, Sendable, Hashable {
         /// Downloads are saved to files under a root. The output lists them.
         case save
     }
-
-    package init() {}
 
     static let headersMax = 100
     static let cookiesMax = 300

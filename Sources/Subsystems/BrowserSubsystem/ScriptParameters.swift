@@ -51,17 +51,6 @@ package struct ScriptParameters: JobParameters {
             "page": PageOptions.schema,
         ], required: ["steps"], additional: false)
 
-    package init(
-        _ steps: [ScriptStep], retry: Retry? = nil, timeoutMilliseconds: Int? = nil,
-        stepTimeoutMilliseconds: Int? = nil, page: PageOptions? = nil
-    ) {
-        self.steps = steps
-        self.retry = retry
-        self.timeoutMilliseconds = timeoutMilliseconds
-        self.stepTimeoutMilliseconds = stepTimeoutMilliseconds
-        self.page = page
-    }
-
     package func validate() throws(InvalidParameters) {
         guard (1...Self.stepsMax).contains(steps.count) else {
             throw InvalidParameters("'steps' must have 1 to \(Self.stepsMax) members, but has \(steps.count)")

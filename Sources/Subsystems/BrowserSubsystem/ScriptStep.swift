@@ -53,12 +53,6 @@ package struct ScriptStep: Codable, Sendable, Hashable {
     /// `step_timeout_ms` of the script when absent.
     package var timeoutMilliseconds: Int?
 
-    package init(_ action: Action, frame: String? = nil, timeoutMilliseconds: Int? = nil) {
-        self.action = action
-        self.frame = frame
-        self.timeoutMilliseconds = timeoutMilliseconds
-    }
-
     static let textBytesMax = 10_000
     static let filesMax = 100
     static let valuesMax = 1_000

@@ -140,7 +140,8 @@ final class BrowserFixture: Sendable {
         _ url: String, _ steps: [ScriptStep.Action], retry: ScriptParameters.Retry? = nil
     ) -> ScriptParameters {
         ScriptParameters(
-            ([.goto(url: url, until: .load, selector: nil)] + steps).map { ScriptStep($0) }, retry: retry)
+            steps: ([.goto(url: url, until: .load, selector: nil)] + steps).map { ScriptStep(action: $0) }, retry: retry
+        )
     }
 
     /// Returns the failure of a job.

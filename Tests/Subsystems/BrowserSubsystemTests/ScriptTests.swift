@@ -79,10 +79,11 @@ extension BrowserTests {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             try await withRisingLimit(from: .seconds(2), until: "an error that says that it moves") { limit in
                 let steps = [
-                    ScriptStep(.goto(url: server.url("actions") + "#shy", until: .load, selector: nil)),
-                    ScriptStep(.click(selector: "#shy", count: 1), timeoutMilliseconds: Int(limit.milliseconds)),
+                    ScriptStep(action: .goto(url: server.url("actions") + "#shy", until: .load, selector: nil)),
+                    ScriptStep(
+                        action: .click(selector: "#shy", count: 1), timeoutMilliseconds: Int(limit.milliseconds)),
                 ]
-                let failure = try await fixture.failure(ScriptParameters(steps))
+                let failure = try await fixture.failure(ScriptParameters(steps: steps))
                 #expect(failure.message.contains("step 2 of 2: click #shy"), "\(failure)")
                 return failure.message.contains("does not stop moving")
             }
@@ -98,9 +99,10 @@ extension BrowserTests {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             try await withRisingLimit(from: .seconds(3), until: "an error that says '\(reason)'") { limit in
                 let failure = try await fixture.failure(
-                    ScriptParameters([
-                        ScriptStep(.goto(url: server.url("actions"), until: .load, selector: nil)),
-                        ScriptStep(.click(selector: selector, count: 1), timeoutMilliseconds: Int(limit.milliseconds)),
+                    ScriptParameters(steps: [
+                        ScriptStep(action: .goto(url: server.url("actions"), until: .load, selector: nil)),
+                        ScriptStep(
+                            action: .click(selector: selector, count: 1), timeoutMilliseconds: Int(limit.milliseconds)),
                     ]))
                 #expect(failure.message.contains("step 2 of 2: click \(selector)"))
                 // Nothing was clicked.
@@ -132,12 +134,12 @@ extension BrowserTests {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             for frame in ["#own", "#other"] {
                 let output = try await fixture.script(
-                    ScriptParameters([
-                        ScriptStep(.goto(url: server.url("frames"), until: .load, selector: nil)),
-                        ScriptStep(.click(selector: "#press", count: 1), frame: frame),
-                        ScriptStep(.type(selector: "#field", text: "in a frame", clear: false), frame: frame),
+                    ScriptParameters(steps: [
+                        ScriptStep(action: .goto(url: server.url("frames"), until: .load, selector: nil)),
+                        ScriptStep(action: .click(selector: "#press", count: 1), frame: frame),
+                        ScriptStep(action: .type(selector: "#field", text: "in a frame", clear: false), frame: frame),
                         ScriptStep(
-                            .evaluate(
+                            action: .evaluate(
                                 expression: """
                                     [document.title, document.getElementById('press').textContent,
                                      document.getElementById('field').value]
