@@ -1,22 +1,18 @@
 import CurlClient
 import DevTools
+import FleetModel
 import Outbound
 import Synchronization
 
-/// Keeps the ``PageState`` of a page up to date from its events, and lets tasks wait for a state.
+/// Keeps the ``PageState`` of a page up to date from its events, and lets the job's task wait for a state.
 final class PageWatch: Sendable {
-    private struct State {
-        var page: PageState
-        /// Incremented by each event.
-        var revision = 0
-        var waiters: [Int: CheckedContinuation<Void, Never>] = [:]
-        var waitersMade = 0
-    }
 
     /// Texts of the page are masked before they are cut.
     let mask: SecretMask
     private let session: DevToolsSession
-    private let state: Mutex<State>
+    private let state: Mutex<PageState>
+    /// Notified at each event.
+    private let changed = AsyncSignal()
     private let subscription = Mutex<EventSubscription?>(nil)
 
     private static let methods = [
@@ -31,7 +27,7 @@ final class PageWatch: Sendable {
     init(_ session: DevToolsSession, _ page: PageState, _ mask: SecretMask) {
         self.session = session
         self.mask = mask
-        state = Mutex(State(page: page))
+        state = Mutex(page)
         // Weak, because the connection keeps this closure until the subscription is cancelled.
         let subscription = session.observe(Self.methods) { [weak self] message in self?.take(message) }
         self.subscription.withLock { $0 = subscription }
@@ -40,13 +36,13 @@ final class PageWatch: Sendable {
     /// Stops observing events.
     func end() { subscription.withLock { $0.take() }?.cancel() }
 
-    var page: PageState { state.withLock { $0.page } }
+    var page: PageState { state.withLock { $0 } }
 
-    /// Makes waiting tasks check again, after a change that is not in the state.
-    func nudge() { change { _ in } }
+    /// Makes the waiting task check again, after a change that is not in the state.
+    func nudge() { changed.notify() }
 
     /// Records a click on a download link. The browser reports the download only when the file's server responds.
-    func expectFile() { change { $0.filesExpected += 1 } }
+    func expectFile() { state.withLock { $0.filesExpected += 1 } }
 
     private func take(_ message: DevToolsEventMessage) {
         // An event that cannot be decoded is ignored. A task that waits for it times out.
@@ -54,17 +50,8 @@ final class PageWatch: Sendable {
         if case .consoleError(let text) = event {
             event = .consoleError(mask.prefix(PageReport.textCharactersMax, of: text))
         }
-        change { $0.apply(event, at: message.instant) }
-    }
-
-    private func change(_ body: (inout PageState) -> Void) {
-        let waiters = state.withLock { state in
-            body(&state.page)
-            state.revision += 1
-            defer { state.waiters = [:] }
-            return state.waiters
-        }
-        for waiter in waiters.values { waiter.resume() }
+        state.withLock { $0.apply(event, at: message.instant) }
+        changed.notify()
     }
 
     /// Whether to continue waiting.
@@ -86,7 +73,6 @@ final class PageWatch: Sendable {
         _ judge: (PageState) -> Verdict
     ) async throws {
         while true {
-            let (page, revision) = state.withLock { ($0.page, $0.revision) }
             let instant: ContinuousClock.Instant
             switch judge(page) {
             case .reached: return
@@ -94,7 +80,7 @@ final class PageWatch: Sendable {
             case .notBefore(let wanted): instant = min(wanted, deadline.instant)
             }
             if deadline.isOver { throw deadline.timeout(words()) }
-            let loss = await waitForChange(after: revision, until: instant, needsPage: needsPage)
+            let loss = await waitForChange(until: instant, needsPage: needsPage)
             try Task.checkCancellation()
             if let loss { throw loss }
         }
@@ -106,20 +92,13 @@ final class PageWatch: Sendable {
     }
 
     /// Returns at the next event, at the instant, or if the task is cancelled. If the page is lost first, returns the reason.
-    private func waitForChange(after revision: Int, until instant: ContinuousClock.Instant, needsPage: Bool) async
-        -> DevToolsError?
-    {
+    private func waitForChange(until instant: ContinuousClock.Instant, needsPage: Bool) async -> DevToolsError? {
         await withTaskGroup(of: DevToolsError?.self) { group in
             group.addTask { [session] in
                 await needsPage ? session.waitUntilLost() : session.connection.waitUntilClosed()
             }
-            group.addTask {
-                await self.nextEvent(after: revision)
-                return nil
-            }
-            group.addTask {
-                // `sleep` only throws if it is cancelled, and then the wait is over anyway.
-                try? await ContinuousClock().sleep(until: instant)
+            group.addTask { [changed] in
+                await changed.wait(atMost: instant - .now)
                 return nil
             }
             defer { group.cancelAll() }
@@ -127,24 +106,6 @@ final class PageWatch: Sendable {
         }
     }
 
-    private func nextEvent(after revision: Int) async {
-        let number = state.withLock { state in
-            state.waitersMade += 1
-            return state.waitersMade
-        }
-        await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                let isOver = state.withLock { state in
-                    if state.revision != revision || Task.isCancelled { return true }
-                    state.waiters[number] = continuation
-                    return false
-                }
-                if isOver { continuation.resume() }
-            }
-        } onCancel: {
-            state.withLock { $0.waiters.removeValue(forKey: number) }?.resume()
-        }
-    }
 }
 
 extension PageEvent {
