@@ -12,15 +12,13 @@ struct TabRequirements: Sendable {
     /// The URLs that the job opens. Only their origins get the job's headers.
     let urls: [String]
     let countsConsoleErrors: Bool
-    /// Whether to track running requests, for `network_idle`.
-    let countsRequests: Bool
-    /// Whether to read the Retry-After header of the page.
-    let readsRetryAfter: Bool
+    /// Whether to follow the page's requests, for `network_idle` or for its Retry-After header.
+    let watchesRequests: Bool
     /// The time limit for everything in the tab.
     let limit: Duration
 }
 
-/// Gives a job a new page with its options, and reports what the page did. Also writes screenshots, PDFs and downloads to files.
+/// Gives a job a new page with its options, and reports what the page did.
 struct BrowserAccess: Sendable {
     let pool: BrowserPool
     let settings: BrowserSettings
@@ -57,7 +55,7 @@ struct BrowserAccess: Sendable {
     /// - Returns: the value of `body`, and a report of what else the page did.
     func withPage<Value: Sendable>(
         _ use: TabRequirements, _ writer: ResultWriter,
-        _ body: (OpenPage, LazyExchangeDirectory, Deadline) async throws -> Value
+        _ body: (OpenPage, LazyExchangeDirectory) async throws -> Value
     ) async throws -> (Value, PageReport) {
         var use = use
         // Each of these origins gets all headers, so each must be allowed to.
@@ -86,10 +84,9 @@ struct BrowserAccess: Sendable {
 
     private func use<Value: Sendable>(
         _ tab: BrowserTab, _ use: TabRequirements, _ exchange: LazyExchangeDirectory, _ writer: ResultWriter,
-        _ body: (OpenPage, LazyExchangeDirectory, Deadline) async throws -> Value
+        _ body: (OpenPage, LazyExchangeDirectory) async throws -> Value
     ) async throws -> (Value, PageReport) {
-        let deadline = Deadline(in: use.limit)
-        let page = OpenPage(tab, countsConsoleErrors: use.countsConsoleErrors, mask: writer.mask)
+        let page = OpenPage(tab, use, mask: writer.mask)
         defer { page.watch.end() }
         // Denied downloads are cancelled by the browser. They are only counted, so there is no limit.
         let isSaved = use.options.downloads == .save
@@ -98,21 +95,21 @@ struct BrowserAccess: Sendable {
             .init(files: isSaved ? settings.downloadsMax : .max, fileBytes: isSaved ? settings.fileBytesMax : .max))
         defer { downloads.end() }
         do {
-            let headers = try await PageSetUp(page, use, deadline).apply()
+            let headers = try await page.setUp()
             defer { headers?.end() }
-            let value = try await body(page, exchange, deadline)
-            try await downloads.waitForStart(deadline)
+            let value = try await body(page, exchange)
+            try await downloads.waitForStart(page.deadline)
             var saved: [PageReport.Download]?
-            if use.options.downloads == .save {
-                let files = try await downloads.waitForEnd(deadline)
+            if isSaved {
+                let files = try await downloads.waitForEnd(page.deadline)
                 saved = try await store(files, from: try await exchange.directory(), writer)
             }
-            var report = report(tab, page, use, downloads)
+            var report = report(page, downloads)
             report.downloads = saved
             metrics.note(report)
             return (value, report)
         } catch {
-            metrics.note(report(tab, page, use, downloads))
+            metrics.note(report(page, downloads))
             let failure = JobFailure.explaining(error)
             guard let failure = failure as? JobFailure, failure.code == "browser.timeout",
                 tab.dialogCount > Self.dialogsToMention
@@ -123,18 +120,17 @@ struct BrowserAccess: Sendable {
         }
     }
 
-    private func report(_ tab: BrowserTab, _ page: OpenPage, _ use: TabRequirements, _ downloads: DownloadWatch)
-        -> PageReport
-    {
+    private func report(_ page: OpenPage, _ downloads: DownloadWatch) -> PageReport {
+        let (tab, options) = (page.tab, page.use.options)
         var report = PageReport()
         report.dialogs = tab.dialogs.prefix(PageReport.dialogsMax).map { dialog in
             PageReport.Dialog(
                 type: dialog.type, message: page.watch.mask.prefix(PageReport.textCharactersMax, of: dialog.message),
-                accepted: dialog.type == "beforeunload" || use.options.dialogs == .accept)
+                accepted: dialog.type == "beforeunload" || options.dialogs == .accept)
         }
         report.dialogsTotal = tab.dialogCount
         report.popups = tab.popupCount
-        report.downloadsDenied = use.options.downloads == .save ? 0 : downloads.count
+        report.downloadsDenied = options.downloads == .save ? 0 : downloads.count
         for failure in tab.egress.failures where report.refusedHosts.count < PageReport.refusedHostsMax {
             switch failure.reason {
             case .refused: break
@@ -151,44 +147,6 @@ struct BrowserAccess: Sendable {
     }
 
     // MARK: Files
-
-    /// Takes a screenshot and writes it to a file.
-    func screenshot(
-        _ capture: ScreenshotOptions, of page: OpenPage, _ options: PageOptions, _ suffix: String,
-        _ writer: ResultWriter,
-        _ deadline: Deadline
-    ) async throws -> PagePicture {
-        try await metrics.timing(.capture) {
-            try await refuseSecret(on: page, deadline)
-            let picture = try await page.screenshot(
-                fullPage: capture.fullPage ?? false, scale: options.viewport?.scale ?? 1, deadline)
-            let file = try await writer.file(suffix, at: capture.file) { try await $0.write(picture.png) }
-            return PagePicture(file: file, width: picture.width, height: picture.height, cut: picture.isCut)
-        }
-    }
-
-    /// Prints the page to a PDF file.
-    func pdf(
-        _ capture: PDFOptions, of page: OpenPage, _ suffix: String, _ writer: ResultWriter,
-        _ deadline: Deadline
-    ) async throws -> FileReference {
-        try await metrics.timing(.capture) {
-            try await refuseSecret(on: page, deadline)
-            return try await writer.file(suffix, at: capture.file) { try await page.pdf(capture, to: $0, deadline) }
-        }
-    }
-
-    /// A secret cannot be masked in a picture, so a page that shows one is not captured.
-    private func refuseSecret(on page: OpenPage, _ deadline: Deadline) async throws {
-        // A host can show a secret that an earlier job has sent, so it does not matter which ones this job names.
-        guard !secrets.isEmpty else { return }
-        let text = try await page.call("capturedText", [], in: page.top, as: String.self, deadline)
-        guard secrets.mask(text) != text else { return }
-        throw JobFailure(
-            .permanent, code: "secret.on-page",
-            message:
-                "the page shows a secret, which cannot be masked in a screenshot or a PDF; ask for its text instead")
-    }
 
     /// Copies files from the roots to a directory that the browser can read, because it can run as another user.
     ///

@@ -28,13 +28,13 @@ extension OpenPage {
     }
 
     /// - Parameter inlineUnits: the longest text to return directly, in UTF-16 units.
-    func collect(_ wants: Set<VisitParameters.Want>, inlineUnits: Int, _ deadline: Deadline) async throws -> Snapshot {
+    func collect(_ wants: Set<VisitParameters.Want>, inlineUnits: Int) async throws -> Snapshot {
         let flags = Dictionary(uniqueKeysWithValues: wants.map { ($0.rawValue, true) })
         let (mask, urlUnits, textUnits) = (watch.mask, 2_000, 200)
         // The page returns more of each link than we keep, so that the mask finds a secret that begins before the cut.
         let limits = [inlineUnits, urlUnits + mask.bytesMax, textUnits + mask.bytesMax]
         var snapshot = try await call(
-            "collect", [.flags(flags)] + limits.map { .integer($0) }, in: top, as: Snapshot.self, deadline)
+            "collect", [.flags(flags)] + limits.map { .integer($0) }, in: top, as: Snapshot.self)
         let links = (snapshot.links?.list ?? []).map {
             PageLink(url: mask.prefix(urlUnits, of: $0.url), text: mask.prefix(textUnits, of: $0.text))
         }
@@ -51,12 +51,12 @@ extension OpenPage {
     private static let sliceUnits = 1 << 20
 
     /// Writes a text that the page keeps to a file, in pieces, so that only one piece is in memory.
-    func write(_ name: String, units: Int, to sink: FileSink, _ deadline: Deadline) async throws {
+    func write(_ name: String, units: Int, to sink: FileSink) async throws {
         var at = 0
         while at < units {
             let slice = try await call(
                 "slice", [.text(name), .integer(at), .integer(Self.sliceUnits)], in: top, as: Slice.self,
-                isRepeatable: false, deadline)
+                isRepeatable: false)
             guard slice.end > at else { break }
             try await sink.write(Array(slice.text.utf8))
             at = slice.end
@@ -78,17 +78,16 @@ extension OpenPage {
         var isCut: Bool
     }
 
-    /// - Parameter scale: device pixels per CSS pixel.
-    func screenshot(fullPage: Bool, scale: Double, _ deadline: Deadline) async throws -> Picture {
+    func screenshot(fullPage: Bool) async throws -> Picture {
         var area: (width: Double, height: Double)?
         var isCut = false
         if fullPage {
-            let extent = try await call("extent", [], in: top, as: Extent.self, deadline)
-            let most = Double(ScreenshotOptions.heightMax) / scale
+            let extent = try await call("extent", [], in: top, as: Extent.self)
+            let most = Double(ScreenshotOptions.heightMax) / (use.options.viewport?.scale ?? 1)
             isCut = extent.height > most || extent.width > most
             area = (min(extent.width, most).rounded(.down), min(extent.height, most).rounded(.down))
         }
-        let png = Array(try await send(Page.CaptureScreenshot(size: area), deadline).data)
+        let png = Array(try await send(Page.CaptureScreenshot(size: area)).data)
         guard let size = PNGHeader(png) else {
             throw JobFailure(
                 .transient, code: "browser.protocol", message: "the browser returned a screenshot that is not a PNG")
@@ -97,12 +96,12 @@ extension OpenPage {
     }
 
     /// Prints the page.
-    func pdf(_ capture: PDFOptions, to sink: FileSink, _ deadline: Deadline) async throws {
+    func pdf(_ capture: PDFOptions, to sink: FileSink) async throws {
         let size = (capture.paper ?? .a4).size
         let command = Page.PrintToPDF(
             landscape: capture.landscape ?? false, printBackground: capture.background ?? true, paperWidth: size.width,
             paperHeight: size.height)
-        let stream = try await send(command, deadline).stream
+        let stream = try await send(command).stream
         try await session.read(stream: stream, within: try deadline.remaining()) { piece in
             try await sink.write(Array(piece))
         }

@@ -33,27 +33,25 @@ extension OpenPage {
     private static let answerGrace = Duration.seconds(5)
 
     /// The frame in an `<iframe>`; the page itself if `selector` is nil.
-    func frame(_ selector: String?, _ deadline: Deadline) async throws -> Frame {
+    func frame(_ selector: String?) async throws -> Frame {
         guard let selector else { return top }
-        try await wait(for: selector, .attached, in: top, deadline)
-        guard let object = try await element(selector, in: top, deadline),
-            let id = try await send(DescribeNode(objectId: object), deadline).node.frameId
+        try await wait(for: selector, .attached, in: top)
+        guard let object = try await element(selector, in: top),
+            let id = try await send(DescribeNode(objectId: object)).node.frameId
         else {
-            throw JobFailure(
-                .permanent, code: "browser.no-frame", message: "'\(selector.prefix(80))' is not an iframe"
-            )
+            throw JobFailure(.permanent, code: "browser.no-frame", message: "'\(selector.prefix(80))' is not an iframe")
         }
         let frame = Frame(id: id, selector: selector)
         // Scroll the frame into view, because elements outside the viewport cannot be clicked.
-        _ = try await origin(of: frame, scrolls: true, deadline)
+        _ = try await origin(of: frame, scrolls: true)
         return frame
     }
 
     /// The current position of a frame's content in the page's viewport.
-    private func origin(of frame: Frame, scrolls: Bool, _ deadline: Deadline) async throws -> Point {
+    private func origin(of frame: Frame, scrolls: Bool) async throws -> Point {
         guard let selector = frame.selector else { return Point(x: 0, y: 0) }
         let offset = try await call(
-            "frameOffset", [.text(selector), .flags(["scrolls": scrolls])], in: top, as: Offset.self, deadline)
+            "frameOffset", [.text(selector), .flags(["scrolls": scrolls])], in: top, as: Offset.self)
         return Point(x: offset.x, y: offset.y)
     }
 
@@ -63,46 +61,43 @@ extension OpenPage {
     }
 
     /// Waits until an element has the given state.
-    func wait(
-        for selector: String, _ state: ScriptStep.ElementState, in frame: Frame, _ deadline: Deadline
-    ) async throws {
-        let answer = try await waiting("state", [.text(selector), .text(state.rawValue)], in: frame, deadline)
-        if let why = answer.why { throw Self.failure(selector, why, answer.by, deadline) }
+    func wait(for selector: String, _ state: ScriptStep.ElementState, in frame: Frame) async throws {
+        let answer = try await waiting("state", [.text(selector), .text(state.rawValue)], in: frame)
+        if let why = answer.why { throw failure(selector, why, answer.by) }
     }
 
-    func wait(forText text: String, in frame: Frame, _ deadline: Deadline) async throws {
-        let answer = try await waiting("shows", [.text(text)], in: frame, deadline)
+    func wait(forText text: String, in frame: Frame) async throws {
+        let answer = try await waiting("shows", [.text(text)], in: frame)
         if answer.why != nil { throw deadline.timeout("the page does not show '\(text.prefix(80))'") }
     }
 
     /// Scrolls an element into view, waits until it can be used, and returns its middle.
-    func ready(_ selector: String, _ need: Need, in frame: Frame, _ deadline: Deadline) async throws -> Point {
+    func ready(_ selector: String, _ need: Need, in frame: Frame) async throws -> Point {
         let answer = try await waiting(
-            "ready", [.text(selector), .flags(["enabled": need.isEnabled, "hit": need.isHit])], in: frame, deadline)
+            "ready", [.text(selector), .flags(["enabled": need.isEnabled, "hit": need.isHit])], in: frame)
         guard let x = answer.x, let y = answer.y else {
-            throw Self.failure(selector, answer.why ?? "missing", answer.by, deadline)
+            throw failure(selector, answer.why ?? "missing", answer.by)
         }
         // Get this last, because scrolling the element into view may have moved its frame.
-        let origin = try await origin(of: frame, scrolls: false, deadline)
+        let origin = try await origin(of: frame, scrolls: false)
         return Point(x: origin.x + x, y: origin.y + y, saves: answer.saves ?? false)
     }
 
     /// Calls a function that waits in the page until the deadline, even if the document changes.
     private func waiting(
-        _ function: String, _ arguments: [CallPageScript.Argument], in frame: Frame, _ deadline: Deadline
+        _ function: String, _ arguments: [CallPageScript.Argument], in frame: Frame
     ) async throws -> Readiness {
         while true {
             // Wait in short calls. If a new document ends a call, the next one continues with the time that is left.
             let piece = min(try deadline.remaining(), .seconds(5))
-            let answer = try await call(
-                function, arguments + [.integer(Int(piece / .milliseconds(1)))], in: frame, as: Readiness.self,
-                deadline.extended(by: Self.answerGrace))
+            let answer = try await until(deadline.extended(by: Self.answerGrace)).call(
+                function, arguments + [.integer(Int(piece / .milliseconds(1)))], in: frame, as: Readiness.self)
             // With less time than this, another call would time out without a reason.
             if answer.why == nil || deadline.instant - .now < .milliseconds(50) { return answer }
         }
     }
 
-    private static func failure(_ selector: String, _ why: String, _ by: String?, _ deadline: Deadline) -> JobFailure {
+    private func failure(_ selector: String, _ why: String, _ by: String?) -> JobFailure {
         let name = "'\(selector.prefix(120))'"
         let words =
             switch why {
@@ -127,84 +122,74 @@ extension OpenPage {
     /// - Parameters:
     ///   - point: the position from ``ready(_:_:in:_:)``.
     ///   - count: 2 for a double click.
-    func click(
-        _ selector: String, at point: Point, count: Int = 1, in frame: Frame, _ deadline: Deadline
-    ) async throws {
+    func click(_ selector: String, at point: Point, count: Int = 1, in frame: Frame) async throws {
         var point = point
         var misses = 0
         do {
-            while try await press(selector, at: point, in: frame, deadline) == .missed {
+            while try await press(selector, at: point, in: frame) == .missed {
                 misses += 1
-                _ = try await call("endGuard", [], in: frame, as: Bool.self, deadline)
-                point = try await ready(selector, .click, in: frame, deadline)
+                _ = try await call("endGuard", [], in: frame, as: Bool.self)
+                point = try await ready(selector, .click, in: frame)
             }
         } catch  where misses > 0 && deadline.isOver {
-            throw Self.failure(selector, "moving", nil, deadline)
+            throw failure(selector, "moving", nil)
         }
         for number in 1..<count {
-            try await mouse(.mousePressed, at: point, count: number + 1, deadline)
-            try await mouse(.mouseReleased, at: point, count: number + 1, deadline)
+            try await mouse(.mousePressed, at: point, count: number + 1)
+            try await mouse(.mouseReleased, at: point, count: number + 1)
         }
     }
 
     private enum Press { case arrived, missed }
 
     /// Moves the mouse, presses and releases.
-    private func press(
-        _ selector: String, at point: Point, in frame: Frame, _ deadline: Deadline
-    ) async throws -> Press {
-        _ = try await call("guard", [.text(selector)], in: frame, as: Bool.self, deadline)
-        try await mouse(.mouseMoved, at: point, count: 0, deadline)
-        try await mouse(.mousePressed, at: point, count: 1, deadline)
+    private func press(_ selector: String, at point: Point, in frame: Frame) async throws -> Press {
+        _ = try await call("guard", [.text(selector)], in: frame, as: Bool.self)
+        try await mouse(.mouseMoved, at: point, count: 0)
+        try await mouse(.mousePressed, at: point, count: 1)
         // Check this before the release, which can open another page.
-        let isMissed = try await call("isMissed", [], in: frame, as: Bool.self, deadline)
-        try await mouse(.mouseReleased, at: point, count: 1, deadline)
+        let isMissed = try await call("isMissed", [], in: frame, as: Bool.self)
+        try await mouse(.mouseReleased, at: point, count: 1)
         return isMissed ? .missed : .arrived
     }
 
-    private func mouse(
-        _ kind: Input.DispatchMouseEvent.Kind, at point: Point, count: Int, _ deadline: Deadline
-    ) async throws {
+    private func mouse(_ kind: Input.DispatchMouseEvent.Kind, at point: Point, count: Int) async throws {
         let button: Input.DispatchMouseEvent.Button = kind == .mouseMoved ? .none : .left
         let event = Input.DispatchMouseEvent(type: kind, x: point.x, y: point.y, button: button, clickCount: count)
-        try await send(event, deadline)
+        try await send(event)
     }
 
     /// Clears a field by selecting everything and pressing Delete.
-    func clear(_ selector: String, in frame: Frame, _ deadline: Deadline) async throws {
-        let hasContent = try await call(
-            "selectAll", [.text(selector)], in: frame, as: Bool.self, isRepeatable: false, deadline)
-        if hasContent, let stroke = KeyStroke("Delete") { try await press(stroke, deadline) }
+    func clear(_ selector: String, in frame: Frame) async throws {
+        let hasContent = try await call("selectAll", [.text(selector)], in: frame, as: Bool.self, isRepeatable: false)
+        if hasContent, let stroke = KeyStroke("Delete") { try await press(stroke) }
     }
 
     /// Types into the focused element, key by key.
-    func type(_ text: String, _ deadline: Deadline) async throws {
+    func type(_ text: String) async throws {
         for character in text {
             if let stroke = KeyStroke(typing: character) {
-                try await press(stroke, deadline)
+                try await press(stroke)
             } else {
-                try await send(Input.InsertText(text: String(character)), deadline)
+                try await send(Input.InsertText(text: String(character)))
             }
         }
     }
 
-    func press(_ stroke: KeyStroke, _ deadline: Deadline) async throws {
-        try await key(stroke.text == nil ? .rawKeyDown : .keyDown, stroke, stroke.text, deadline)
-        try await key(.keyUp, stroke, nil, deadline)
+    func press(_ stroke: KeyStroke) async throws {
+        try await key(stroke.text == nil ? .rawKeyDown : .keyDown, stroke, stroke.text)
+        try await key(.keyUp, stroke, nil)
     }
 
-    private func key(
-        _ kind: Input.DispatchKeyEvent.Kind, _ stroke: KeyStroke, _ text: String?, _ deadline: Deadline
-    ) async throws {
+    private func key(_ kind: Input.DispatchKeyEvent.Kind, _ stroke: KeyStroke, _ text: String?) async throws {
         let event = Input.DispatchKeyEvent(
             type: kind, modifiers: stroke.modifiers.rawValue, text: text, key: stroke.key, code: stroke.code,
             windowsVirtualKeyCode: stroke.number, commands: kind == .keyUp ? nil : stroke.commands)
-        try await send(event, deadline)
+        try await send(event)
     }
 
-    func focus(_ selector: String, in frame: Frame, _ deadline: Deadline) async throws {
-        let isFocused = try await call(
-            "focus", [.text(selector)], in: frame, as: Bool.self, isRepeatable: false, deadline)
+    func focus(_ selector: String, in frame: Frame) async throws {
+        let isFocused = try await call("focus", [.text(selector)], in: frame, as: Bool.self, isRepeatable: false)
         guard isFocused else {
             throw JobFailure(
                 .permanent, code: "browser.no-focus", message: "'\(selector.prefix(80))' cannot be focused")
@@ -218,11 +203,9 @@ extension OpenPage {
     }
 
     /// - Returns: the values of the selected options.
-    func choose(
-        _ values: [String], in selector: String, in frame: Frame, _ deadline: Deadline
-    ) async throws -> [String] {
+    func choose(_ values: [String], in selector: String, in frame: Frame) async throws -> [String] {
         let choice = try await call(
-            "choose", [.text(selector), .texts(values)], in: frame, as: Choice.self, isRepeatable: false, deadline)
+            "choose", [.text(selector), .texts(values)], in: frame, as: Choice.self, isRepeatable: false)
         if let values = choice.values { return values }
         let words =
             switch choice.why {
@@ -230,31 +213,30 @@ extension OpenPage {
             case "not-multiple": "needs exactly one option"
             default: "has no option '\(choice.missing?.prefix(80) ?? "")', or it is disabled"
             }
-        throw JobFailure(
-            .permanent, code: "browser.no-option", message: "'\(selector.prefix(80))' \(words)")
+        throw JobFailure(.permanent, code: "browser.no-option", message: "'\(selector.prefix(80))' \(words)")
     }
 
     /// Turns the mouse wheel, and waits until scrolling has stopped.
-    func scroll(x: Int, y: Int, in frame: Frame, _ deadline: Deadline) async throws {
-        let origin = try await origin(of: frame, scrolls: false, deadline)
+    func scroll(x: Int, y: Int, in frame: Frame) async throws {
+        let origin = try await origin(of: frame, scrolls: false)
         let wheel = Input.DispatchMouseEvent(
             type: .mouseWheel, x: origin.x + 1, y: origin.y + 1, deltaX: Double(x), deltaY: Double(y))
-        try await send(wheel, deadline)
+        try await send(wheel)
         let patience = min(try deadline.remaining(), Self.scrollMax)
         let _: Readiness = try await call(
-            "scrolled", [.integer(Int(patience / .milliseconds(1)))], in: frame, as: Readiness.self, deadline)
+            "scrolled", [.integer(Int(patience / .milliseconds(1)))], in: frame, as: Readiness.self)
     }
 
     /// The longest wait. It matters for pages that scroll by themselves.
     private static let scrollMax = Duration.seconds(2)
 
     /// - Parameter files: absolute paths that the browser can read.
-    func upload(_ files: [String], to selector: String, in frame: Frame, _ deadline: Deadline) async throws {
-        guard let object = try await element(selector, in: frame, deadline) else {
-            throw Self.failure(selector, "missing", nil, deadline)
+    func upload(_ files: [String], to selector: String, in frame: Frame) async throws {
+        guard let object = try await element(selector, in: frame) else {
+            throw failure(selector, "missing", nil)
         }
         do {
-            try await send(DOM.SetFileInputFiles(files: files, objectId: object), deadline)
+            try await send(DOM.SetFileInputFiles(files: files, objectId: object))
         } catch let error as DevToolsError {
             guard case .refused(_, let message) = error.reason else { throw error }
             throw JobFailure(

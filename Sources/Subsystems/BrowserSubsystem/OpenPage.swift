@@ -14,7 +14,10 @@ import Synchronization
 /// ```
 struct OpenPage: Sendable {
     let tab: BrowserTab
+    let use: TabRequirements
     let watch: PageWatch
+    /// When all commands and waits must have ended.
+    private(set) var deadline: Deadline
     private let worlds = Worlds()
 
     /// A frame of the page, in which scripts can run.
@@ -24,11 +27,20 @@ struct OpenPage: Sendable {
         var selector: String?
     }
 
-    /// - Parameter countsConsoleErrors: whether to keep console errors for the report.
-    init(_ tab: BrowserTab, countsConsoleErrors: Bool, mask: SecretMask) {
+    /// The job's time limit starts now.
+    init(_ tab: BrowserTab, _ use: TabRequirements, mask: SecretMask) {
         self.tab = tab
+        self.use = use
+        deadline = Deadline(in: use.limit)
         watch = PageWatch(
-            tab.session, PageState(mainFrame: tab.targetID, countsConsoleErrors: countsConsoleErrors), mask)
+            tab.session, PageState(mainFrame: tab.targetID, countsConsoleErrors: use.countsConsoleErrors), mask)
+    }
+
+    /// The same page with another deadline.
+    func until(_ deadline: Deadline) -> OpenPage {
+        var page = self
+        page.deadline = deadline
+        return page
     }
 
     var session: DevToolsSession { tab.session }
@@ -41,7 +53,7 @@ struct OpenPage: Sendable {
     /// Never inlined: the optimizer of Swift 6.3 crashes where it merges the typed error of the session's `send` into an
     /// untyped caller that sends in a loop.
     @discardableResult @inline(never)
-    func send<Command: DevToolsCommand>(_ command: Command, _ deadline: Deadline) async throws -> Command.Answer {
+    func send<Command: DevToolsCommand>(_ command: Command) async throws -> Command.Answer {
         try Task.checkCancellation()
         return try await session.send(command, within: try deadline.remaining())
     }
@@ -49,9 +61,7 @@ struct OpenPage: Sendable {
     // MARK: Navigation
 
     /// Opens a page, and returns when it counts as loaded.
-    func open(
-        _ url: String, until condition: VisitParameters.WaitCondition, selector: String?, _ deadline: Deadline
-    ) async throws {
+    func open(_ url: String, until condition: VisitParameters.WaitCondition, selector: String?) async throws {
         let before = (documents: watch.page.documents, failures: tab.egress.failureCount)
         let answer: Page.Navigate.Answer
         do {
@@ -64,16 +74,16 @@ struct OpenPage: Sendable {
         }
         // Without a loader id, the navigation stayed within the current document.
         let wanted = answer.loaderId == nil ? before.documents : before.documents + 1
-        try await settle(condition, documents: wanted, deadline)
+        try await settle(condition, documents: wanted)
         if condition == .selector, let selector {
-            try await wait(for: selector, .visible, in: top, deadline)
+            try await wait(for: selector, .visible, in: top)
         }
     }
 
     /// Waits until the document meets the condition.
     ///
     /// - Parameter documents: the number of the document to wait for; see ``PageState/documents``.
-    func settle(_ condition: VisitParameters.WaitCondition, documents: Int, _ deadline: Deadline) async throws {
+    func settle(_ condition: VisitParameters.WaitCondition, documents: Int) async throws {
         try await watch.wait(until: deadline, for: watch.page.words(condition)) { page in
             let now = ContinuousClock.now
             guard page.documents >= documents else { return .notYet }
@@ -88,12 +98,12 @@ struct OpenPage: Sendable {
     /// Runs an action that can open another page. If it does, waits until that page is loaded.
     ///
     /// - Throws: what `body` throws; `browser.…` if the next page cannot be opened.
-    func waitingForNavigation(_ deadline: Deadline, _ body: () async throws -> Void) async throws {
+    func waitingForNavigation(_ body: () async throws -> Void) async throws {
         let before = (documents: watch.page.documents, failures: tab.egress.failureCount)
         try await body()
         // Afterwards the page has done its immediate work, such as sending a form.
         do {
-            _ = try await evaluate("new Promise(resolve => setTimeout(resolve))", in: top, deadline)
+            _ = try await evaluate("new Promise(resolve => setTimeout(resolve))", in: top)
         } catch let error as DevToolsError where error.isStale {
         }
         let page = watch.page
@@ -118,16 +128,16 @@ struct OpenPage: Sendable {
     /// Evaluates an expression in the context of the frame's own scripts.
     ///
     /// - Returns: its value as JSON; `null` for values that JSON does not have, such as `undefined` and `NaN`.
-    func evaluate(_ expression: String, in frame: Frame, _ deadline: Deadline) async throws -> String {
-        let context = frame.id == mainFrame ? nil : try await ownWorld(of: frame, deadline)
-        let answer = try await send(Runtime.Evaluate(expression, userGesture: true, contextId: context), deadline)
+    func evaluate(_ expression: String, in frame: Frame) async throws -> String {
+        let context = frame.id == mainFrame ? nil : try await ownWorld(of: frame)
+        let answer = try await send(Runtime.Evaluate(expression, userGesture: true, contextId: context))
         if let exception = answer.exception { throw BrowserFailure.exception(exception.message, watch.mask) }
         return answer.value?.text ?? "null"
     }
 
     /// The context of the frame's own scripts. The browser only reports contexts after `Runtime.enable`.
-    private func ownWorld(of frame: Frame, _ deadline: Deadline) async throws -> Int {
-        try await send(Runtime.Enable(), deadline)
+    private func ownWorld(of frame: Frame) async throws -> Int {
+        try await send(Runtime.Enable())
         try await watch.wait(until: deadline, for: "the frame has no script context") { page in
             page.worlds[frame.id] == nil ? .notYet : .reached
         }
@@ -140,10 +150,9 @@ struct OpenPage: Sendable {
     ///   - isRepeatable: whether to call it again if the document has changed during the call.
     func call<Value: Decodable>(
         _ function: String, _ arguments: [CallPageScript.Argument], in frame: Frame, as: Value.Type,
-        isRepeatable: Bool = true, _ deadline: Deadline
+        isRepeatable: Bool = true
     ) async throws -> Value {
-        let answer = try await call(
-            function, arguments, in: frame, returnsValue: true, isRepeatable: isRepeatable, deadline)
+        let answer = try await call(function, arguments, in: frame, returnsValue: true, isRepeatable: isRepeatable)
         guard let value = answer.value else {
             throw JobFailure(
                 .transient, code: "browser.protocol", message: "the page returned no value for \(function)")
@@ -152,22 +161,21 @@ struct OpenPage: Sendable {
     }
 
     /// The browser's object id of an element; nil if there is none.
-    func element(_ selector: String, in frame: Frame, _ deadline: Deadline) async throws -> String? {
-        try await call("find", [.text(selector)], in: frame, returnsValue: false, isRepeatable: true, deadline).objectId
+    func element(_ selector: String, in frame: Frame) async throws -> String? {
+        try await call("find", [.text(selector)], in: frame, returnsValue: false, isRepeatable: true).objectId
     }
 
     private func call(
         _ function: String, _ arguments: [CallPageScript.Argument], in frame: Frame, returnsValue: Bool,
-        isRepeatable: Bool, _ deadline: Deadline
+        isRepeatable: Bool
     ) async throws -> Runtime.Evaluation {
         while true {
             let documents = watch.page.documents
             do {
                 let world = try await worlds.object(of: frame.id, documents: documents) {
-                    try await makeWorld(in: frame, deadline)
+                    try await makeWorld(in: frame)
                 }
-                let answer = try await send(
-                    CallPageScript(function, of: world, arguments, returnByValue: returnsValue), deadline)
+                let answer = try await send(CallPageScript(function, of: world, arguments, returnByValue: returnsValue))
                 if let exception = answer.exception { throw BrowserFailure.exception(exception.message, watch.mask) }
                 return answer
             } catch let error as DevToolsError where error.isStale {
@@ -182,11 +190,10 @@ struct OpenPage: Sendable {
         }
     }
 
-    private func makeWorld(in frame: Frame, _ deadline: Deadline) async throws -> String {
-        let context = try await send(CreateIsolatedWorld(frameId: frame.id), deadline).executionContextId
+    private func makeWorld(in frame: Frame) async throws -> String {
+        let context = try await send(CreateIsolatedWorld(frameId: frame.id)).executionContextId
         let answer = try await send(
-            Runtime.Evaluate(PageScript.source, returnByValue: false, awaitPromise: false, contextId: context), deadline
-        )
+            Runtime.Evaluate(PageScript.source, returnByValue: false, awaitPromise: false, contextId: context))
         guard let object = answer.objectId else {
             throw JobFailure(
                 .transient, code: "browser.protocol", message: "the worker's script could not run in the page")

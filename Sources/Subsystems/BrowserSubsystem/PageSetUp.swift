@@ -3,25 +3,12 @@ import DevTools
 import FleetModel
 
 /// Applies the job's options to a page, before it opens a URL.
-struct PageSetUp {
-    private let page: OpenPage
-    private let use: TabRequirements
-    private let deadline: Deadline
-
-    init(_ page: OpenPage, _ use: TabRequirements, _ deadline: Deadline) {
-        self.page = page
-        self.use = use
-        self.deadline = deadline
-    }
-
+extension OpenPage {
     /// - Returns: an object that adds the job's headers until it is ended; nil if there are none.
-    func apply() async throws -> HeaderInjector? {
-        let session = page.session
+    func setUp() async throws -> HeaderInjector? {
         // The browser runs commands in order, so there is no need to wait for these.
         session.post(Page.SetLifecycleEventsEnabled())
-        if use.countsRequests || use.readsRetryAfter {
-            session.post(Network.Enable())
-        }
+        if use.watchesRequests { session.post(Network.Enable()) }
         if use.countsConsoleErrors {
             session.post(Runtime.Enable())
             session.post(Log.Enable())
@@ -29,34 +16,30 @@ struct PageSetUp {
         try await applyLook()
         try await applyCookies()
         guard let headers = use.options.headers, !headers.isEmpty else { return nil }
-        return try await HeaderInjector.open(page.tab, headers, urls: use.urls, deadline)
+        return try await HeaderInjector.open(tab, headers, urls: use.urls, deadline)
     }
 
     private func applyLook() async throws {
         let options = use.options
         if let viewport = options.viewport {
-            try await page.send(
+            try await send(
                 Emulation.SetDeviceMetricsOverride(
                     width: viewport.width, height: viewport.height, deviceScaleFactor: viewport.scale ?? 1,
-                    mobile: viewport.mobile ?? false), deadline)
-            if viewport.mobile == true { try await page.send(Emulation.SetTouchEmulationEnabled(), deadline) }
+                    mobile: viewport.mobile ?? false))
+            if viewport.mobile == true { try await send(Emulation.SetTouchEmulationEnabled()) }
         }
         if options.userAgent != nil || options.locale != nil {
-            try await page.send(
+            try await send(
                 Emulation.SetUserAgentOverride(
-                    userAgent: options.userAgent ?? page.tab.userAgent, acceptLanguage: options.locale), deadline)
+                    userAgent: options.userAgent ?? tab.userAgent, acceptLanguage: options.locale))
         }
         if let locale = options.locale {
             // ICU uses underscores.
             let name = locale.split(separator: "-").joined(separator: "_")
-            try await accepted("page.locale", locale) {
-                try await page.send(Emulation.SetLocaleOverride(locale: name), deadline)
-            }
+            try await setOption("page.locale", locale, with: Emulation.SetLocaleOverride(locale: name))
         }
         if let timezone = options.timezone {
-            try await accepted("page.timezone", timezone) {
-                try await page.send(Emulation.SetTimezoneOverride(timezoneId: timezone), deadline)
-            }
+            try await setOption("page.timezone", timezone, with: Emulation.SetTimezoneOverride(timezoneId: timezone))
         }
     }
 
@@ -67,14 +50,12 @@ struct PageSetUp {
                 name: $0.name, value: $0.value, url: $0.url, domain: $0.domain, path: $0.path, secure: $0.secure,
                 httpOnly: $0.httpOnly, sameSite: $0.sameSite?.rawValue)
         }
-        try await accepted("page.cookies", "one of them") {
-            try await page.send(Network.SetCookies(cookies: all), deadline)
-        }
+        try await setOption("page.cookies", "one of them", with: Network.SetCookies(cookies: all))
     }
 
     /// Reports an option that the browser refuses as an error in the parameters.
-    private func accepted(_ name: String, _ value: String, _ body: () async throws -> Void) async throws {
-        do { try await body() } catch let error as DevToolsError {
+    private func setOption(_ name: String, _ value: String, with command: some DevToolsCommand) async throws {
+        do { try await send(command) } catch let error as DevToolsError {
             guard case .refused(_, let message) = error.reason else { throw error }
             throw JobFailure(
                 .permanent, code: "browser.bad-option", message: "'\(name)': the browser refused \(value): \(message)")

@@ -19,40 +19,37 @@ struct VisitRun: Sendable {
         if let capture = parameters.screenshot { try await writer.prepare(capture.file) }
         if let capture = parameters.pdf { try await writer.prepare(capture.file) }
         let begin = ContinuousClock.now
-        let options = parameters.page ?? PageOptions()
         let use = TabRequirements(
-            options: options, urls: [parameters.url],
+            options: parameters.page ?? PageOptions(), urls: [parameters.url],
             countsConsoleErrors: parameters.want?.contains(.consoleErrors) ?? false,
-            countsRequests: parameters.condition == .networkIdle,
-            readsRetryAfter: parameters.failOnStatus == true || parameters.retryStatus != nil,
+            watchesRequests: parameters.condition == .networkIdle || parameters.failOnStatus == true
+                || parameters.retryStatus != nil,
             limit: .milliseconds(parameters.timeoutMilliseconds ?? VisitParameters.timeoutMillisecondsDefault))
-        let (output, report) = try await access.withPage(use, writer) { page, _, deadline in
+        var (output, report) = try await access.withPage(use, writer) { page, _ in
             context.progress(0, "opening \(PageURL.host(parameters.url) ?? "the page")")
             try await access.metrics.timing(.navigate) {
-                try await page.open(
-                    parameters.url, until: parameters.condition, selector: parameters.selector, deadline)
+                try await page.open(parameters.url, until: parameters.condition, selector: parameters.selector)
             }
             context.progress(0.5, "the page has loaded")
-            return try await results(page, options, deadline)
+            return try await results(page)
         }
-        var whole = output
-        whole.report = report
-        whole.durationMilliseconds = (ContinuousClock.now - begin).milliseconds
-        return whole
+        output.report = report
+        output.durationMilliseconds = (ContinuousClock.now - begin).milliseconds
+        return output
     }
 
-    private func results(_ page: OpenPage, _ options: PageOptions, _ deadline: Deadline) async throws -> VisitOutput {
+    private func results(_ page: OpenPage) async throws -> VisitOutput {
         let inlineMax = access.settings.inlineBytesMax
         // Evaluate first, because the expression can change the page.
         var value: String?
         if let expression = parameters.evaluate {
-            value = try await page.evaluate(expression, in: page.top, deadline)
+            value = try await page.evaluate(expression, in: page.top)
             if value?.utf8.count ?? 0 > inlineMax {
                 throw BrowserFailure.tooLarge("the value of 'evaluate'", inlineMax)
             }
         }
         let snapshot = try await access.metrics.timing(.collect) {
-            try await page.collect(Set(parameters.want ?? []), inlineUnits: inlineMax, deadline)
+            try await page.collect(Set(parameters.want ?? []), inlineUnits: inlineMax)
         }
         let (status, retried) = (snapshot.status, parameters.retryStatus)
         if parameters.failOnStatus == true && status >= 400 || retried?.contains(status) == true {
@@ -66,19 +63,19 @@ struct VisitRun: Sendable {
         output.links = snapshot.links?.list
         output.linksTotal = snapshot.links?.total
         output.timings = snapshot.timings
-        output.text = try await text(snapshot.text, "text", ".txt", page, deadline)
-        output.html = try await text(snapshot.html, "html", ".html", page, deadline)
+        output.text = try await text(snapshot.text, "text", ".txt", page)
+        output.html = try await text(snapshot.html, "html", ".html", page)
         if let capture = parameters.screenshot {
-            output.screenshot = try await access.screenshot(capture, of: page, options, ".png", writer, deadline)
+            output.screenshot = try await writer.screenshot(capture, of: page, ".png")
         }
         if let capture = parameters.pdf {
-            output.pdf = try await access.pdf(capture, of: page, ".pdf", writer, deadline)
+            output.pdf = try await writer.pdf(capture, of: page, ".pdf")
         }
         return output
     }
 
     private func text(
-        _ content: OpenPage.Snapshot.Text?, _ name: String, _ suffix: String, _ page: OpenPage, _ deadline: Deadline
+        _ content: OpenPage.Snapshot.Text?, _ name: String, _ suffix: String, _ page: OpenPage
     ) async throws -> PageText? {
         guard let content else { return nil }
         if let text = content.text, text.utf8.count <= access.settings.inlineBytesMax { return PageText(text) }
@@ -87,7 +84,7 @@ struct VisitRun: Sendable {
                 if let text = content.text {
                     try await sink.write(Array(text.utf8))
                 } else {
-                    try await page.write(name, units: content.units ?? 0, to: sink, deadline)
+                    try await page.write(name, units: content.units ?? 0, to: sink)
                 }
             })
     }

@@ -12,6 +12,8 @@ package struct SecretMask: Sendable {
 
     init(_ values: [String]) { self.values = values.map { $0.utf8.map(Self.lower) } }
 
+    package var isEmpty: Bool { values.isEmpty }
+
     /// The most bytes that a secret can take. The longest form of a byte is `\u002B`.
     package var bytesMax: Int { 6 * (values.map(\.count).max() ?? 0) }
 

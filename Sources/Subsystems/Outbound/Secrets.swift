@@ -27,8 +27,6 @@ package struct Secrets: Sendable {
     /// No secrets.
     package init() {}
 
-    package var isEmpty: Bool { secrets.isEmpty }
-
     /// - Parameters:
     ///   - entries: `NAME=SOURCE TARGET…`. Errors do not quote them, because somebody may have written a value there.
     ///   - read: returns the value of a source.

@@ -59,19 +59,19 @@ extension BrowserTests {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             async let neighbour = fixture.visit(VisitParameters(url: server.url("slow?ms=1500")))
             let use = TabRequirements(
-                options: PageOptions(), urls: [], countsConsoleErrors: false, countsRequests: false,
-                readsRetryAfter: false, limit: testTimeout)
+                options: PageOptions(), urls: [], countsConsoleErrors: false, watchesRequests: false, limit: testTimeout
+            )
             let context = JobContext(
                 type: VisitParameters.type, key: "crash", attempt: 1, token: 1, subject: nil, traceparent: nil)
             let inside = try #require(fixture.subsystem.access)
             do {
-                _ = try await inside.withPage(use, inside.writer(context)) { page, _, deadline in
-                    try await page.open(server.url("small"), until: .load, selector: nil, deadline)
+                _ = try await inside.withPage(use, inside.writer(context)) { page, _ in
+                    try await page.open(server.url("small"), until: .load, selector: nil)
                     page.session.post(CrashPage())
                     if sendsCommand {
-                        _ = try await page.evaluate("globalThis.kept = new Promise(() => {})", in: page.top, deadline)
+                        _ = try await page.evaluate("globalThis.kept = new Promise(() => {})", in: page.top)
                     } else {
-                        try await page.watch.wait(until: deadline, for: "nothing happens") { _ in .notYet }
+                        try await page.watch.wait(until: page.deadline, for: "nothing happens") { _ in .notYet }
                     }
                 }
                 Issue.record("the page responded after its crash")
