@@ -29,12 +29,12 @@ extension OpenPage {
 
     /// - Parameter inlineUnits: the longest text to return directly, in UTF-16 units.
     func collect(_ wants: Set<VisitParameters.Want>, inlineUnits: Int) async throws -> Snapshot {
-        let flags = Dictionary(uniqueKeysWithValues: wants.map { ($0.rawValue, true) })
+        let flags = Dictionary(uniqueKeysWithValues: wants.map { ($0.rawValue, JSONValue.bool(true)) })
         let (mask, urlUnits, textUnits) = (watch.mask, 2_000, 200)
         // The page returns more of each link than we keep, so that the mask finds a secret that begins before the cut.
         let limits = [inlineUnits, urlUnits + mask.bytesMax, textUnits + mask.bytesMax]
-        var snapshot = try await call(
-            "collect", [.flags(flags)] + limits.map { .integer($0) }, in: top, as: Snapshot.self)
+        let arguments = [JSONValue.object(flags)] + limits.map { JSONValue.number(Double($0)) }
+        var snapshot = try await call("collect", arguments, in: top, as: Snapshot.self)
         let links = (snapshot.links?.list ?? []).map {
             PageLink(url: mask.prefix(urlUnits, of: $0.url), text: mask.prefix(textUnits, of: $0.text))
         }
@@ -55,7 +55,8 @@ extension OpenPage {
         var at = 0
         while at < units {
             let slice = try await call(
-                "slice", [.text(name), .integer(at), .integer(Self.sliceUnits)], in: top, as: Slice.self,
+                "slice", [.string(name), .number(Double(at)), .number(Double(Self.sliceUnits))], in: top,
+                as: Slice.self,
                 isRepeatable: false)
             guard slice.end > at else { break }
             try await sink.write(Array(slice.text.utf8))

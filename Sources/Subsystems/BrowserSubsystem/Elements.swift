@@ -51,7 +51,7 @@ extension OpenPage {
     private func origin(of frame: Frame, scrolls: Bool) async throws -> Point {
         guard let selector = frame.selector else { return Point(x: 0, y: 0) }
         let offset = try await call(
-            "frameOffset", [.text(selector), .flags(["scrolls": scrolls])], in: top, as: Offset.self)
+            "frameOffset", [.string(selector), .object(["scrolls": .bool(scrolls)])], in: top, as: Offset.self)
         return Point(x: offset.x, y: offset.y)
     }
 
@@ -62,19 +62,19 @@ extension OpenPage {
 
     /// Waits until an element has the given state.
     func wait(for selector: String, _ state: ScriptStep.ElementState, in frame: Frame) async throws {
-        let answer = try await waiting("state", [.text(selector), .text(state.rawValue)], in: frame)
+        let answer = try await waiting("state", [.string(selector), .string(state.rawValue)], in: frame)
         if let why = answer.why { throw failure(selector, why, answer.by) }
     }
 
     func wait(forText text: String, in frame: Frame) async throws {
-        let answer = try await waiting("shows", [.text(text)], in: frame)
+        let answer = try await waiting("shows", [.string(text)], in: frame)
         if answer.why != nil { throw deadline.timeout("the page does not show '\(text.prefix(80))'") }
     }
 
     /// Scrolls an element into view, waits until it can be used, and returns its middle.
     func ready(_ selector: String, _ need: Need, in frame: Frame) async throws -> Point {
-        let answer = try await waiting(
-            "ready", [.text(selector), .flags(["enabled": need.isEnabled, "hit": need.isHit])], in: frame)
+        let flags = JSONValue.object(["enabled": .bool(need.isEnabled), "hit": .bool(need.isHit)])
+        let answer = try await waiting("ready", [.string(selector), flags], in: frame)
         guard let x = answer.x, let y = answer.y else {
             throw failure(selector, answer.why ?? "missing", answer.by)
         }
@@ -85,13 +85,13 @@ extension OpenPage {
 
     /// Calls a function that waits in the page until the deadline, even if the document changes.
     private func waiting(
-        _ function: String, _ arguments: [CallPageScript.Argument], in frame: Frame
+        _ function: String, _ arguments: [JSONValue], in frame: Frame
     ) async throws -> Readiness {
         while true {
             // Wait in short calls. If a new document ends a call, the next one continues with the time that is left.
             let piece = min(try deadline.remaining(), .seconds(5))
             let answer = try await until(deadline.extended(by: Self.answerGrace)).call(
-                function, arguments + [.integer(Int(piece / .milliseconds(1)))], in: frame, as: Readiness.self)
+                function, arguments + [.number(Double(piece.milliseconds))], in: frame, as: Readiness.self)
             // With less time than this, another call would time out without a reason.
             if answer.why == nil || deadline.instant - .now < .milliseconds(50) { return answer }
         }
@@ -144,7 +144,7 @@ extension OpenPage {
 
     /// Moves the mouse, presses and releases.
     private func press(_ selector: String, at point: Point, in frame: Frame) async throws -> Press {
-        _ = try await call("guard", [.text(selector)], in: frame, as: Bool.self)
+        _ = try await call("guard", [.string(selector)], in: frame, as: Bool.self)
         try await mouse(.mouseMoved, at: point, count: 0)
         try await mouse(.mousePressed, at: point, count: 1)
         // Check this before the release, which can open another page.
@@ -161,7 +161,7 @@ extension OpenPage {
 
     /// Clears a field by selecting everything and pressing Delete.
     func clear(_ selector: String, in frame: Frame) async throws {
-        let hasContent = try await call("selectAll", [.text(selector)], in: frame, as: Bool.self, isRepeatable: false)
+        let hasContent = try await call("selectAll", [.string(selector)], in: frame, as: Bool.self, isRepeatable: false)
         if hasContent, let stroke = KeyStroke("Delete") { try await press(stroke) }
     }
 
@@ -189,7 +189,7 @@ extension OpenPage {
     }
 
     func focus(_ selector: String, in frame: Frame) async throws {
-        let isFocused = try await call("focus", [.text(selector)], in: frame, as: Bool.self, isRepeatable: false)
+        let isFocused = try await call("focus", [.string(selector)], in: frame, as: Bool.self, isRepeatable: false)
         guard isFocused else {
             throw JobFailure(
                 .permanent, code: "browser.no-focus", message: "'\(selector.prefix(80))' cannot be focused")
@@ -205,7 +205,8 @@ extension OpenPage {
     /// - Returns: the values of the selected options.
     func choose(_ values: [String], in selector: String, in frame: Frame) async throws -> [String] {
         let choice = try await call(
-            "choose", [.text(selector), .texts(values)], in: frame, as: Choice.self, isRepeatable: false)
+            "choose", [.string(selector), .array(values.map { .string($0) })], in: frame, as: Choice.self,
+            isRepeatable: false)
         if let values = choice.values { return values }
         let words =
             switch choice.why {
@@ -224,7 +225,7 @@ extension OpenPage {
         try await send(wheel)
         let patience = min(try deadline.remaining(), Self.scrollMax)
         let _: Readiness = try await call(
-            "scrolled", [.integer(Int(patience / .milliseconds(1)))], in: frame, as: Readiness.self)
+            "scrolled", [.number(Double(patience.milliseconds))], in: frame, as: Readiness.self)
     }
 
     /// The longest wait. It matters for pages that scroll by themselves.

@@ -149,7 +149,7 @@ struct OpenPage: Sendable {
     /// - Parameters:
     ///   - isRepeatable: whether to call it again if the document has changed during the call.
     func call<Value: Decodable>(
-        _ function: String, _ arguments: [CallPageScript.Argument], in frame: Frame, as: Value.Type,
+        _ function: String, _ arguments: [JSONValue], in frame: Frame, as: Value.Type,
         isRepeatable: Bool = true
     ) async throws -> Value {
         let answer = try await call(function, arguments, in: frame, returnsValue: true, isRepeatable: isRepeatable)
@@ -162,11 +162,11 @@ struct OpenPage: Sendable {
 
     /// The browser's object id of an element; nil if there is none.
     func element(_ selector: String, in frame: Frame) async throws -> String? {
-        try await call("find", [.text(selector)], in: frame, returnsValue: false, isRepeatable: true).objectId
+        try await call("find", [.string(selector)], in: frame, returnsValue: false, isRepeatable: true).objectId
     }
 
     private func call(
-        _ function: String, _ arguments: [CallPageScript.Argument], in frame: Frame, returnsValue: Bool,
+        _ function: String, _ arguments: [JSONValue], in frame: Frame, returnsValue: Bool,
         isRepeatable: Bool
     ) async throws -> Runtime.Evaluation {
         while true {

@@ -1,4 +1,5 @@
 import DevTools
+import FleetModel
 
 /// Creates an isolated world: a script context with the same document as the page, but its own globals.
 struct CreateIsolatedWorld: DevToolsCommand {
@@ -14,35 +15,16 @@ struct CallPageScript: DevToolsCommand {
     typealias Answer = Runtime.Evaluation
     static let method = "Runtime.callFunctionOn"
 
-    enum Argument: Encodable, Sendable {
-        case text(String)
-        case integer(Int)
-        case texts([String])
-        case flags([String: Bool])
-
-        private enum Keys: CodingKey { case value }
-
-        func encode(to encoder: any Encoder) throws {
-            var container = encoder.container(keyedBy: Keys.self)
-            switch self {
-            case .text(let value): try container.encode(value, forKey: .value)
-            case .integer(let value): try container.encode(value, forKey: .value)
-            case .texts(let value): try container.encode(value, forKey: .value)
-            case .flags(let value): try container.encode(value, forKey: .value)
-            }
-        }
-    }
-
     let functionDeclaration: String
     let objectId: String
-    let arguments: [Argument]
+    let arguments: [[String: JSONValue]]
     let returnByValue: Bool
     let awaitPromise = true
 
-    init(_ function: String, of object: String, _ arguments: [Argument], returnByValue: Bool) {
+    init(_ function: String, of object: String, _ arguments: [JSONValue], returnByValue: Bool) {
         functionDeclaration = "function(...all) { return this.\(function)(...all) }"
         objectId = object
-        self.arguments = arguments
+        self.arguments = arguments.map { ["value": $0] }
         self.returnByValue = returnByValue
     }
 }
