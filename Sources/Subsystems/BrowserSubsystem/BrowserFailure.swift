@@ -70,36 +70,29 @@ enum BrowserFailure {
         default: return failure(.transient, "connection", "the connection failed or was interrupted")
         }
     }
-}
 
-extension BrowserFailure {
-    private static func connection(_ failure: EgressFailure) -> JobFailure {
-        let host = failure.host.prefix(253)
-        return switch failure.reason {
-        case .refused(.proxy):
-            JobFailure(
-                .permanent, code: "browser.refused-address", message: "\(host): \(OutboundProxy.adviceForItself)")
+    private static func connection(_ failed: EgressFailure) -> JobFailure {
+        let host = failed.host.prefix(253)
+        func failure(_ kind: JobFailure.Kind, _ code: String, _ message: String) -> JobFailure {
+            JobFailure(kind, code: "browser.\(code)", message: message)
+        }
+        return switch failed.reason {
+        case .refused(.proxy): failure(.permanent, "refused-address", "\(host): \(OutboundProxy.adviceForItself)")
         case .refused(let kind):
-            JobFailure(
-                .permanent, code: "browser.refused-address",
-                message:
-                    "connections to \(host) are not allowed (\(kind) address); if pages should reach it, add it to browser.allow"
+            failure(
+                .permanent, "refused-address",
+                "connections to \(host) are not allowed (\(kind) address); if pages should reach it, add it to browser.allow"
             )
-        case .noName: JobFailure(.transient, code: "browser.dns", message: "\(host): the name cannot be resolved")
-        case .notReachable(let words): JobFailure(.transient, code: "browser.connection", message: "\(host): \(words)")
-        case .timeout:
-            JobFailure(.transient, code: "browser.connection", message: "connecting to \(host) timed out")
-        case .proxy(let failure):
-            switch failure.kind {
-            case .unusable: JobFailure(.transient, code: "browser.proxy", message: "\(host): \(failure.message)")
-            case .refused: JobFailure(.permanent, code: "browser.proxy-refused", message: "\(host): \(failure.message)")
-            case .unreachable:
-                JobFailure(.transient, code: "browser.connection", message: "\(host): \(failure.message)")
+        case .noName: failure(.transient, "dns", "\(host): the name cannot be resolved")
+        case .notReachable(let words): failure(.transient, "connection", "\(host): \(words)")
+        case .timeout: failure(.transient, "connection", "connecting to \(host) timed out")
+        case .proxy(let proxy):
+            switch proxy.kind {
+            case .unusable: failure(.transient, "proxy", "\(host): \(proxy.message)")
+            case .refused: failure(.permanent, "proxy-refused", "\(host): \(proxy.message)")
+            case .unreachable: failure(.transient, "connection", "\(host): \(proxy.message)")
             }
-        case .limit:
-            JobFailure(
-                .permanent, code: "browser.egress-limit",
-                message: "the page exceeded the limit on connections or on bytes")
+        case .limit: failure(.permanent, "egress-limit", "the page exceeded the limit on connections or on bytes")
         }
     }
 }

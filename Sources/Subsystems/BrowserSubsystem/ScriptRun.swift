@@ -30,15 +30,9 @@ final class ScriptRun {
     }
 
     func run() async throws -> ScriptOutput {
-        let files = parameters.steps.compactMap { step -> String?? in
-            switch step.action {
-            case .screenshot(let capture): .some(capture.file)
-            case .pdf(let capture): .some(capture.file)
-            default: nil
-            }
-        }
+        let captures = parameters.steps.map(\.action).filter { $0.kind == .screenshot || $0.kind == .pdf }
         // Check this before the first step, which could have an effect.
-        for file in Set(files) { try await writer.prepare(file) }
+        for file in Set(captures.map(\.file)) { try await writer.prepare(file) }
         let begin = ContinuousClock.now
         let urls = parameters.steps.compactMap { step -> String? in
             if case .goto(let url, _, _) = step.action { url } else { nil }
