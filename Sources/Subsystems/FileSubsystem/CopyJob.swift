@@ -22,9 +22,7 @@ package struct CopyParameters: FileJob {
         ], required: ["from", "to"], additional: false)
 
     package func validate() throws(InvalidParameters) {
-        if try FileParameters.path(from, "from") == FileParameters.path(to, "to") {
-            throw InvalidParameters("'from' and 'to' are the same file")
-        }
+        try FileParameters.check(from: from, to: to)
         _ = try FileParameters.mode(mode)
     }
 }

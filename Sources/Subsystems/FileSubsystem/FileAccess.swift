@@ -97,6 +97,10 @@ enum FileParameters {
         }
     }
 
+    static func check(from: String, to: String) throws(InvalidParameters) {
+        if try path(from, "from") == path(to, "to") { throw InvalidParameters("'from' and 'to' are the same file") }
+    }
+
     static func check(offset: Int64?) throws(InvalidParameters) {
         if let offset, offset < 0 { throw InvalidParameters("'offset' must not be negative") }
     }
@@ -110,12 +114,4 @@ enum FileParameters {
         }
         return mode
     }
-}
-
-/// The members `content` and `content_base64`.
-enum FileContent {
-    static let schemas: [String: JSONSchema] = [
-        "content": .string(description: "text to write, as UTF-8; give either this or content_base64"),
-        "content_base64": .string(description: "bytes to write, in Base64"),
-    ]
 }

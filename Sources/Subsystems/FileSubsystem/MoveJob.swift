@@ -19,11 +19,7 @@ package struct MoveParameters: FileJob {
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
         ], required: ["from", "to"], additional: false)
 
-    package func validate() throws(InvalidParameters) {
-        if try FileParameters.path(from, "from") == FileParameters.path(to, "to") {
-            throw InvalidParameters("'from' and 'to' are the same file")
-        }
-    }
+    package func validate() throws(InvalidParameters) { try FileParameters.check(from: from, to: to) }
 }
 
 /// The output of `file.move.v1`.

@@ -65,7 +65,13 @@ extension WriteParameters {
     }
 }
 
-extension FileContent {
+/// The members `content` and `content_base64`.
+enum FileContent {
+    static let schemas: [String: JSONSchema] = [
+        "content": .string(description: "text to write, as UTF-8; give either this or content_base64"),
+        "content_base64": .string(description: "bytes to write, in Base64"),
+    ]
+
     /// - Throws: unless exactly one of the two is given and valid.
     static func bytes(_ content: String?, _ base64: String?) throws(InvalidParameters) -> [UInt8] {
         switch (content, base64) {
