@@ -90,5 +90,4 @@ package struct APIStatus: Sendable {
     package let breakers: [BreakerStatus]
 
     static let breakersMax = 100
-
 }

@@ -85,5 +85,4 @@ package struct BreakerStatus: Sendable {
     package let failures: Int
     /// How much longer the breaker stops calls, in milliseconds.
     package let pauseMilliseconds: Int?
-
 }

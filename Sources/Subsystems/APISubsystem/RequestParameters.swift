@@ -139,5 +139,4 @@ package struct RequestParameters: JobParameters {
             throw InvalidParameters("'url' is not valid: \(error.message); write it as http://host/path")
         }
     }
-
 }

@@ -56,5 +56,4 @@ enum SandboxCheck {
         }
         return nil
     }
-
 }

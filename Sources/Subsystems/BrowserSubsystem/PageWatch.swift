@@ -6,7 +6,6 @@ import Synchronization
 
 /// Keeps the ``PageState`` of a page up to date from its events, and lets the job's task wait for a state.
 final class PageWatch: Sendable {
-
     /// Texts of the page are masked before they are cut.
     let mask: SecretMask
     private let session: DevToolsSession
@@ -105,7 +104,6 @@ final class PageWatch: Sendable {
             return await group.next() ?? nil
         }
     }
-
 }
 
 extension PageEvent {

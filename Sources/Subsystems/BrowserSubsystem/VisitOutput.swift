@@ -45,5 +45,4 @@ package struct VisitOutput: Codable, Sendable {
         case linksTotal = "links_total"
         case durationMilliseconds = "duration_ms"
     }
-
 }

@@ -31,7 +31,6 @@ package struct EgressFailure: Sendable, Hashable {
     package var host: String
     package var port: UInt16
     package var reason: Reason
-
 }
 
 /// Statistics of a listener since it was opened.
@@ -50,7 +49,6 @@ package struct EgressReport: Sendable, Hashable {
     package var failures: [EgressFailure] = []
 
     package static let failuresMax = 100
-
 }
 
 /// Limits of one listener.

@@ -84,5 +84,4 @@ struct SocksHandshake {
         let text = String(decoding: bytes, as: UTF8.self)
         return text.hasPrefix("[") && text.hasSuffix("]") ? String(text.dropFirst().dropLast()) : text
     }
-
 }

@@ -139,5 +139,4 @@ struct Removal: ~Copyable, Sendable {
         removed += 1
         return true
     }
-
 }

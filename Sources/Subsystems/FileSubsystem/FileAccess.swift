@@ -60,7 +60,6 @@ struct FileAccess: Sendable {
 }
 
 extension JobFailure {
-
     /// Permanent, since the document would still be the same at the next attempt.
     init(_ error: DocumentError) {
         self.init(.permanent, code: "file.document-\(error.kind.rawValue)", message: error.description)

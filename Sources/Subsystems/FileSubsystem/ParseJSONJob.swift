@@ -101,7 +101,6 @@ package struct ParseJSONOutput: EncodedOutput {
                 if !isLast { text.member("next_offset", start + Int64(lines.nextOffset)) }
             }.text
     }
-
 }
 
 extension ParseJSONParameters {

@@ -47,7 +47,6 @@ package struct ParseXMLParameters: FileJob {
 
 /// The output of `file.parse-xml.v1`.
 package struct ParseXMLOutput: Codable, Sendable {
-
     package let path: String
     /// In document order.
     package let findings: [XMLFinding]

@@ -66,5 +66,4 @@ struct ProcessMetrics: Sendable {
         strays.increment(by: end.strayCount)
         return end
     }
-
 }

@@ -28,7 +28,6 @@ package struct RunOutput: Codable, Sendable {
             self.text = text
             base64 = text == nil ? Data(output.bytes).base64EncodedString() : nil
         }
-
     }
 
     package let exit: Int32

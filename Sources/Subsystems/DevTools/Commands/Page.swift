@@ -62,5 +62,4 @@ package enum Page {
         package var type: String
         package var defaultPrompt: String?
     }
-
 }

@@ -11,7 +11,6 @@ package struct JSONLines: Sendable {
         package var depthMax: Int
         /// Whether to count and skip lines that are not valid JSON. Otherwise such a line is an error.
         package var skipsMalformed: Bool
-
     }
 
     /// The values found, in order, as compact JSON.

@@ -24,7 +24,6 @@ package struct XMLReader: ~Copyable, @unchecked Sendable {
         package var readsToEnd: Bool
         /// The memory limit of the parser, in bytes. A single tag must fit in it too.
         package var parserBytesMax: Int
-
     }
 
     private let engine: Engine

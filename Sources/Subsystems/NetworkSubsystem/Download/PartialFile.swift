@@ -192,5 +192,4 @@ final class PartialFile: Sendable {
         parts.name = ""
         parts.state = PartialState()
     }
-
 }
