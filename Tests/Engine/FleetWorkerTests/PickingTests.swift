@@ -114,6 +114,22 @@ struct PickingTests {
         #expect(worker.store()?.map(\.job.key) == (crashes == 0 ? ["3"] : nil))
     }
 
+    @Test("A hand-over that keeps failing is tried again after growing pauses")
+    func handOverFails() throws {
+        let worker = Worker(isFair: false)
+        worker.feed(.arrived([try arrival("1", number: 1)]))
+        try worker.answerClaim()
+        func asked() -> [Arrival]? { worker.take { if case .ask(.handOver(let batch, _)) = $0 { batch } else { nil } } }
+        var tries: [Int] = []
+        for second in 1...40 {
+            worker.feed(.tick, after: .seconds(1))
+            guard let batch = asked() else { continue }
+            tries.append(second)
+            worker.feed(.unanswered(.handOver(batch, Worker.owner), .locked))
+        }
+        #expect(tries == [10, 11, 13, 17, 25, 35])
+    }
+
     @Test("After a switch to fair, the messages that wait for a slot are stored")
     func switching() throws {
         let worker = Worker(isFair: false)

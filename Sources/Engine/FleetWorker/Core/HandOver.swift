@@ -15,6 +15,8 @@ struct HandOver: Sendable {
     var isAsking = false
     /// When to look for such messages again.
     var dueAt: ContinuousClock.Instant
+    /// The pause after the last request, which doubles with each failure in a row, and when it ends. Nil after a success.
+    var backoff: (pause: Duration, until: ContinuousClock.Instant)?
     /// When each message that waits for a slot was first seen waiting.
     var waitingSince: [DeliveryTag: ContinuousClock.Instant] = [:]
     /// The messages of suspects that were acknowledged before their jobs began to run.
@@ -27,11 +29,15 @@ extension WorkerCore {
         handOver.dueAt = now + settings.handOver / 10
         if canClaim { storeWaitingMessages() }
         if handOver.isAsking { return }
+        if let backoff = handOver.backoff, now < backoff.until { return }
         let longAgo = now - settings.handOver
         let suspects = claiming.suspects.items.filter { $0.claimedAt <= longAgo }.map(\.arrival)
             .filter { $0.tag.message != nil && !handOver.acknowledged.contains($0.tag) }
         let arrivals = running.withMessages(claimedBefore: longAgo).map(\.arrival) + suspects
-        if arrivals.isEmpty { return }
+        guard !arrivals.isEmpty else {
+            handOver.backoff = nil
+            return
+        }
         handOver.isAsking = true
         ask(.handOver(Array(arrivals.prefix(BatchLimit.claim)), owner))
     }
@@ -46,7 +52,6 @@ extension WorkerCore {
 
     /// Acknowledges the messages for which the ledger has a recheck now. If a job has ended meanwhile, its message is settled as usual.
     mutating func handedOver(_ arrivals: [Arrival], _ answers: [ClaimAnswer]) {
-        handOver.isAsking = false
         var tags: [AMQPDeliveryTag] = []
         for case (let arrival, .parked) in zip(arrivals, answers) {
             if let entry = running.entries[arrival.identity], entry.run.arrival === arrival {
@@ -57,7 +62,17 @@ extension WorkerCore {
                 tags.append(tag)
             }
         }
-        if !tags.isEmpty { actions.append(.acknowledge(tags)) }
+        if tags.isEmpty { return handOverFailed() }
+        handOver.isAsking = false
+        handOver.backoff = nil
+        actions.append(.acknowledge(tags))
+    }
+
+    /// A later look finds the same messages again. An application can lock a job's row for hours, so the pause until then grows.
+    mutating func handOverFailed() {
+        let pause = min(handOver.backoff.map { $0.pause * 2 } ?? settings.handOver / 10, settings.handOver)
+        handOver.isAsking = false
+        handOver.backoff = (pause, now + pause)
     }
 
     /// Adds a claimed job to the running ones, without its message if that was acknowledged.

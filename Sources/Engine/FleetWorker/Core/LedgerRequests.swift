@@ -111,8 +111,7 @@ extension WorkerCore {
         switch request {
         case .claim(let batch, _): claimFailed(batch, failure, \.claims)
         case .classify(let batch, _): claimFailed(batch, failure, \.repeats)
-        // The next look finds these messages again.
-        case .handOver: handOver.isAsking = false
+        case .handOver: handOverFailed()
         case .store(let batch, _): claimFailed(batch, failure, \.stores)
         case .backlog(let request): backlogFailed(request)
         case .runAlone(let suspect):
