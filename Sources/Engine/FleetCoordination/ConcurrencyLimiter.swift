@@ -170,6 +170,10 @@ package struct ConcurrencyLimiter: Limiter {
             isContended = isRefused
             let served = advance(now)
             return served + queue.failImpatient(upTo: pending.last, with: .busy(name: name, retryAfter: Self.tick))
+        case .closed(let pause):
+            share = min(share, pending.used)
+            held = pending.used
+            return clear(.closed(name: name, reopens: pause))
         case .unlimited:
             (share, held) = (0, 0)
             taken = []

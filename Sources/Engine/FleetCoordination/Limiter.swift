@@ -41,5 +41,5 @@ extension UnitsAnswer: LimitAnswer {
     var closing: Duration? { if case .closed(let pause) = self { pause } else { nil } }
 }
 extension PermitsAnswer: LimitAnswer {
-    var closing: Duration? { nil }
+    var closing: Duration? { if case .closed(let pause) = self { pause } else { nil } }
 }

@@ -227,6 +227,25 @@ struct LimitTests {
         }
     }
 
+    @Test("A closed name needs no rule, and gives a worker no more permits than it uses")
+    func closedPermits() async throws {
+        try await Ledger.with { ledger in
+            let (store, owner) = (ledger.store, try await ledger.worker())
+            try await store.setLimit("n", rate: nil, concurrency: 5)
+            #expect(try await ledger.share("n", used: 0, wanted: 4, turn: 1, by: owner) == .share(4))
+            try await store.closeLimits([("n", .seconds(3_600)), ("other", .seconds(3_600))], reason: "")
+            for name in ["n", "other"] {
+                guard case .closed = try await ledger.share(name, used: 1, wanted: 4, turn: 2, by: owner),
+                    case .closed = try await ledger.take(1, of: name, by: owner)
+                else {
+                    Issue.record("\(name) is open")
+                    return
+                }
+            }
+            #expect(try await store.limits().first?.held == 1)
+        }
+    }
+
     @Test("A name is closed by any pattern that matches it, not only by the pattern of its rule")
     func closedByPattern() async throws {
         try await Ledger.with { ledger in

@@ -88,6 +88,8 @@ package struct PermitsRequest: Sendable, Equatable {
 package enum PermitsAnswer: Sendable, Equatable {
     /// The worker can use this many permits. If it uses more now, it must not fill permits that become free.
     case share(Int)
+    /// The worker keeps the permits that it uses, and gets no more.
+    case closed(pause: Duration)
     case unlimited
     /// The database has already handled a later request of the same worker.
     case late
@@ -194,6 +196,7 @@ extension FleetStore {
             answers[try row.get(0, as: String.self)] =
                 switch word {
                 case "share": .share(try row.get(2, as: Int.self))
+                case "closed": .closed(pause: .milliseconds(try row.get(3, as: Int64.self)))
                 case "unlimited": .unlimited
                 case "late": .late
                 case "fenced": .fenced

@@ -84,7 +84,7 @@ end $$;
 -- - 'granted': the worker gets `units`. They become usable at `rate` a second, starting in `ahead_ms` (in the past if that is below 0).
 -- - 'busy': the first job would have to wait for `pause_ms`, which is too long.
 -- - 'closed': the name is closed for `pause_ms`.
--- - 'unlimited': the name has no rate.
+-- - 'unlimited': the name is open and has no rate.
 -- - 'fenced': the worker's epoch has ended.
 create or replace function gaia.limit_take(
     the_worker bigint, the_epoch integer, names text[], firsts double precision[], waits_ms double precision[], mores double precision[],
@@ -115,9 +115,9 @@ begin
         rate := coalesce(rule.rate, 0);
         units := 0;
         ahead_ms := 0;
-        pause_ms := 0;
+        pause_ms := coalesce(gaia.ms_until(rule.closed_until), 0);
         if rule.rate is null then
-            answer := 'unlimited';
+            answer := case when pause_ms > 0 then 'closed' else 'unlimited' end;
             return next;
             continue;
         end if;
@@ -159,7 +159,8 @@ end $$;
 -- If the workers want more permits than there are, each gets an equal share, and what some do not need goes to the others. If there are
 -- more workers than permits, they take turns.
 create or replace function gaia.share_permits(
-    the_worker bigint, the_epoch integer, the_turn bigint, the_name text, uses integer, wants integer, out answer text, out permits integer)
+    the_worker bigint, the_epoch integer, the_turn bigint, the_name text, uses integer, wants integer,
+    out answer text, out permits integer, out pause_ms bigint)
 language plpgsql as $$
 declare
     moment timestamptz;
@@ -176,9 +177,13 @@ begin
     moment := clock_timestamp();
     permits := 0;
     select * into rule from gaia.limit_of(the_name);
+    pause_ms := gaia.ms_until(rule.closed_until);
+    answer := case when pause_ms is not null then 'closed' when rule.concurrency is null then 'unlimited' else 'share' end;
+    if answer = 'closed' then
+        wants := least(wants, uses);
+    end if;
     if rule.concurrency is null then
         delete from gaia.limit_permit where name = the_name and worker = the_worker;
-        answer := 'unlimited';
         return;
     end if;
     update gaia.limit_rule set is_concurrency_used = true
@@ -204,7 +209,6 @@ begin
     from gaia.limit_permit
     where name = the_name and worker <> the_worker and held < least(wanted, fair_share) and told_at > moment - interval '1 second'
       and gaia.epoch_lives(worker, epoch);
-    answer := 'share';
     -- Up to its fair share, the worker yields only to those that have waited longer. Beyond that share, it yields to all that are short.
     permits := greatest(
         0, least(wants, fair_share, rule.concurrency - others.held - lack.of_earlier),
@@ -228,21 +232,22 @@ end $$;
 
 -- Decides how many permits of each name a worker can use. `the_turn` is the number of the worker's report. The answers:
 -- - 'share': the worker can use `permits`. If it uses more now, it gives the rest back as soon as it can.
--- - 'unlimited': the name has no concurrency.
+-- - 'closed': the name is closed for `pause_ms`. The worker keeps the permits that it uses, and gets no more.
+-- - 'unlimited': the name is open and has no concurrency.
 -- - 'late': a later report of the same worker was handled first.
 -- - 'fenced': the worker's epoch has ended.
 create or replace function gaia.limit_share(
     the_worker bigint, the_epoch integer, the_turn bigint, names text[], uses integer[], wants integer[])
-returns table (name text, answer text, permits integer)
+returns table (name text, answer text, permits integer, pause_ms bigint)
 language plpgsql as $$
 begin
     if not gaia.epoch_lives(the_worker, the_epoch) then
-        return query select unnest(names), 'fenced', 0;
+        return query select unnest(names), 'fenced', 0, null::bigint;
         return;
     end if;
     -- All calls lock the names in the same order, so that two of them cannot deadlock.
     return query
-    select asked.name, share.answer, share.permits
+    select asked.name, share.answer, share.permits, share.pause_ms
     from (select * from unnest(names, uses, wants) as given (name, used, wanted) order by hashtext(given.name), given.name) asked,
         gaia.share_permits(the_worker, the_epoch, the_turn, asked.name, asked.used, asked.wanted) share;
 end $$;

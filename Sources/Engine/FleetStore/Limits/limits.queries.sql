@@ -17,7 +17,7 @@ select name, answer, units, ahead_ms, rate, pause_ms from gaia.limit_take($1, $2
 -- name: limitShare
 -- Reports how many permits of each concurrency limit a worker uses and wants, and returns how many it can use.
 -- $1 worker, $2 epoch, $3 the number of this report; one array per column: $4 name, $5 used, $6 wanted
-select name, answer, permits from gaia.limit_share($1, $2, $3, $4, $5, $6);
+select name, answer, permits, pause_ms from gaia.limit_share($1, $2, $3, $4, $5, $6);
 
 -- name: limitSet
 -- $1 name, $2 rate, $3 burst, $4 concurrency

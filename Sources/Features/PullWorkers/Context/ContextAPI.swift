@@ -298,21 +298,20 @@ final class ContextAPI: Sendable {
 
     private func spend(_ request: Request) async throws -> String {
         let (name, units) = try (name(request, isLimit: true), request.body.units())
-        let (rule, closed) = try await retryingOnce { try await web.store.rate(of: name) }
-        if let closed { throw Self.refusal(.closed(name: name, reopens: closed)) }
-        guard let rule else { return "{}" }
-        guard rule.timeBeyondBurst(units) <= request.wait else {
-            throw InvalidJobDocument(
-                "even with a full burst, \(units) units of '\(name)' take \(rule.timeBeyondBurst(units).text); "
-                    + "ask with a longer 'wait', ask for fewer, or raise the burst")
-        }
         let wanted = UnitsRequest(name: name, first: Double(units), wait: request.wait, more: 0, unused: 0)
         // If the first answer was lost, its units are lost too. The rate is kept.
         switch try await retryingOnce({ try await web.store.takeUnits([wanted], by: request.owner) })[0] {
         case .granted(let units, let ahead, let rate):
             if ahead + units / rate > 0 { try await request.call.sleep(for: .seconds(ahead + units / rate)) }
         case .unlimited: break
-        case .busy(let pause): throw Self.refusal(.busy(name: name, retryAfter: pause))
+        case .busy(let pause):
+            let rule = try await retryingOnce { try await web.store.rate(of: name) }
+            if let time = rule?.timeBeyondBurst(units), time > request.wait {
+                throw InvalidJobDocument(
+                    "even with a full burst, \(units) units of '\(name)' take \(time.text); "
+                        + "ask with a longer 'wait', ask for fewer, or raise the burst")
+            }
+            throw Self.refusal(.busy(name: name, retryAfter: pause))
         case .closed(let pause): throw Self.refusal(.closed(name: name, reopens: pause))
         case .fenced: throw Self.stale(request.claim)
         }

@@ -51,11 +51,10 @@ extension FleetStore {
         }
     }
 
-    /// The rate that applies to a name, and for how long the name is closed.
-    func rate(of name: String) async throws -> (rule: LimitRule?, closed: Duration?) {
+    /// The rate that applies to a name.
+    func rate(of name: String) async throws -> LimitRule? {
         let row = try await pool.execute(SQL.limitOfName, [.text(name)]).only()
-        let rule = try row.get(1, as: Double?.self).map { try LimitRule(name: row.get(0), rate: $0, burst: row.get(2)) }
-        return (rule, try row.get(3, as: Int64?.self).map { .milliseconds($0) })
+        return try row.get(1, as: Double?.self).map { try LimitRule(name: row.get(0), rate: $0, burst: row.get(2)) }
     }
 
     /// Tries once to get a lock or a permit. It is harmless to repeat.

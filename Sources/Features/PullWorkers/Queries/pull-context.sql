@@ -12,8 +12,8 @@ from unnest($2::text[], $3::text[]) with ordinality as given (subsystem, key, nu
 order by number;
 
 -- name: limitOfName
--- The limit that applies to a name, and for how many ms the name is closed. $1 name
-select name, rate, burst, gaia.ms_until(closed_until) from gaia.limit_of($1);
+-- The limit that applies to a name. $1 name
+select name, rate, burst from gaia.limit_of($1);
 
 -- name: holdTake
 -- $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token, $6 whether it is a permit, $7 name, $8 use, $9 the rest of the wait in ms

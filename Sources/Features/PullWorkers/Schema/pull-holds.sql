@@ -13,18 +13,19 @@ begin
         where (state, token, worker, epoch) = ('running', hold.token, hold.worker, hold.epoch));
 end $$;
 
--- Reports how many permits of the hold's name its worker has, and asks for `more`. Returns how many more the worker can have, or null if
--- the name has no concurrency. The caller has called gaia.lock_permits, so that the count stays true.
-create or replace function gaia.share_held_permits(hold gaia.pull_hold, more integer) returns integer
+-- Reports how many permits of the hold's name its worker has, and asks for `more`. Answers: 'free' (the worker can have more), 'busy',
+-- 'closed' (for `pause_ms`), 'unlimited'. The caller has called gaia.lock_permits, so that the count stays true.
+create or replace function gaia.share_held_permits(hold gaia.pull_hold, more integer, out answer text, out pause_ms bigint)
 language plpgsql as $$
 declare
     used constant integer := (
         select count(*) from gaia.pull_hold where name = hold.name and is_permit and worker = hold.worker and epoch = hold.epoch);
     last_turn constant bigint := coalesce((select turn from gaia.limit_permit where name = hold.name and worker = hold.worker), 0);
 begin
-    return (
-        select case when answer <> 'unlimited' then permits - used end
-        from gaia.limit_share(hold.worker, hold.epoch, last_turn + 1, array[hold.name], array[used], array[used + more]));
+    select case when share.answer in ('closed', 'unlimited') then share.answer when share.permits > used then 'free' else 'busy' end,
+        share.pause_ms
+    into answer, pause_ms
+    from gaia.limit_share(hold.worker, hold.epoch, last_turn + 1, array[hold.name], array[used], array[used + more]) share;
 end $$;
 
 -- Releases locks and permits. A lock cannot be released while a write that it guards is running. We mark such a hold as returned, and the
@@ -58,7 +59,6 @@ declare
     -- How many locks and permits a worker can hold or wait for.
     holds_max constant integer := 1000;
     wanted gaia.pull_hold;
-    room integer;
 begin
     select the_worker, the_epoch, the_subsystem, the_key, the_token, wants_permit, the_name, false
     into wanted.worker, wanted.epoch, wanted.subsystem, wanted.key, wanted.token, wanted.is_permit, wanted.name, wanted.is_returned;
@@ -83,15 +83,14 @@ begin
             return;
         end if;
         if wants_permit then
-            pause_ms := gaia.ms_until((select closed_until from gaia.limit_of(the_name)));
-            room := case when pause_ms is null then gaia.share_held_permits(wanted, 1) else 0 end;
+            select * into answer, pause_ms from gaia.share_held_permits(wanted, 1);
             -- The claim gets no permit and will not try again. So its worker no longer wants one.
-            if room <= 0 and (pause_ms is not null or wait_ms <= 0) then
+            if answer = 'busy' and wait_ms <= 0 then
                 perform gaia.share_held_permits(wanted, 0);
             end if;
-            -- If the name has no concurrency, `room` is null. The claim can then go on, and needs no row.
-            answer := case when pause_ms is not null then 'closed' when room <= 0 then 'busy' when room is null then 'held' end;
-            if answer is not null then
+            if answer <> 'free' then
+                -- If the name has no concurrency, the claim can go on, and needs no row.
+                answer := case answer when 'unlimited' then 'held' else answer end;
                 return;
             end if;
         end if;
