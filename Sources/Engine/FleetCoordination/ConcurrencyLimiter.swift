@@ -7,7 +7,7 @@ import FleetStore
 /// sent, the worker uses no more permits than it reported, since another worker may get the rest.
 ///
 /// ```
-///  enter ──▶ permit free, no job waits ──▶ taken ──▶ leave
+///  take ───▶ permit free, no job waits ──▶ taken ──▶ leave
 ///     └────▶ queue ◀── advance: permits that became free     nextRequest ──▶ database ──▶ handleAnswer
 ///              └──▶ timeout: busy │ unavailable                (permits used, wanted)      (permits to use)
 /// ```
@@ -16,7 +16,7 @@ package struct ConcurrencyLimiter: Limiter {
     package static let tick: Duration = .milliseconds(100)
 
     let name: String
-    private(set) var rule: LimitRule
+    private var rule: LimitRule
     /// How many permits this worker can use.
     private var share = 0
     /// How many permits the database counts as this worker's.
@@ -35,8 +35,8 @@ package struct ConcurrencyLimiter: Limiter {
     private var hasChanged = false
     private var askedAt: ContinuousClock.Instant
     private var retryAt: ContinuousClock.Instant
-    /// The report that is being sent, and the last waiter in the queue at that time.
-    private var pending: (used: Int, wanted: Int, last: Int64)?
+    /// The report that is being sent, and the first waiter in the queue at that time.
+    private var pending: (used: Int, wanted: Int, first: Int64?)?
     private var lastError: String?
 
     package init(_ name: String, _ rule: LimitRule, now: ContinuousClock.Instant) {
@@ -46,7 +46,7 @@ package struct ConcurrencyLimiter: Limiter {
     }
 
     private var usable: Int { pending.map { min(share, $0.used) } ?? share }
-    private var wanted: Int { taken.count + queue.count }
+    private var wanted: Int { taken.count + queue.waiters.count }
 
     static func isLimited(by rule: LimitRule) -> Bool { rule.concurrency != nil }
     package func isIdle(_ now: ContinuousClock.Instant) -> Bool {
@@ -55,25 +55,20 @@ package struct ConcurrencyLimiter: Limiter {
 
     // MARK: Jobs
 
-    /// Takes a free permit, unless other jobs wait for one.
-    ///
-    /// - Parameter number: becomes the permit's number.
-    package mutating func enter(_ number: Int64) -> Bool {
+    package mutating func take(for waiter: LimitWaiter) -> Bool {
         guard queue.isEmpty, taken.count < usable else { return false }
-        taken.insert(number)
+        taken.insert(waiter.id)
         peak = max(peak, wanted)
         return true
     }
 
-    /// Joins the queue. The id becomes the number of the permit.
-    package mutating func wait(_ id: Int64, within limit: Duration, now: ContinuousClock.Instant) -> LimitError? {
-        let waiter = LimitWaiter(units: 1, began: now, deadline: now + limit)
+    package mutating func wait(_ waiter: LimitWaiter) -> LimitError? {
         // When all permits are in use, one brief waiter is enough to take the next. More of them would only fill the slots.
         let isFull = isRefused || wanted >= rule.concurrency ?? .max
         if !queue.isEmpty, waiter.isImpatient || waiter.isBrief && isFull {
             return .busy(name: name, retryAfter: Self.tick)
         }
-        queue.append(waiter, id: id)
+        queue.append(waiter)
         peak = max(peak, wanted)
         hasChanged = true
         return nil
@@ -85,7 +80,7 @@ package struct ConcurrencyLimiter: Limiter {
         taken.remove(number) != nil && (!queue.isEmpty || isContended)
     }
 
-    package mutating func abandon(_ id: Int64) { queue.remove(id) }
+    package mutating func abandon(_ id: Int64) { queue.remove { $0.id == id } }
 
     /// A job of another worker waits for a permit, or another worker has returned one.
     package mutating func hint() {
@@ -93,12 +88,7 @@ package struct ConcurrencyLimiter: Limiter {
         isContended = true
     }
 
-    /// Ends all waits: with this error, or successfully.
-    package mutating func clear(_ error: LimitError? = nil) -> [LimitOutcome] {
-        let outcomes = queue.all.map { id, _ in error.map { LimitOutcome.failed(id, $0) } ?? .done(id, permit: id) }
-        queue = WaitQueue()
-        return outcomes
-    }
+    mutating func clear(_ error: LimitError?) -> [LimitOutcome] { queue.end(with: error) }
 
     package mutating func change(_ rule: LimitRule) {
         hasChanged = hasChanged || rule != self.rule
@@ -116,15 +106,14 @@ package struct ConcurrencyLimiter: Limiter {
 
     package mutating func advance(_ now: ContinuousClock.Instant) -> [LimitOutcome] {
         var outcomes: [LimitOutcome] = []
-        while taken.count < usable, let (id, _) = queue.first {
-            queue.remove(id)
-            taken.insert(id)
-            outcomes.append(.done(id, permit: id))
+        while taken.count < usable, let waiter = queue.first {
+            taken.insert(waiter.id)
+            outcomes.append(queue.serveFirst())
         }
         // An impatient job fails with the answer to its request, not here.
         let isAsking = pending != nil
-        for (id, waiter) in queue.remove(where: { !$1.isImpatient && $1.isLate(now, isAsking: isAsking) }) {
-            outcomes.append(.failed(id, lateness(now - waiter.began)))
+        for waiter in queue.remove(where: { !$0.isImpatient && $0.isLate(now, isAsking: isAsking) }) {
+            outcomes.append(LimitOutcome(id: waiter.id, error: lateness(now - waiter.began)))
         }
         if now - peakAt >= Self.tick {
             (peakBefore, peak) = (peak, wanted)
@@ -144,7 +133,6 @@ package struct ConcurrencyLimiter: Limiter {
 
     // MARK: Requests
 
-    /// The next report to the database, if any. Pass the answer to ``handleAnswer(_:_:)``.
     package mutating func nextRequest(_ now: ContinuousClock.Instant) -> PermitsRequest? {
         guard pending == nil, now >= retryAt else { return nil }
         let isTime = now - askedAt >= Self.tick
@@ -154,7 +142,7 @@ package struct ConcurrencyLimiter: Limiter {
         guard isLacking || isSpare || hasChanged && held > 0 else { return nil }
         hasChanged = false
         askedAt = now
-        pending = (taken.count, kept, queue.lastID)
+        pending = (taken.count, kept, queue.first?.id)
         return PermitsRequest(name: name, used: taken.count, wanted: kept)
     }
 
@@ -169,7 +157,7 @@ package struct ConcurrencyLimiter: Limiter {
             isRefused = permits < pending.wanted
             isContended = isRefused
             let served = advance(now)
-            return served + queue.failImpatient(upTo: pending.last, with: .busy(name: name, retryAfter: Self.tick))
+            return served + queue.failImpatient(pending.first, with: .busy(name: name, retryAfter: Self.tick))
         case .closed(let pause):
             share = min(share, pending.used)
             held = pending.used
@@ -177,7 +165,7 @@ package struct ConcurrencyLimiter: Limiter {
         case .unlimited:
             (share, held) = (0, 0)
             taken = []
-            return clear()
+            return clear(nil)
         case .late, .fenced:
             share = min(share, pending.used)
             retryAt = now + Self.tick
@@ -196,6 +184,6 @@ package struct ConcurrencyLimiter: Limiter {
         share = min(share, pending.used)
         retryAt = now + pause
         hasChanged = true
-        return queue.failImpatient(upTo: pending.last, with: .unavailable(name: name, reason: reason))
+        return queue.failImpatient(pending.first, with: .unavailable(name: name, reason: reason))
     }
 }

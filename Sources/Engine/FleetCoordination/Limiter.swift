@@ -1,8 +1,8 @@
 import FleetModel
 import FleetStore
 
-/// One worker's part of a limit, and the jobs that wait for it: units of a rate, or permits.
-protocol Limiter {
+/// What the ledger has granted one worker of one limit, and the jobs that wait for more: units of a rate, or permits.
+protocol Limiter: Sendable {
     associatedtype Request: LimitRequest
     associatedtype Answer: LimitAnswer
 
@@ -11,6 +11,13 @@ protocol Limiter {
     static func isLimited(by rule: LimitRule) -> Bool
     /// Whether this limiter can be removed.
     func isIdle(_ now: ContinuousClock.Instant) -> Bool
+    /// Serves a job from what the worker has, unless other jobs wait.
+    mutating func take(for waiter: LimitWaiter) -> Bool
+    /// Lets a job join the queue.
+    ///
+    /// - Returns: an error if the wait would certainly be too long.
+    mutating func wait(_ waiter: LimitWaiter) -> LimitError?
+    mutating func abandon(_ id: Int64)
     mutating func change(_ rule: LimitRule)
     /// Ends all waits: with this error, or successfully.
     mutating func clear(_ error: LimitError?) -> [LimitOutcome]
@@ -19,7 +26,7 @@ protocol Limiter {
     /// Serves waiting jobs, and ends waits that have timed out.
     mutating func advance(_ now: ContinuousClock.Instant) -> [LimitOutcome]
     /// When to call ``advance(_:)`` next. Nil if nothing waits for a time.
-    mutating func nextAdvance(_ now: ContinuousClock.Instant) -> ContinuousClock.Instant?
+    func nextAdvance(_ now: ContinuousClock.Instant) -> ContinuousClock.Instant?
     /// The next request to the database, if any. Only one is in flight at a time.
     mutating func nextRequest(_ now: ContinuousClock.Instant) -> Request?
     mutating func handleAnswer(_ answer: Answer, _ now: ContinuousClock.Instant) -> [LimitOutcome]

@@ -8,7 +8,7 @@ import FleetStore
 /// any period.
 ///
 /// ```
-///  spend ──▶ units available, no job waits ──▶ done
+///  take ───▶ units available, no job waits ──▶ done
 ///     └────▶ queue ◀── advance: units that became available     nextRequest ──▶ database ──▶ handleAnswer
 ///              └──▶ timeout: busy │ unavailable                    (units needed, units welcome, units returned)
 /// ```
@@ -46,7 +46,7 @@ package struct RateLimiter: Limiter {
     private static let tolerance = 1e-6
 
     let name: String
-    private(set) var rule: LimitRule
+    private var rule: LimitRule
     private var grants: [Grant] = []
     private var queue = WaitQueue()
     private var unused = 0.0
@@ -56,8 +56,8 @@ package struct RateLimiter: Limiter {
     private var measuredAt: ContinuousClock.Instant
     private var usedAt: ContinuousClock.Instant
     private var givenBackAt: ContinuousClock.Instant
-    /// The request that is being sent: the waiter it is for, and the last waiter in the queue at that time.
-    private var pending: (for: Int64?, last: Int64)?
+    /// The request that is being sent: the waiter it is for, and the first waiter in the queue at that time.
+    private var pending: (for: Int64?, first: Int64?)?
     private var retryAt: ContinuousClock.Instant
     /// Why the last request failed.
     private var lastError: String?
@@ -73,12 +73,13 @@ package struct RateLimiter: Limiter {
     /// When the last granted unit becomes available.
     private var end: ContinuousClock.Instant? { grants.last.map { $0.availableAt($0.units) } }
 
+    private func isFarAhead(_ now: ContinuousClock.Instant) -> Bool { end.map { $0 - now > Self.lead } ?? false }
+
     /// Whether the reserve should be refilled.
     package func isLow(_ now: ContinuousClock.Instant) -> Bool {
         pending == nil && now >= retryAt && left < min(pace, rate) * Self.reserveSeconds / 2
     }
 
-    /// Whether this limiter can be removed.
     package func isIdle(_ now: ContinuousClock.Instant) -> Bool {
         queue.isEmpty && grants.isEmpty && unused <= 0 && pending == nil && now - usedAt > .seconds(1)
     }
@@ -87,12 +88,11 @@ package struct RateLimiter: Limiter {
 
     // MARK: Jobs
 
-    /// Uses available units, unless other jobs wait for them.
-    package mutating func spend(_ units: Double, now: ContinuousClock.Instant) -> Bool {
-        queue.isEmpty && take(units, now: now)
+    package mutating func take(for waiter: LimitWaiter) -> Bool {
+        queue.isEmpty && use(waiter.units, now: waiter.began)
     }
 
-    private mutating func take(_ units: Double, now: ContinuousClock.Instant) -> Bool {
+    private mutating func use(_ units: Double, now: ContinuousClock.Instant) -> Bool {
         expire(now)
         var ready = 0.0
         for grant in grants { ready += max(0, grant.unitsAvailable(now) - grant.used) }
@@ -123,22 +123,17 @@ package struct RateLimiter: Limiter {
         grants.removeAll { $0.left <= Self.tolerance }
     }
 
-    /// Joins the queue.
-    ///
-    /// - Returns: an error if the wait would certainly be too long.
-    package mutating func wait(
-        _ id: Int64, units: Double, within limit: Duration, now: ContinuousClock.Instant
-    ) -> LimitError? {
-        let waiter = LimitWaiter(units: units, began: now, deadline: now + limit)
+    package mutating func wait(_ waiter: LimitWaiter) -> LimitError? {
+        let (units, now) = (waiter.units, waiter.began)
         // The best case: this worker gets the whole rate, and a full burst unless its last units are still to come.
         let missing = queue.units + units - left
         let ahead = end.map { ($0 - now) / .seconds(1) } ?? 0
         let best = ahead > 0 && missing > 0 ? ahead + missing / rate : (missing - (rule.burst ?? 0)) / rate
-        if best > max(0, limit / .seconds(1)) { return .busy(name: name, retryAfter: .seconds(best)) }
+        if best > max(0, (waiter.deadline - now) / .seconds(1)) { return .busy(name: name, retryAfter: .seconds(best)) }
         if waiter.isImpatient, !queue.isEmpty || !grants.isEmpty {
             return .busy(name: name, retryAfter: max(.zero, (availableAt(queue.units + units) ?? now) - now))
         }
-        queue.append(waiter, id: id)
+        queue.append(waiter)
         return nil
     }
 
@@ -152,14 +147,9 @@ package struct RateLimiter: Limiter {
         return nil
     }
 
-    package mutating func abandon(_ id: Int64) { queue.remove(id) }
+    package mutating func abandon(_ id: Int64) { queue.remove { $0.id == id } }
 
-    /// Ends all waits: with this error, or successfully.
-    package mutating func clear(_ error: LimitError? = nil) -> [LimitOutcome] {
-        let outcomes = queue.all.map { id, _ in error.map { LimitOutcome.failed(id, $0) } ?? .done(id) }
-        queue = WaitQueue()
-        return outcomes
-    }
+    mutating func clear(_ error: LimitError?) -> [LimitOutcome] { queue.end(with: error) }
 
     package mutating func change(_ rule: LimitRule) { self.rule = rule }
 
@@ -168,22 +158,15 @@ package struct RateLimiter: Limiter {
 
     // MARK: Time
 
-    /// Gives available units to waiting jobs, and ends waits that have timed out.
     package mutating func advance(_ now: ContinuousClock.Instant) -> [LimitOutcome] {
         var outcomes: [LimitOutcome] = []
-        while let (id, waiter) = queue.first, take(waiter.units, now: now) {
-            queue.remove(id)
-            outcomes.append(.done(id))
-        }
+        while let waiter = queue.first, use(waiter.units, now: now) { outcomes.append(queue.serveFirst()) }
         expire(now)
-        let isFar = end.map { $0 - now > Self.lead } ?? false
-        let isAsking = pending != nil
-        let lateness = lateness
-        let late = queue.remove { _, waiter in
+        let (isAsking, isFar, error) = (pending != nil, isFarAhead(now), lateness)
+        outcomes += queue.end(with: error) { waiter in
             // It arrived while another job's request was being sent, which took the available units.
-            waiter.isImpatient ? pending == nil && isFar : waiter.isLate(now, isAsking: isAsking)
+            waiter.isImpatient ? !isAsking && isFar : waiter.isLate(now, isAsking: isAsking)
         }
-        outcomes += late.map { .failed($0.id, lateness) }
         let passed = now - measuredAt
         if passed >= Self.measure {
             pace = (pace + used / (passed / .seconds(1))) / 2
@@ -198,9 +181,8 @@ package struct RateLimiter: Limiter {
         return .busy(name: name, retryAfter: .seconds(min(3_600, max(0, queue.units - left) / rate)))
     }
 
-    /// When to call ``advance(_:)`` next. Nil if nothing waits for a time.
-    package mutating func nextAdvance(_ now: ContinuousClock.Instant) -> ContinuousClock.Instant? {
-        if let (_, waiter) = queue.first {
+    func nextAdvance(_ now: ContinuousClock.Instant) -> ContinuousClock.Instant? {
+        if let waiter = queue.first {
             var next = min(availableAt(waiter.units) ?? now + Self.tick, now + Self.tick)
             if pending == nil, let end, queue.units > left { next = min(next, max(end - Self.lead, retryAt)) }
             return next
@@ -210,10 +192,9 @@ package struct RateLimiter: Limiter {
 
     // MARK: Requests
 
-    /// The next request to the database, if any. Pass the answer to ``handleAnswer(_:_:)``.
     package mutating func nextRequest(_ now: ContinuousClock.Instant) -> UnitsRequest? {
         guard pending == nil, now >= retryAt else { return nil }
-        let isFar = end.map { $0 - now > Self.lead } ?? false
+        let isFar = isFarAhead(now)
         if isFar, queue.isEmpty {
             // These were for a job that no longer waits.
             unused += self.left
@@ -226,10 +207,10 @@ package struct RateLimiter: Limiter {
         var askedFor: Int64?
         if surplus < -Self.tolerance, !isFar {
             var covered = left
-            for (id, waiter) in queue.all {
+            for waiter in queue.waiters {
                 covered -= waiter.units
                 guard covered < -Self.tolerance else { continue }
-                askedFor = id
+                askedFor = waiter.id
                 asked.first = -covered
                 asked.wait = max(.zero, waiter.deadline - now)
                 break
@@ -244,11 +225,10 @@ package struct RateLimiter: Limiter {
         asked.unused = unused
         unused = 0
         givenBackAt = now
-        pending = (askedFor, queue.lastID)
+        pending = (askedFor, queue.first?.id)
         return asked
     }
 
-    /// Handles the answer of the database.
     package mutating func handleAnswer(_ answer: UnitsAnswer, _ now: ContinuousClock.Instant) -> [LimitOutcome] {
         guard let pending else { return [] }
         self.pending = nil
@@ -259,21 +239,20 @@ package struct RateLimiter: Limiter {
             // No unit is available without waiting, so do not request a reserve again at once.
             if units <= 0 { retryAt = now + Self.tick / 2 }
             let served = advance(now)
-            return served + queue.failImpatient(upTo: pending.last, with: .busy(name: name, retryAfter: .zero))
+            return served + queue.failImpatient(pending.first, with: .busy(name: name, retryAfter: .zero))
         case .busy(let pause):
             // Jobs behind the one that was refused would have to wait even longer.
-            return queue.fail(with: .busy(name: name, retryAfter: pause)) { id, waiter in
-                id == pending.for || id > pending.for ?? 0 && waiter.deadline < now + pause
+            return queue.end(with: .busy(name: name, retryAfter: pause)) { waiter in
+                waiter.id == pending.for || waiter.id > pending.for ?? 0 && waiter.deadline < now + pause
             }
         case .closed(let pause): return clear(.closed(name: name, reopens: pause))
-        case .unlimited: return clear()
+        case .unlimited: return clear(nil)
         case .fenced:
             retryAt = now + Self.tick
             return []
         }
     }
 
-    /// The database did not answer.
     package mutating func fail(_ reason: String, retryAfter pause: Duration, _ now: ContinuousClock.Instant)
         -> [LimitOutcome]
     {
@@ -281,6 +260,6 @@ package struct RateLimiter: Limiter {
         self.pending = nil
         lastError = reason
         retryAt = now + pause
-        return queue.failImpatient(upTo: pending.last, with: .unavailable(name: name, reason: reason))
+        return queue.failImpatient(pending.first, with: .unavailable(name: name, reason: reason))
     }
 }

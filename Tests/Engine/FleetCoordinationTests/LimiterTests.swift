@@ -10,11 +10,27 @@ private struct Time {
 }
 
 extension [LimitOutcome] {
-    fileprivate var done: [Int64] { filter { if case .success = $0.result { true } else { false } }.map(\.id) }
-    fileprivate var failures: [Int64: LimitError] {
-        Dictionary(
-            uniqueKeysWithValues: compactMap { if case .failure(let error) = $0.result { ($0.id, error) } else { nil } }
-        )
+    fileprivate var done: [Int64] { filter { $0.error == nil }.map(\.id) }
+    fileprivate var failures: [Int64: LimitError] { reduce(into: [:]) { $0[$1.id] = $1.error } }
+}
+
+extension RateLimiter {
+    fileprivate mutating func spend(_ units: Double, now: ContinuousClock.Instant) -> Bool {
+        take(for: LimitWaiter(0, units: units, within: .zero, now: now))
+    }
+
+    fileprivate mutating func wait(_ id: Int64, units: Double, within limit: Duration, now: ContinuousClock.Instant)
+        -> LimitError?
+    {
+        wait(LimitWaiter(id, units: units, within: limit, now: now))
+    }
+}
+
+extension ConcurrencyLimiter {
+    fileprivate mutating func enter(_ id: Int64) -> Bool { take(for: LimitWaiter(id, within: .zero, now: .now)) }
+
+    fileprivate mutating func wait(_ id: Int64, within limit: Duration, now: ContinuousClock.Instant) -> LimitError? {
+        wait(LimitWaiter(id, within: limit, now: now))
     }
 }
 
@@ -221,6 +237,21 @@ struct ConcurrencyLimiterTests {
         #expect(line.leave(1) == true)
         #expect(line.advance(time(202)).done.isEmpty)
         #expect(line.nextRequest(time(202)) == PermitsRequest(name: "n", used: 1, wanted: 2))
+    }
+
+    @Test(
+        "If the ledger answers that the name is closed, the waiting jobs fail and the running ones keep their permits")
+    func closed() throws {
+        let time = Time()
+        var line = line(time)
+        for id in 1...2 as ClosedRange<Int64> { #expect(line.wait(id, within: .seconds(5), now: time(0)) == nil) }
+        _ = line.nextRequest(time(0))
+        #expect(line.handleAnswer(.share(1), time(1)).done == [1])
+        _ = line.nextRequest(time(200))
+        let failures = line.handleAnswer(.closed(pause: .seconds(9)), time(201)).failures
+        #expect(failures == [2: .closed(name: "n", reopens: .seconds(9))])
+        #expect(line.leave(1) == true)
+        #expect(line.nextRequest(time(202)) == PermitsRequest(name: "n", used: 0, wanted: 0))
     }
 
     @Test("All permits are lost with the epoch, and leaving one of them afterwards changes nothing")
