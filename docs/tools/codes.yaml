@@ -14,6 +14,7 @@ jobs:
   lesson.closed: [permanent, The lesson of the task is closed. Open it with `gaia lesson open`.]
   limit.busy: [throttled, A limit is used up. The job waits for it.]
   limit.closed: [throttled, A limit is closed for the whole fleet. The job waits until it opens.]
+  limit.reserved: [permanent, "The handler asked for the limit of a subsystem, a type or a subject. The fleet applies those itself."]
   limit.unavailable: [throttled, "The database did not answer, or the wait is too short ever to get these units."]
   lock.busy: [throttled, Others held the lock until the wait was over.]
   lock.crowded: [throttled, Too many jobs wait for the lock.]

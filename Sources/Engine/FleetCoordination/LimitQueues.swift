@@ -61,6 +61,7 @@ final class LimitQueues<Kind: Limiter>: Sendable {
     ///
     /// - Returns: a number that names the permit; 0 if the name has no limit.
     func take(_ units: Int, of name: String, within limit: Duration) async throws -> Int64 {
+        try LimitBound.checkNotReserved(name)
         let id = lastID.add(1, ordering: .relaxed).newValue
         let waiter = LimitWaiter(id, units: Double(units), within: limit, now: .now)
         if let number = try state.withLock({ try $0.take(name, for: waiter) }) { return number }

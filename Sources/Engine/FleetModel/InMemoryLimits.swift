@@ -100,6 +100,7 @@ public final class InMemoryLimits: JobLimits {
         for name: String, units: Int = 1, within limit: Duration,
         _ attempt: (inout sending State, ContinuousClock.Instant) -> Duration?
     ) async throws {
+        try LimitBound.checkNotReserved(name)
         let end = ContinuousClock.now + limit
         while true {
             try Task.checkCancellation()

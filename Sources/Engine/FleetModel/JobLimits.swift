@@ -65,6 +65,8 @@ public enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
     /// The database did not answer in time, or the wait is too short ever to get these units. The job is retried after a pause, and
     /// uses no attempt.
     case unavailable(name: String, reason: String)
+    /// The name is that of a subsystem, a type or a subject, whose limits the fleet applies before a job starts. The job is discarded.
+    case reserved(name: String)
 
     /// What went wrong, for people.
     public var description: String {
@@ -72,6 +74,7 @@ public enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
         case .busy(let name, let pause, _): "the limit '\(name)' is used up for another \(pause)"
         case .closed(let name, let pause): "the limit '\(name)' is closed for the whole fleet for another \(pause)"
         case .unavailable(let name, let reason): "the limit '\(name)' could not be used: \(reason)"
+        case .reserved(let name): "the fleet applies the limit '\(name)' before a job starts; do not ask for it"
         }
     }
 
@@ -88,6 +91,7 @@ public enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
             JobFailure(
                 .throttled(retryAfter: .seconds(Double.random(in: 1...1.25))), code: "limit.unavailable",
                 message: description)
+        case .reserved: JobFailure(.permanent, code: "limit.reserved", message: description)
         }
     }
 }
@@ -127,6 +131,14 @@ package enum LimitBound {
         let own = name.hasSuffix(".*") ? name.utf8.dropLast(2) : name.utf8[...]
         return (1...nameBytesMax).contains(name.utf8.count) && own.allSatisfy { $0 > 0x20 && $0 != 0x7F && $0 != 0x2A }
     }
+
+    /// The fleet already counts each job against the limits of its subsystem, its type and its subject. If handlers could ask for
+    /// these names, their permits would come on top of that count.
+    package static func checkNotReserved(_ name: String) throws(LimitError) {
+        if reservedPrefixes.contains(where: { name.utf8.starts(with: $0.utf8) }) { throw .reserved(name: name) }
+    }
+
+    private static let reservedPrefixes = ["subsystem.", "type.", "subject."]
 }
 
 extension JobLimits {

@@ -150,6 +150,23 @@ struct HandlerLimitTests {
         }
     }
 
+    @Test("A handler gets neither units nor a permit of a limit that the fleet applies before a job starts")
+    func reserved() async throws {
+        let definition = Work.definition(Recorder()) { work, context in
+            if work.text.hasPrefix("subsystem.") { return try await context.limits.withPermit(work.text) { work.text } }
+            try await context.limits.spend(1, of: work.text)
+            return work.text
+        }
+        try await TestFleet.use(definitions: [definition]) { fleet in
+            for name in ["subsystem.test", "type.test.work.v1", "subject.test.ada"] {
+                try await fleet.enqueue(Work(name), key: name)
+                #expect(try await fleet.mailbox.reply(name).outcome == "discarded")
+                let job = try #require(try await fleet.job(name))
+                #expect(job.errors.contains("limit.reserved"))
+            }
+        }
+    }
+
     @Test("An attempt that may have lost its job gets an error when it asks for a limit, before its effect")
     func confirmation() async throws {
         let gate = Gate()

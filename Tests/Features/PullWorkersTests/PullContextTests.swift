@@ -122,6 +122,7 @@ struct PullContextTests {
                 ("enqueue", child("demo.c.v1", #", "delay_ms": 5"#), "invalid"),
                 ("spend", #", "name": "api.all""#, "missing_grant"), ("lock", #", "name": "file/a""#, "missing_grant"),
                 ("permit", #", "name": "subsystem.demo""#, "invalid"), ("lock", #", "name": """#, "invalid"),
+                ("spend", #", "name": "type.demo.c.v1""#, "invalid"),
             ] {
                 #expect(try await worker.ask(verb, job, members).word == word, "\(verb)\(members)")
             }

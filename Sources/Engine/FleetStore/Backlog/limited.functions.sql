@@ -3,8 +3,8 @@
 -- gaia.pick applies the limits `subsystem.SUBSYSTEM`, `type.TYPE` and `subject.SUBSYSTEM.SUBJECT` itself. A job needs no permit for them:
 -- its row in the backlog counts against their concurrency while it is 'taken'.
 --
--- Handlers ask for all other limits: see Limits/limits.functions.sql. If a handler finds a limit used up, its job becomes 'limited'.
--- Such jobs become ready again as fast as the limit allows, and their handlers ask again.
+-- Handlers cannot ask for those names, only for all others: see Limits/limits.functions.sql. If a handler finds a limit used up, its job
+-- becomes 'limited'. Such jobs become ready again as fast as the limit allows, and their handlers ask again.
 
 -- Whether gaia.pick has a limit to apply in this subsystem.
 create or replace function gaia.has_limits(the_subsystem text) returns boolean

@@ -347,9 +347,7 @@ extension DocumentFields {
             throw InvalidJobDocument(
                 "'\(member)' must name a limit: 1 to \(LimitBound.nameBytesMax) bytes, without spaces and '*'")
         }
-        guard !["subsystem.", "type.", "subject."].contains(where: name.hasPrefix) else {
-            throw InvalidJobDocument("the fleet applies the limit '\(name)' before a job starts; do not ask for it")
-        }
+        do { try LimitBound.checkNotReserved(name) } catch { throw InvalidJobDocument(error.description) }
         return name
     }
 }
