@@ -144,32 +144,23 @@ extension FleetStore {
     /// - Returns: an answer for each, in the same order.
     /// - Throws: `PostgresError`. If the answer was lost, the granted units are lost too.
     package func takeUnits(_ requests: [UnitsRequest], by owner: WorkerEpoch) async throws -> [UnitsAnswer] {
-        if requests.isEmpty { return [] }
-        let rows = try await pool.execute(
-            SQL.limitTake,
-            [
-                .int64(owner.worker), .int32(owner.epoch), .textArray(requests.map { $0.name }),
-                .doubleArray(requests.map { $0.first }),
-                .doubleArray(requests.map { $0.wait.inMilliseconds }), .doubleArray(requests.map { $0.more }),
-                .doubleArray(requests.map { $0.unused }),
-            ])
-        var answers: [ExactText: UnitsAnswer] = [:]
-        for row in rows {
-            let word: String = try row.get(1)
-            let pause = Duration.seconds(try row.get(5, as: Double.self) / 1_000)
-            answers[try row.get(0, as: String.self)] =
-                switch word {
-                case "granted":
-                    .granted(
-                        units: try row.get(2), ahead: try row.get(3, as: Double.self) / 1_000, rate: try row.get(4))
-                case "busy": .busy(pause: pause)
-                case "closed": .closed(pause: pause)
-                case "unlimited": .unlimited
-                case "fenced": .fenced
-                default: throw UnknownState(name: word)
-                }
+        let columns: [PostgresValue] = [
+            .textArray(requests.map(\.name)), .doubleArray(requests.map(\.first)),
+            .doubleArray(requests.map { $0.wait / .milliseconds(1) }), .doubleArray(requests.map(\.more)),
+            .doubleArray(requests.map(\.unused)),
+        ]
+        return try await pool.execute(SQL.limitTake, owner.values + columns).map { row -> UnitsAnswer in
+            let pause = Duration.seconds(try row.get(4, as: Double.self) / 1_000)
+            return switch try row.get(0, as: String.self) {
+            case "granted":
+                try .granted(units: row.get(1), ahead: row.get(2, as: Double.self) / 1_000, rate: row.get(3))
+            case "busy": .busy(pause: pause)
+            case "closed": .closed(pause: pause)
+            case "unlimited": .unlimited
+            case "fenced": .fenced
+            case let word: throw UnknownState(name: word)
+            }
         }
-        return requests.map { answers[$0.name] ?? .unlimited }
     }
 
     /// Reports how many permits are used and wanted, for many names in one round trip.
@@ -182,39 +173,26 @@ extension FleetStore {
     package func sharePermits(
         _ requests: [PermitsRequest], turn: Int64, by owner: WorkerEpoch
     ) async throws -> [PermitsAnswer] {
-        if requests.isEmpty { return [] }
-        let rows = try await pool.execute(
-            SQL.limitShare,
-            [
-                .int64(owner.worker), .int32(owner.epoch), .int64(turn), .textArray(requests.map { $0.name }),
-                .int32Array(requests.map { Int32($0.used) }),
-                .int32Array(requests.map { Int32($0.wanted) }),
-            ])
-        var answers: [ExactText: PermitsAnswer] = [:]
-        for row in rows {
-            let word: String = try row.get(1)
-            answers[try row.get(0, as: String.self)] =
-                switch word {
-                case "share": .share(try row.get(2, as: Int.self))
-                case "closed": .closed(pause: .milliseconds(try row.get(3, as: Int64.self)))
-                case "unlimited": .unlimited
-                case "late": .late
-                case "fenced": .fenced
-                default: throw UnknownState(name: word)
-                }
+        let report: [PostgresValue] = [
+            .int64(turn), .textArray(requests.map(\.name)), .int32Array(requests.map { Int32($0.used) }),
+            .int32Array(requests.map { Int32($0.wanted) }),
+        ]
+        return try await pool.execute(SQL.limitShare, owner.values + report).map { row -> PermitsAnswer in
+            switch try row.get(0, as: String.self) {
+            case "share": .share(try row.get(1, as: Int.self))
+            case "closed": .closed(pause: .milliseconds(try row.get(2, as: Int64.self)))
+            case "unlimited": .unlimited
+            case "late": .late
+            case "fenced": .fenced
+            case let word: throw UnknownState(name: word)
+            }
         }
-        return requests.map { answers[$0.name] ?? .late }
     }
 
     /// Whether an attempt still owns its job: nobody has claimed it since, and its epoch has not ended.
     package func confirmClaim(_ identity: JobIdentity, token: Int64, by owner: WorkerEpoch) async throws -> Bool {
-        try await !pool.execute(
-            SQL.confirmClaim,
-            [
-                .text(identity.subsystem), .text(identity.key), .int64(token), .int64(owner.worker),
-                .int32(owner.epoch),
-            ]
-        ).isEmpty
+        let claim: [PostgresValue] = [.text(identity.subsystem), .text(identity.key), .int64(token)]
+        return try await !pool.execute(SQL.confirmClaim, claim + owner.values).isEmpty
     }
 }
 
@@ -275,8 +253,4 @@ extension FleetStore {
                 reason: try row.get(8))
         }
     }
-}
-
-extension Duration {
-    fileprivate var inMilliseconds: Double { self / .milliseconds(1) }
 }

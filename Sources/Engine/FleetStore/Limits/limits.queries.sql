@@ -12,12 +12,12 @@ from gaia.limit_closed where until > clock_timestamp() order by until desc limit
 -- Requests units of rate limits for the jobs that wait in one worker.
 -- $1 worker, $2 epoch; one array per column: $3 name, $4 units that the first waiting job still needs, $5 how long it can wait in ms,
 -- $6 extra units that the worker could use, $7 unused units that it gives back
-select name, answer, units, ahead_ms, rate, pause_ms from gaia.limit_take($1, $2, $3, $4, $5, $6, $7);
+select answer, units, ahead_ms, rate, pause_ms from gaia.limit_take($1, $2, $3, $4, $5, $6, $7) order by array_position($3, name);
 
 -- name: limitShare
 -- Reports how many permits of each concurrency limit a worker uses and wants, and returns how many it can use.
 -- $1 worker, $2 epoch, $3 the number of this report; one array per column: $4 name, $5 used, $6 wanted
-select name, answer, permits, pause_ms from gaia.limit_share($1, $2, $3, $4, $5, $6);
+select answer, permits, pause_ms from gaia.limit_share($1, $2, $3, $4, $5, $6) order by array_position($4, name);
 
 -- name: limitSet
 -- $1 name, $2 rate, $3 burst, $4 concurrency

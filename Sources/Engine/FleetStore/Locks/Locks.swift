@@ -102,14 +102,11 @@ extension FleetStore {
     /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again.
     package func requestLocks(_ requests: [LockRequest], by owner: WorkerEpoch) async throws -> [LockAnswer] {
         if requests.isEmpty { return [] }
-        let rows = try await pool.execute(
-            SQL.lockEnter,
-            [
-                .int64(owner.worker), .int32(owner.epoch), .textArray(requests.map { $0.name }),
-                .int64Array(requests.map { $0.request }), .textArray(requests.map { $0.holder }),
-                .int64Array(requests.map { $0.wait.milliseconds }),
-            ])
-        let answers = try Self.answers(rows)
+        let columns: [PostgresValue] = [
+            .textArray(requests.map(\.name)), .int64Array(requests.map(\.request)), .textArray(requests.map(\.holder)),
+            .int64Array(requests.map(\.wait.milliseconds)),
+        ]
+        let answers = try Self.answers(try await pool.execute(SQL.lockEnter, owner.values + columns))
         return requests.map { answers[$0.request] ?? .busy }
     }
 
@@ -143,28 +140,24 @@ extension FleetStore {
     }
 
     private static func arguments(_ requests: [LockRequestID], _ owner: WorkerEpoch) -> [PostgresValue] {
-        [
-            .int64(owner.worker), .int32(owner.epoch), .textArray(requests.map { $0.name }),
-            .int64Array(requests.map { $0.request }),
-        ]
+        owner.values + [.textArray(requests.map(\.name)), .int64Array(requests.map(\.request))]
     }
 
     private static func answers(_ rows: PostgresRows) throws -> [Int64: LockAnswer] {
         var answers: [Int64: LockAnswer] = [:]
         for row in rows {
-            let name: String = try row.get(1)
-            let answer: LockAnswer
-            switch name {
-            case "held": answer = .held(token: try row.get(2))
-            case "waiting": answer = .waiting
-            case "refused": answer = .refused
-            case "crowded": answer = .crowded
-            case "busy": answer = .busy
-            case "fenced": answer = .fenced
-            case "gone": answer = .gone
-            default: throw UnknownLockAnswer(name: name)
+            let request: Int64 = try row.get(0)
+            answers[request] =
+                switch try row.get(1, as: String.self) {
+                case "held": .held(token: try row.get(2))
+                case "waiting": .waiting
+                case "refused": .refused
+                case "crowded": .crowded
+                case "busy": .busy
+                case "fenced": .fenced
+                case "gone": .gone
+                case let name: throw UnknownLockAnswer(name: name)
             }
-            answers[try row.get(0)] = answer
         }
         return answers
     }
