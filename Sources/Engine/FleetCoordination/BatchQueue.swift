@@ -5,49 +5,24 @@ import Synchronization
 ///
 /// It needs no limit: each element belongs to an unacknowledged delivery, and the prefetch limit bounds their number.
 final class BatchQueue<Element: Sendable>: Sendable {
-    private struct State {
-        var elements: [Element] = []
-        var isFinished = false
-        var consumer: CheckedContinuation<Void, Never>?
-    }
+    private let elements = Mutex<[Element]>([])
+    private let wakeUps = AsyncStream.makeStream(of: Void.self, bufferingPolicy: .bufferingNewest(1))
 
-    private let state = Mutex(State())
+    func append(_ element: Element) { append(contentsOf: [element]) }
 
-    func append(_ element: Element) { append(contentsOf: CollectionOfOne(element)) }
-
-    func append(contentsOf batch: some Collection<Element>) {
+    func append(contentsOf batch: [Element]) {
         if batch.isEmpty { return }
-        wake { $0.elements.append(contentsOf: batch) }
+        elements.withLock { $0 += batch }
+        wakeUps.continuation.yield()
     }
 
-    /// No more elements follow. The consumer gets the remaining ones and then nil.
-    func finish() { wake { $0.isFinished = true } }
+    /// No more elements follow. The consumer still gets the remaining ones.
+    func finish() { wakeUps.continuation.finish() }
 
-    /// The consumer takes the elements when it runs, not when it is woken. So its batch includes elements added in between.
-    private func wake(_ change: (inout State) -> Void) {
-        let consumer = state.withLock { state -> CheckedContinuation<Void, Never>? in
-            change(&state)
-            return state.consumer.take()
-        }
-        consumer?.resume()
-    }
+    func removeAll() -> [Element] { elements.withLock { exchange(&$0, with: []) } }
 
-    /// All elements of the queue, at least one. Nil if the queue is finished and empty. Task cancellation does not end it: the
-    /// queues are finished in order when the worker stops, so that no element is left behind.
-    func next() async -> [Element]? {
-        while true {
-            let (taken, isFinished) = state.withLock { (exchange(&$0.elements, with: []), $0.isFinished) }
-            if !taken.isEmpty { return taken }
-            if isFinished { return nil }
-            await withCheckedContinuation { continuation in
-                let isLate = state.withLock { state in
-                    precondition(state.consumer == nil, "a batch queue can have only one consumer")
-                    if !state.elements.isEmpty || state.isFinished { return true }
-                    state.consumer = continuation
-                    return false
-                }
-                if isLate { continuation.resume() }
-            }
-        }
+    /// Calls `body` with each batch, until the queue is finished or the task is cancelled. A batch can be empty.
+    func consume(_ body: ([Element]) async -> Void) async {
+        for await _ in wakeUps.stream { await body(removeAll()) }
     }
 }

@@ -19,6 +19,9 @@ package final class LockClient: Sendable {
         var table = LockTable()
         var isEnded = false
         var hasUnanswered = false
+        /// What is sent again with the next tick. A release is retried until it works, or the lock would be held until the epoch ends.
+        var failedRequests: [Int64] = []
+        var failedReleases: [Release] = []
     }
 
     private struct Release: Sendable {
@@ -40,6 +43,7 @@ package final class LockClient: Sendable {
     private let poll: Duration
     private let logger: Logger
     private let state = Mutex(State())
+    private let lastRequest = Atomic<Int64>(0)
     /// How many locks the worker's jobs hold and wait for.
     package var counts: (held: Int, waiting: Int) { state.withLock { $0.table.counts } }
 
@@ -50,9 +54,7 @@ package final class LockClient: Sendable {
     private let pollQueue = BatchQueue<Int64>()
     private let releaseQueue = BatchQueue<Release>()
 
-    package init(
-        store: FleetStore, poll: Duration = LockClient.pollInterval, logger: Logger
-    ) {
+    package init(store: FleetStore, poll: Duration = LockClient.pollInterval, logger: Logger) {
         self.store = store
         self.poll = poll
         self.logger = logger
@@ -65,29 +67,23 @@ package final class LockClient: Sendable {
     /// - Returns: its token.
     package func acquire(_ name: String, for claimant: LockClaimant, within limit: Duration) async throws -> Int64 {
         try Task.checkCancellation()
-        let pending = Mutex<Int64?>(nil)
+        let request = lastRequest.add(1, ordering: .relaxed).newValue
         return try await withTaskCancellationHandler {
-            let result: Result<Int64, any Error> = await withCheckedContinuation { continuation in
-                let started = state.withLock { state -> Result<Int64, any Error> in
-                    if state.isEnded { return .failure(LockError.fenced(name: name)) }
-                    if state.table.request(name, claimant) != nil { return .failure(LockError.nested(name: name)) }
-                    if state.table.entries.count >= Self.requestsMax {
-                        return .failure(LockError.crowded(name: name))
-                    }
-                    return .success(state.table.begin(name, claimant, limit: limit, now: .now, continuation))
+            try await withCheckedThrowingContinuation { (continuation: LockTable.Continuation) in
+                let refusal = state.withLock { state -> LockError? in
+                    if state.isEnded { return .fenced(name: name) }
+                    if state.table.request(name, claimant) != nil { return .nested(name: name) }
+                    if state.table.entries.count >= Self.requestsMax { return .crowded(name: name) }
+                    state.table.begin(request, name, claimant, limit: limit, now: .now, continuation)
+                    return nil
                 }
-                switch started {
-                case .failure(let error): continuation.resume(returning: .failure(error))
-                case .success(let request):
-                    pending.withLock { $0 = request }
-                    newRequests.append(request)
-                    // If the task was cancelled before the request was stored, the handler below found nothing to abandon.
-                    if Task.isCancelled { abandon(request) }
-                }
+                if let refusal { return continuation.resume(throwing: refusal) }
+                newRequests.append(request)
+                // If the task was cancelled before the request was stored, the handler below found nothing to abandon.
+                if Task.isCancelled { abandon(request) }
             }
-            return try result.get()
         } onCancel: {
-            if let request = pending.withLock({ $0 }) { abandon(request) }
+            abandon(request)
         }
     }
 
@@ -136,6 +132,8 @@ package final class LockClient: Sendable {
             while !Task.isCancelled {
                 let now = ContinuousClock.now
                 act { $0.expire(now: now) }
+                newRequests.append(contentsOf: state.withLock { exchange(&$0.failedRequests, with: []) })
+                releaseQueue.append(contentsOf: state.withLock { exchange(&$0.failedReleases, with: []) })
                 if now - polled >= poll {
                     polled = now
                     pollQueue.append(contentsOf: state.withLock { $0.table.waiting })
@@ -145,6 +143,8 @@ package final class LockClient: Sendable {
             }
             end()
         }
+        // No job must wait for a release that is never sent.
+        for release in releaseQueue.removeAll() { release.done?.finish() }
     }
 
     /// Call this after the last job has ended. Locks need not be released, because the end of the epoch frees them.
@@ -159,28 +159,16 @@ package final class LockClient: Sendable {
         releaseQueue.finish()
     }
 
-    private var isEnded: Bool { state.withLock { $0.isEnded } }
-
     /// Changes the table and performs the resulting actions.
     private func act(_ change: (inout LockTable) -> [LockTable.Action]) {
         for action in state.withLock({ change(&$0.table) }) {
             switch action {
-            case .resume(let continuation, let result): continuation.resume(returning: result)
+            case .resume(let continuation, let result): continuation.resume(with: result)
             case .release(let owner, let request):
                 releaseQueue.append(Release(owner: owner, request: request, done: nil))
             case .poll(let request): pollQueue.append(request)
-            case .retry(let request): later { self.newRequests.append(request) }
+            case .retry(let request): state.withLock { $0.failedRequests.append(request) }
             }
-        }
-    }
-
-    /// Retries something after a pause.
-    private func later(_ body: @escaping @Sendable () -> Void) {
-        let pause = RetryLoop().pause(afterFailure: 2)
-        Task {
-            // Cancelled only if the process ends now; then the end of the epoch frees all locks.
-            try? await Task.sleep(for: pause)
-            body()
         }
     }
 
@@ -190,7 +178,7 @@ package final class LockClient: Sendable {
     private func follow<Item>(
         _ queue: BatchQueue<Item>, _ owner: (Item) -> WorkerEpoch?, _ body: ([Item], WorkerEpoch) async -> Void
     ) async {
-        while let batch = await queue.next() {
+        await queue.consume { batch in
             for case (let owner?, let group) in Dictionary(grouping: batch, by: owner) {
                 for start in stride(from: 0, to: group.count, by: Self.batchMax) {
                     await body(Array(group[start..<min(start + Self.batchMax, group.count)]), owner)
@@ -241,12 +229,7 @@ package final class LockClient: Sendable {
         logger.warning("cannot request \(requested.count) locks and will retry: \(error)")
         state.withLock { $0.hasUnanswered = true }
         let now = ContinuousClock.now
-        act { table in
-            requested.flatMap { question -> [LockTable.Action] in
-                table.note("\(error)", of: question.request)
-                return table.handleAnswer(question.request, .busy, now: now)
-            }
-        }
+        act { table in requested.flatMap { table.handleAnswer($0.request, .busy, error: "\(error)", now: now) } }
     }
 
     // MARK: Waiting
@@ -287,12 +270,12 @@ package final class LockClient: Sendable {
                 switch answer {
                 case .left: break
                 case .passed(let request, let token): pass(request, token, now)
-                case .busy: retryRelease(release)
+                case .busy: state.withLock { $0.failedReleases.append(release) }
                 }
             }
         } catch {
             logger.warning("cannot release \(batch.count) locks and will retry: \(error)")
-            for release in batch { retryRelease(release) }
+            state.withLock { $0.failedReleases += batch }
         }
         for release in batch { release.done?.finish() }
     }
@@ -306,12 +289,6 @@ package final class LockClient: Sendable {
                 table.hint(request)
             }
         }
-    }
-
-    /// Retries until the release has taken effect. Otherwise the lock would be held until the epoch ends.
-    private func retryRelease(_ release: Release) {
-        if isEnded { return }
-        later { self.releaseQueue.append(Release(owner: release.owner, request: release.request, done: nil)) }
     }
 }
 

@@ -24,7 +24,7 @@ package struct LockClaimant: Sendable, Hashable {
 ///   cancelled or timed out: requested ─▶ unwanted ──answer──▶ (removed)      waiting ─▶ (removed)
 /// ```
 struct LockTable {
-    typealias Continuation = CheckedContinuation<Result<Int64, any Error>, Never>
+    typealias Continuation = CheckedContinuation<Int64, any Error>
 
     enum Phase {
         /// The request was sent. A notification that comes before the answer is remembered.
@@ -32,7 +32,7 @@ struct LockTable {
         /// Cancelled or timed out while the request is being sent. If it gets the lock, the lock is released.
         case unwanted
         case waiting(Continuation)
-        case held(token: Int64)
+        case held
     }
 
     struct Entry {
@@ -65,19 +65,16 @@ struct LockTable {
     private(set) var entries: [Int64: Entry] = [:]
     /// The locks that a job cannot take again. Does not contain unwanted requests.
     private var requests: [Key: Int64] = [:]
-    private var lastRequest: Int64 = 0
 
     /// Adds a request that will be sent.
     mutating func begin(
-        _ name: String, _ claimant: LockClaimant, limit: Duration, now: ContinuousClock.Instant,
+        _ request: Int64, _ name: String, _ claimant: LockClaimant, limit: Duration, now: ContinuousClock.Instant,
         _ continuation: Continuation
-    ) -> Int64 {
-        lastRequest += 1
-        requests[Key(claimant: claimant, name: ExactText(name))] = lastRequest
-        entries[lastRequest] = Entry(
+    ) {
+        requests[Key(claimant: claimant, name: ExactText(name))] = request
+        entries[request] = Entry(
             claimant: claimant, name: name, began: now, deadline: now + limit,
             phase: .requested(continuation, isHinted: false))
-        return lastRequest
     }
 
     func request(_ name: String, _ claimant: LockClaimant) -> Int64? {
@@ -101,9 +98,6 @@ struct LockTable {
         remove(request)
         return LockRequestID(name: name, request: request)
     }
-
-    /// Stores why the database did not answer a request.
-    mutating func note(_ lastError: String, of request: Int64) { entries[request]?.lastError = lastError }
 
     /// The job no longer waits for this request. Does nothing if it already holds the lock.
     mutating func abandon(_ request: Int64, _ error: any Error) -> [Action] {
@@ -132,9 +126,13 @@ struct LockTable {
     }
 
     /// Handles an answer of the database.
-    mutating func handleAnswer(_ request: Int64, _ answer: LockAnswer, now: ContinuousClock.Instant) -> [Action] {
+    ///
+    /// - Parameter error: why there was no answer, which counts as `busy`.
+    mutating func handleAnswer(
+        _ request: Int64, _ answer: LockAnswer, error: String? = nil, now: ContinuousClock.Instant
+    ) -> [Action] {
+        entries[request]?.lastError = error
         guard let entry = entries[request] else { return [] }
-        entries[request]?.lastError = nil
         switch entry.phase {
         case .unwanted:
             remove(request)
@@ -153,7 +151,7 @@ struct LockTable {
             }
             return conclude(request, entry, continuation, answer, now)
         case .waiting(let continuation):
-            return answer == .waiting || answer == .busy ? [] : conclude(request, entry, continuation, answer, now)
+            return conclude(request, entry, continuation, answer, now)
         }
     }
 
@@ -164,7 +162,7 @@ struct LockTable {
         let error: LockError
         switch answer {
         case .held(let token):
-            entries[request]?.phase = .held(token: token)
+            entries[request]?.phase = .held
             return [.resume(continuation, .success(token))]
         case .waiting, .busy: return []
         case .refused: error = .busy(name: entry.name, waited: now - entry.began)
