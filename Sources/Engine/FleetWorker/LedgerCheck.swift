@@ -59,9 +59,7 @@ extension Worker {
         }
     }
 
-    private var activeRuns: [Run] {
-        state.withLock { $0.core?.running.entries.values.filter { !$0.isSettled }.map(\.run) ?? [] }
-    }
+    var activeRuns: [Run] { state.withLock { $0.core?.running.activeRuns ?? [] } }
 
     private func cancelUnclaimed(_ owner: WorkerEpoch) async throws {
         let runs = activeRuns.filter { $0.owner == owner }

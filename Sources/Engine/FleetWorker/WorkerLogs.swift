@@ -13,8 +13,7 @@ extension Worker {
         while !Task.isCancelled {
             // Cancellation ends the sleep and then the loop.
             try? await Task.sleep(for: Self.progressInterval)
-            let running = state.withLock { $0.core?.running.entries.values.filter { !$0.isSettled }.map(\.run) ?? [] }
-            if !Task.isCancelled { await writeLogs(of: running.filter(\.hasNewLines), haveEnded: false) }
+            if !Task.isCancelled { await writeLogs(of: activeRuns.filter(\.hasNewLines), haveEnded: false) }
         }
     }
 

@@ -86,13 +86,7 @@ package struct Intake: Sendable {
         lanes[subsystem]?.isTurnOfMessages = true
     }
 
-    /// Removes and returns the waiting deliveries of a subsystem that came from the broker.
-    mutating func removeMessages(of subsystem: String) -> [Arrival] {
-        defer { lanes[subsystem]?.messages = [] }
-        return lanes[subsystem]?.messages ?? []
-    }
-
-    /// The same for some messages of any subsystem.
+    /// Removes and returns some of the waiting deliveries that came from the broker.
     mutating func removeMessages(where matches: (Arrival) -> Bool) -> [Arrival] {
         var removed: [Arrival] = []
         for name in order {

@@ -110,7 +110,7 @@ extension WorkerCore {
             guard state.isUsed != picking.isUsed(subsystem), picking[subsystem] != nil else { continue }
             picking[subsystem]?.isUsed = state.isUsed
             consume(subsystem)
-            if state.isUsed { arrive(intake.removeMessages(of: subsystem)) }
+            if state.isUsed { arrive(intake.removeMessages(where: { $0.identity.subsystem == subsystem })) }
         }
     }
 

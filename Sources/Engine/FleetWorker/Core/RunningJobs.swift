@@ -48,11 +48,10 @@ package struct RunningJobs: Sendable {
     private var lastRun: UInt64 = 0
     private var hasProgress = false
 
-    package init() {}
-
     package var isEmpty: Bool { entries.isEmpty }
     /// The number of jobs whose outcome is not decided yet.
     package var active: Int { entries.values.count { !$0.isSettled } }
+    var activeRuns: [Run] { entries.values.filter { !$0.isSettled }.map(\.run) }
 
     /// The number of handlers that an earlier epoch has started, and that still run.
     func formerHandlers(_ owner: WorkerEpoch?) -> Int {
@@ -134,16 +133,8 @@ package struct RunningJobs: Sendable {
 
     // MARK: Interrupting
 
-    /// - Returns: the jobs to cancel because their time is over.
-    mutating func interruptExpired(at now: ContinuousClock.Instant) -> [Run] {
-        var cancelled: [Run] = []
-        for (identity, entry) in entries where entry.run.expiry <= now && !entry.isSettled && entry.interruption == nil
-        {
-            interrupt(identity, entry.run.expiryKind, at: now)
-            cancelled.append(entry.run)
-        }
-        return cancelled.inOrder
-    }
+    /// The jobs whose time is over.
+    func expired(at now: ContinuousClock.Instant) -> [Run] { entries.values.filter { $0.run.expiry <= now }.map(\.run) }
 
     /// The jobs whose handlers were cancelled at least `Interruption.grace` ago, and still run.
     package func notStopping(at now: ContinuousClock.Instant) -> [Run] {
@@ -154,30 +145,20 @@ package struct RunningJobs: Sendable {
         return runs.inOrder
     }
 
-    /// Interrupts all jobs, so that other workers can run them. Jobs that are already interrupted keep their reason.
-    mutating func interruptAll(at now: ContinuousClock.Instant) -> [Run] {
-        interrupt(entries.values.map(\.run), at: now)
-    }
-
-    /// The same for these runs.
-    mutating func interrupt(_ runs: [Run], at now: ContinuousClock.Instant) -> [Run] {
-        runs.filter { run in
+    /// Jobs that are already interrupted keep their reason.
+    ///
+    /// - Returns: the jobs whose handlers must be cancelled now.
+    mutating func interrupt(_ runs: [Run], because why: (Run) -> Interruption, at now: ContinuousClock.Instant) -> [Run]
+    {
+        var interrupted: [Run] = []
+        for run in runs {
             guard let entry = entries[run.identity], entry.run === run, !entry.isSettled, entry.interruption == nil
-            else { return false }
-            interrupt(run.identity, .handBack, at: now)
-            return true
-        }.inOrder
-    }
-
-    mutating func cancel(_ identity: JobIdentity, reason: String, at now: ContinuousClock.Instant) -> Run? {
-        guard let entry = entries[identity], !entry.isSettled, entry.interruption == nil else { return nil }
-        interrupt(identity, .cancelled(reason), at: now)
-        return entry.run
-    }
-
-    private mutating func interrupt(_ identity: JobIdentity, _ why: Interruption, at now: ContinuousClock.Instant) {
-        entries[identity]?.interruption = why
-        entries[identity]?.interruptedAt = now
+            else { continue }
+            entries[run.identity]?.interruption = why(run)
+            entries[run.identity]?.interruptedAt = now
+            interrupted.append(run)
+        }
+        return interrupted.inOrder
     }
 
     // MARK: Progress

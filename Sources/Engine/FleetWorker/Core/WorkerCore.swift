@@ -226,10 +226,8 @@ package struct WorkerCore: Sendable {
             publication.bestEffort = events
             publishing.add([publication])
         case .cancelled(let identity, let reason):
-            if let run = running.cancel(identity, reason: reason, at: now) { actions.append(.cancel([run])) }
-        case .disowned(let runs):
-            let interrupted = running.interrupt(runs, at: now)
-            if !interrupted.isEmpty { actions.append(.cancel(interrupted)) }
+            if let run = running.entries[identity]?.run { interrupt([run]) { _ in .cancelled(reason) } }
+        case .disowned(let runs): interrupt(runs)
         case .paused(let pauses): pause(pauses)
         case .backlogs(let states): follow(states)
         case .backlogChanged(let subsystem): expectJobs(of: subsystem)
@@ -245,8 +243,7 @@ package struct WorkerCore: Sendable {
         if lease.expires(at: now) { lost(.unrenewed) }
         // Crash table: "cannot reach the database". Other workers may reach it, so return the unclaimed messages.
         if database.becameUnreachable(at: now) { returnUnclaimed() }
-        let cancelled = running.interruptExpired(at: now)
-        if !cancelled.isEmpty { actions.append(.cancel(cancelled)) }
+        interrupt(running.expired(at: now)) { $0.expiryKind }
         if let overrunAt, now >= overrunAt {
             self.overrunAt = nil
             let count = running.formerHandlers(lease.owner)
@@ -254,7 +251,7 @@ package struct WorkerCore: Sendable {
         }
         if case .draining(let interruptAt, let giveUpAt) = phase {
             if now >= interruptAt {
-                interruptAll()
+                interrupt(running.activeRuns)
             } else if running.active == 0 {
                 // No job runs any more. Only outcomes are left, which database or broker do not accept. Do not wait for the drain
                 // time.
@@ -376,7 +373,7 @@ package struct WorkerCore: Sendable {
     /// The lease is lost. Other workers can claim the jobs that run here, now or as soon as the lease has ended.
     mutating func lost(_ loss: Lease.Loss) {
         actions.append(.lost(loss, running: running.active))
-        interruptAll()
+        interrupt(running.activeRuns)
         for suspect in claiming.suspects.removeAll() { handBack(suspect.arrival, suspect.ownership, suspect.owner) }
         // The ledger may reject these outcomes. The worker that receives the messages next finds out.
         let tags = running.takeSettledTags()
@@ -386,9 +383,10 @@ package struct WorkerCore: Sendable {
         self.overrunAt = min(self.overrunAt ?? overrunAt, overrunAt)
     }
 
-    private mutating func interruptAll() {
-        let runs = running.interruptAll(at: now)
-        if !runs.isEmpty { actions.append(.cancel(runs)) }
+    /// Cancels handlers. By default they are cancelled so that other workers can run their jobs.
+    private mutating func interrupt(_ runs: [Run], because why: (Run) -> Interruption = { _ in .handBack }) {
+        let interrupted = running.interrupt(runs, because: why, at: now)
+        if !interrupted.isEmpty { actions.append(.cancel(interrupted)) }
     }
 
     // MARK: Stopping
