@@ -245,13 +245,7 @@ public final class Worker: Service {
 
     private func serve() async throws {
         // This task is not in the group, because a cancelled worker still needs ticks to drain.
-        let clock = Task {
-            while !Task.isCancelled {
-                // Cancellation ends the sleep and then the loop.
-                try? await Task.sleep(for: .milliseconds(100))
-                feed(.tick)
-            }
-        }
+        let clock = Task { await self.every(.milliseconds(100)) { self.feed(.tick) } }
         defer { clock.cancel() }
         // If a part throws, the others are cancelled, and the worker drains.
         try await runTogether([

@@ -10,10 +10,8 @@ extension Run {
 extension Worker {
     /// Not in the loop of ``reportProgress()``, which a locked job can hold up.
     func keepWritingLogs() async {
-        while !Task.isCancelled {
-            // Cancellation ends the sleep and then the loop.
-            try? await Task.sleep(for: Self.progressInterval)
-            if !Task.isCancelled { await writeLogs(of: activeRuns.filter(\.hasNewLines), haveEnded: false) }
+        await every(Self.progressInterval) {
+            await writeLogs(of: activeRuns.filter(\.hasNewLines), haveEnded: false)
         }
     }
 

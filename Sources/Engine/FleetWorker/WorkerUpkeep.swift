@@ -13,6 +13,11 @@ extension Worker {
     /// The same while the worker gets no notifications.
     static let pollInterval: Duration = .seconds(1)
 
+    /// Calls `body` after each pause, until the task is cancelled.
+    func every(_ pause: Duration, _ body: () async -> Void) async {
+        while (try? await Task.sleep(for: pause)) != nil { await body() }
+    }
+
     /// Cancels jobs and pauses subsystems when an operator says so. A notification only says that something has changed; the
     /// tables say what. One task reads them, so that changes are applied in the order in which they are read.
     func followControlMessages() async {
@@ -107,9 +112,7 @@ extension Worker {
     /// Logs each handler that ignores its cancellation. The next renewal of the lease tells the ledger.
     func reportHandlersThatDoNotStop() async {
         var known: [UInt64] = []
-        while !Task.isCancelled {
-            // Cancellation ends the sleep and then the loop.
-            try? await Task.sleep(for: Self.progressInterval)
+        await every(Self.progressInterval) {
             let runs = notStopping
             for run in runs where !known.contains(run.number) {
                 logger.warning(
@@ -133,11 +136,9 @@ extension Worker {
     static let progressInterval: Duration = .seconds(1)
 
     func reportProgress() async {
-        while !Task.isCancelled {
-            // Cancellation ends the sleep and then the loop.
-            try? await Task.sleep(for: Self.progressInterval)
+        await every(Self.progressInterval) {
             let progress = state.withLock { $0.core?.running.takeProgress() ?? [] }
-            if progress.isEmpty { continue }
+            if progress.isEmpty { return }
             do {
                 try await store.note(progress.map { ($0.run.identity, $0.run.ownership.token, $0.progress) })
             } catch {
