@@ -50,11 +50,6 @@ struct WorkerTracing: Sendable {
         return span
     }
 
-    /// Starts the spans of a job that is about to run.
-    func claimed(_ arrival: Arrival, _ ownership: Ownership, at moment: ContinuousClock.Instant) -> AttemptTrace {
-        AttemptTrace(self, arrival, ownership, at: moment)
-    }
-
     /// Records a delivery that does not run its job.
     ///
     /// - Parameter answer: why, such as `repeat`.
@@ -86,9 +81,8 @@ package final class AttemptTrace: Sendable {
     /// The `traceparent` for the handler's calls.
     let running: String?
 
-    fileprivate init(
-        _ tracing: WorkerTracing, _ arrival: Arrival, _ ownership: Ownership, at moment: ContinuousClock.Instant
-    ) {
+    /// Starts the spans of a job that is about to run.
+    init(_ tracing: WorkerTracing, _ arrival: Arrival, _ ownership: Ownership, at moment: ContinuousClock.Instant) {
         tracer = tracing.tracer
         process = tracing.process(arrival)
         process.set(["gaia.job.attempt": .int(Int64(ownership.attempt))])
@@ -114,11 +108,7 @@ package final class AttemptTrace: Sendable {
 
     /// The handler has ended. Can be called several times, because each try to write the outcome calls it.
     func ran(_ settlement: Settlement, at moment: ContinuousClock.Instant) {
-        let isRepeat = state.withLock { state in
-            defer { state.hasRun = true }
-            return state.hasRun
-        }
-        if isRepeat { return }
+        if state.withLock({ exchange(&$0.hasRun, with: true) }) { return }
         process.set(["gaia.job.outcome": .string(JobMetrics.Outcome(settlement).rawValue)])
         let run = next(tracer.startSpan("complete", context: process.context, at: moment.traced))
         if let code = settlement.failure?.code {
@@ -151,10 +141,5 @@ package final class AttemptTrace: Sendable {
         process.fail(code)
     }
 
-    private func next(_ span: any Span) -> any Span {
-        state.withLock { state in
-            defer { state.stage = span }
-            return state.stage
-        }
-    }
+    private func next(_ span: any Span) -> any Span { state.withLock { exchange(&$0.stage, with: span) } }
 }

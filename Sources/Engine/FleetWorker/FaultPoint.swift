@@ -20,16 +20,12 @@ package struct FaultPoint: Sendable {
     package let step: Step
     package let key: String
 
-    package init(step: Step, key: String) {
-        self.step = step
-        self.key = key
-    }
-
     /// Parses `STEP:KEY`; nil if the text has another form.
     package init?(parsing text: String) {
         let parts = text.split(separator: ":", maxSplits: 1).map(String.init)
         guard parts.count == 2, let step = Step(rawValue: parts[0]) else { return nil }
-        self.init(step: step, key: parts[1])
+        self.step = step
+        key = parts[1]
     }
 
     func reach(_ step: Step, _ keys: some Sequence<String>) {

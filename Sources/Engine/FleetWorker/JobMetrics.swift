@@ -84,7 +84,8 @@ package final class JobMetrics: Sendable {
     private let factory: any MetricsFactory
     /// By type name.
     private let types = Mutex<[String: OfType]>([:])
-    private let claimed, completed, published: Recorder
+    /// The number of jobs in a statement or in a batch of messages.
+    let claimed, completed, published: Recorder
 
     /// - Parameter types: the types that run here. Their counters start at zero. Prometheus sees no increase when a counter first
     ///   appears with the value 1, so an alert would miss the first lost job.
@@ -130,9 +131,4 @@ package final class JobMetrics: Sendable {
     func lastSuccess(of subsystem: String) -> ContinuousClock.Instant? {
         reports(of: subsystem).compactMap(\.lastSuccess).max()
     }
-
-    // The number of jobs in a statement or in a batch of messages.
-    func claimed(_ count: Int) { claimed.record(count) }
-    func completed(_ count: Int) { completed.record(count) }
-    func published(_ count: Int) { published.record(count) }
 }

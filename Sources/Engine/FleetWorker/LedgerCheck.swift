@@ -16,8 +16,6 @@ extension Worker {
     private static let serverInterval: Duration = .milliseconds(500)
     /// How often it compares its claims with the ledger if the server stays the same.
     private static let claimsInterval: Duration = .seconds(5)
-    /// RabbitMQ takes a message back after 30 minutes by default. This is longer.
-    private static let deliveryAgeMax: Duration = .seconds(3_600)
 
     func compareWithLedger() async {
         var server: String?
@@ -27,8 +25,7 @@ extension Worker {
         while !Task.isCancelled {
             await brokerHints.wakeUp.wait(atMost: Self.serverInterval)
             do {
-                try await brokerHints.report(
-                    doubts: { try await store.doubtWorkers(of: $0, for: Self.deliveryAgeMax) }, markers: store.passed)
+                try await brokerHints.report(to: store)
                 guard let owner else { continue }
                 if let (claims, readAt) = exchange(&rechecked, with: nil) { try await abandon(claims, readAt: readAt) }
                 let (current, due, unread) = try await store.upkeep(of: owner.worker)
@@ -99,6 +96,9 @@ extension Worker {
 
 /// What a worker has learned from the broker and not yet told the ledger.
 final class BrokerHints: Sendable {
+    /// RabbitMQ takes a message back after 30 minutes by default. This is longer.
+    private static let deliveryAgeMax: Duration = .seconds(3_600)
+
     /// Subsystems whose messages may be lost, and the last marker of each subsystem.
     private let state = Mutex<(doubts: Set<String>, markers: [String: QueueMarker])>(([], [:]))
     private let lastDoubt = Mutex<ContinuousClock.Instant?>(nil)
@@ -116,16 +116,14 @@ final class BrokerHints: Sendable {
     func add(_ marker: QueueMarker) { state.withLock { $0.markers[marker.subsystem] = marker } }
 
     /// Doubts stay until they are reported. A marker can be dropped, because the leader publishes another.
-    func report(doubts report: ([String]) async throws -> Void, markers pass: (QueueMarker) async throws -> Void)
-        async throws
-    {
+    func report(to store: FleetStore) async throws {
         let (doubts, markers) = state.withLock { exchange(&$0, with: ([], [:])) }
         do {
-            if !doubts.isEmpty { try await report(doubts.sorted()) }
+            if !doubts.isEmpty { try await store.doubtWorkers(of: doubts.sorted(), for: Self.deliveryAgeMax) }
         } catch {
             state.withLock { $0.doubts.formUnion(doubts) }
             throw error
         }
-        for marker in markers.values { try await pass(marker) }
+        for marker in markers.values { try await store.passed(marker) }
     }
 }

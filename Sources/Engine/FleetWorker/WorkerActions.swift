@@ -94,7 +94,7 @@ extension Worker {
             let arrival = run.arrival
             if let queued = arrival.queued { arrival.metrics.took(queued, .queued) }
             arrival.metrics.took(run.startedAt - arrival.delivered, .claim)
-            if let trace = tracing?.claimed(arrival, run.ownership, at: run.startedAt) {
+            if let trace = tracing.map({ AttemptTrace($0, arrival, run.ownership, at: run.startedAt) }) {
                 run.handler.trace.withLock { $0 = trace }
             }
             if run.ownership.isSuspect {
@@ -174,7 +174,7 @@ extension Worker {
     // MARK: Publishing
 
     private func publish(_ batch: [Publication], _ lane: Publishing.Lane) async {
-        jobMetrics.published(batch.count)
+        jobMetrics.published.record(batch.count)
         var messages: [AMQPMessage] = []
         messages.reserveCapacity(batch.count)
         for publication in batch {

@@ -44,7 +44,7 @@ extension Worker {
     private func ask(_ request: WorkerCore.Request) async throws -> WorkerCore.Response {
         switch request {
         case .claim(let batch, let owner):
-            jobMetrics.claimed(batch.count)
+            jobMetrics.claimed.record(batch.count)
             configuration.fault?.reach(.claiming, batch.map(\.job.key))
             let answers = try await batchStore.claim(batch.map(\.claim), by: owner)
             note(answers, batch)
@@ -222,7 +222,7 @@ extension Worker {
     // MARK: Completions
 
     private func complete(_ settledRuns: [SettledRun]) async throws -> [CompletionResult] {
-        jobMetrics.completed(settledRuns.count)
+        jobMetrics.completed.record(settledRuns.count)
         for settled in settledRuns { trace(settled.run)?.ran(settled.settlement, at: settled.ended) }
         // Before the outcomes, so that whoever sees the end of a job can read its whole log.
         let logging = settledRuns.lazy.map(\.run).filter(\.hasNewLines)
