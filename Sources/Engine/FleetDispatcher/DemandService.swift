@@ -41,7 +41,7 @@ struct DemandService: Sendable {
     private func failed(_ error: any Error) {
         guard leads else { return }
         if record.now.duties["demand"]?.error == nil { logger.warning("demand: \(error)") }
-        record.failed("demand", .zero, "\(error)")
+        record.failed("demand", "\(error)")
     }
 
     /// Measures and pauses. What cannot be measured is not reported, because an old value or a 0 would mislead an autoscaler.

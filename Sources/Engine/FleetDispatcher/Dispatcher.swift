@@ -160,9 +160,11 @@ package final class Dispatcher: Service {
             Duty("history", context.foldHistory),
             Duty("measure", context.measure),
         ]
+        var database = configuration.database
+        database.applicationName = "gaia leadership"
         let leadership = Leadership(
-            store: store, database: configuration.database, name: configuration.name, logger: logger,
-            duties: try duties + configuration.duties(context), record: record,
+            store: store, name: configuration.name, logger: logger, duties: try duties + configuration.duties(context),
+            record: record, connection: PostgresDedicated(configuration: database, logger: logger),
             hasBroker: { [publisher] in publisher.isConnected })
         @Sendable func followNotifications() async {
             for await notification in leadership.connection.notifications {

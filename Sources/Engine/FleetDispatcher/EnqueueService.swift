@@ -80,15 +80,11 @@ final class EnqueueService: Sendable {
     private func serve(_ delivery: AMQPDelivery) async {
         let jobs: [Result<JobDocument, InvalidJobDocument>]
         do {
-            guard !delivery.flaws.contains(.oversize) else {
-                return await refuse(
-                    delivery,
-                    Rejection(.tooLarge, "the request has \(delivery.bodyBytes) bytes, which is too large; split it"))
+            if delivery.flaws.contains(.oversize) {
+                throw Rejection(.tooLarge, "the request has \(delivery.bodyBytes) bytes, which is too large; split it")
             }
-            guard !delivery.flaws.contains(.invalidUTF8) else {
-                return await refuse(
-                    delivery,
-                    Rejection(.malformed, "a message property is not valid UTF-8; send properties as UTF-8"))
+            if delivery.flaws.contains(.invalidUTF8) {
+                throw Rejection(.malformed, "a message property is not valid UTF-8; send properties as UTF-8")
             }
             let json = try RawJSON(delivery.body)
             let signal = try JobSignal(request: json)
@@ -166,11 +162,10 @@ final class EnqueueService: Sendable {
         guard let replyTo = delivery.properties.replyTo, !replyTo.isEmpty else {
             return await conclude(delivery, flaw: flaw)
         }
-        var properties = AMQPProperties()
-        properties.contentType = "application/json"
-        properties.messageID = delivery.properties.messageID.map { "\($0.prefix(utf8Count: 240))/answer" }
-        properties.correlationID = delivery.properties.correlationID ?? delivery.properties.messageID
-        properties.type = "gaia.enqueue.answer"
+        let request = delivery.properties
+        let properties = AMQPProperties(
+            contentType: "application/json", correlationID: request.correlationID ?? request.messageID,
+            messageID: request.messageID.map { "\($0.prefix(utf8Count: 240))/answer" }, type: "gaia.enqueue.answer")
         let message = AMQPMessage(exchange: "", routingKey: replyTo, properties: properties, body: body)
         var outcome = AMQPPublishOutcome.refused
         let end = ContinuousClock.now + Self.patience

@@ -23,7 +23,7 @@ struct Leadership: Sendable {
     let record: LeadershipRecord
     /// It has the lock, and gets the notifications while this dispatcher leads.
     let connection: PostgresDedicated
-    private let hasBroker: @Sendable () -> Bool
+    let hasBroker: @Sendable () -> Bool
 
     /// How often a follower tries to take the lock. A takeover should take at most twice as long.
     static let attemptInterval: Duration = .milliseconds(100)
@@ -39,21 +39,6 @@ struct Leadership: Sendable {
     static let deference: Duration = .seconds(3)
     /// How long the duties wait after the database has lost commits. Meanwhile workers cancel the jobs whose claims were lost.
     static let settling: Duration = .seconds(2)
-
-    init(
-        store: FleetStore, database: PostgresConfiguration, name: String, logger: Logger, duties: [Duty],
-        record: LeadershipRecord, hasBroker: @escaping @Sendable () -> Bool
-    ) {
-        self.hasBroker = hasBroker
-        self.record = record
-        self.store = store
-        self.name = name
-        self.logger = logger
-        self.duties = duties
-        var configuration = database
-        configuration.applicationName = "gaia leadership"
-        connection = PostgresDedicated(configuration: configuration, logger: logger)
-    }
 
     /// Runs until the task is cancelled.
     func run() async {
@@ -232,7 +217,7 @@ struct Leadership: Sendable {
                 record.done(duty.name, .now - began)
             } catch {
                 failures += 1
-                if !Task.isCancelled { record.failed(duty.name, .now - began, "\(error)") }
+                if !Task.isCancelled { record.failed(duty.name, "\(error)") }
                 pause = RetryLoop(initial: .milliseconds(100)).pause(afterFailure: failures)
                 if !Task.isCancelled, failures % 10 == 1 { logger.warning("\(duty.name): \(error)") }
             }

@@ -34,7 +34,6 @@ package final class LeadershipRecord: Sendable {
 
     private let factory: any MetricsFactory
     private let state = Mutex(State())
-    private let meters = Mutex<[String: (time: CoreMetrics.Timer, failures: Counter)]>([:])
     private let counters: [JobAction: Counter]
     private let skippedTicks: [SkippedTick.Reason: Counter]
 
@@ -66,7 +65,7 @@ package final class LeadershipRecord: Sendable {
         meter(duty).time.took(duration)
     }
 
-    func failed(_ duty: String, _ duration: Duration, _ error: String) {
+    func failed(_ duty: String, _ error: String) {
         state.withLock { $0.duties[duty, default: Duty()].error = error }
         meter(duty).failures.increment()
     }
@@ -118,16 +117,11 @@ package final class LeadershipRecord: Sendable {
     }
 
     private func meter(_ duty: String) -> (time: CoreMetrics.Timer, failures: Counter) {
-        meters.withLock { meters in
-            if let known = meters[duty] { return known }
-            let labels = [("duty", duty)]
-            let made = (
-                time: CoreMetrics.Timer(label: "gaia_dispatcher_duty_seconds", dimensions: labels, factory: factory),
-                failures: Counter(label: "gaia_dispatcher_duty_failures_total", dimensions: labels, factory: factory)
-            )
-            meters[duty] = made
-            return made
-        }
+        let labels = [("duty", duty)]
+        return (
+            CoreMetrics.Timer(label: "gaia_dispatcher_duty_seconds", dimensions: labels, factory: factory),
+            Counter(label: "gaia_dispatcher_duty_failures_total", dimensions: labels, factory: factory)
+        )
     }
 
     // MARK: Reading

@@ -73,22 +73,13 @@ struct OrderedService: Sendable {
             configuration: amqp, subscriptions: [subscription], topology: FleetBroker.topology(subsystems: []),
             logger: logger)
         let inbox = Inbox()
-        try await withThrowingTaskGroup(of: Void.self) { group in
-            defer { group.cancelAll() }
-            group.addTask {
-                try await withThrowingTaskGroup(of: Void.self) { reading in
-                    reading.addTask {
-                        for await batch in consumer.deliveries {
-                            inbox.deliveries.withLock { $0 += batch }
-                            inbox.hasMore.notify()
-                        }
-                    }
-                    try await consumer.run()
-                }
+        @Sendable func receive() async {
+            for await batch in consumer.deliveries {
+                inbox.deliveries.withLock { $0 += batch }
+                inbox.hasMore.notify()
             }
-            group.addTask { try await serve(inbox, consumer) }
-            try await group.next()
         }
+        try await runTogether([consumer.run, receive]) { try await serve(inbox, consumer) }
     }
 
     /// A message that is not settled yet.
