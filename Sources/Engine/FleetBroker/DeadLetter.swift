@@ -20,24 +20,20 @@ package struct DeadLetter: Sendable {
 
     package init(_ delivery: AMQPDelivery) {
         self.delivery = delivery
-        let headers = delivery.properties.headers
-        func text(_ name: String) -> String? {
-            if case .string(let text)? = headers[name] { text } else { nil }
-        }
         key = delivery.properties.messageID
         type = delivery.properties.type ?? delivery.routedType
-        worker = text(JobHeader.worker)
-        if let reason = text(JobHeader.reason) {
+        worker = delivery.text(ofHeader: JobHeader.worker)
+        if let reason = delivery.text(ofHeader: JobHeader.reason) {
             self.reason = reason
-            explanation = text(JobHeader.error) ?? ""
-            queue = text(JobHeader.queue)
+            explanation = delivery.text(ofHeader: JobHeader.error) ?? ""
+            queue = delivery.text(ofHeader: JobHeader.queue)
         } else if delivery.queue == FleetBroker.unroutableQueue {
             reason = "unroutable"
             explanation =
                 "there is no queue for jobs of this type; start a worker that has a handler for it, or correct the type"
             queue = nil
         } else {
-            (reason, explanation, queue) = Self.death(headers)
+            (reason, explanation, queue) = Self.death(delivery.properties.headers)
         }
     }
 

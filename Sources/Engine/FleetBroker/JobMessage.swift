@@ -57,11 +57,14 @@ extension AMQPDelivery {
         return properties.timestamp.flatMap { $0 < 1 << 40 ? Int64($0) * 1_000 : nil }
     }
 
+    /// The value of a header, if it is a string.
+    package func text(ofHeader name: String) -> String? {
+        if case .string(let text)? = properties.headers[name] { text } else { nil }
+    }
+
     /// The W3C trace context of the producer. An invalid one is ignored, and is no reason to reject the message.
     package var traceparent: String? {
-        guard case .string(let text) = properties.headers[JobHeader.traceparent], Job.flaw(inShortText: text) == nil
-        else { return nil }
-        return text
+        text(ofHeader: JobHeader.traceparent).flatMap { Job.flaw(inShortText: $0) == nil ? $0 : nil }
     }
 
     /// Refuses a header that looks like one of the fleet's, and that nothing would read. Other headers are the producer's own.
@@ -186,13 +189,9 @@ extension Job {
     ///
     /// - Parameter time: the current time in milliseconds since 1970. It is used to measure the time in the queue.
     package func message(publishedAt time: Int64? = nil) -> AMQPMessage {
-        var properties = AMQPProperties()
-        properties.contentType = "application/json"
-        properties.messageID = key
-        properties.type = type.name
-        properties.correlationID = correlationID
-        properties.replyTo = replyTo
-        properties.appID = producer
+        var properties = AMQPProperties(
+            contentType: "application/json", correlationID: correlationID, replyTo: replyTo, messageID: key,
+            type: type.name, appID: producer)
         if let expiry { properties.headers[JobHeader.expiresAt] = expiry.header }
         if let deadline { properties.headers[JobHeader.deadline] = .int(deadline.milliseconds) }
         if let attemptsMax { properties.headers[JobHeader.attemptsMax] = .int(Int64(attemptsMax)) }
@@ -234,7 +233,7 @@ extension Job {
                 "the payload has \(delivery.bodyBytes) bytes; at most \(payloadBytesMax) are allowed "
                     + "(limits.payload_bytes). Store large data elsewhere and let the job fetch it")
         }
-        if case .string(let flaw)? = properties.headers[JobHeader.flaw] {
+        if let flaw = delivery.text(ofHeader: JobHeader.flaw) {
             throw Rejection(.malformed, "this job does not fit into a message: \(flaw)")
         }
         if delivery.flaws.contains(.invalidUTF8) {

@@ -27,13 +27,9 @@ extension JobResult {
     }
 
     private func properties(_ correlationID: String?) -> AMQPProperties {
-        var properties = AMQPProperties()
-        properties.contentType = cloudEvent
-        properties.messageID = id
-        properties.correlationID = correlationID ?? identity.key
-        properties.type = "gaia.job.\(state.rawValue)"
-        properties.appID = "gaia"
-        return properties
+        AMQPProperties(
+            contentType: cloudEvent, correlationID: correlationID ?? identity.key, messageID: id,
+            type: "gaia.job.\(state.rawValue)", appID: "gaia")
     }
 }
 
@@ -93,11 +89,8 @@ extension Rejection {
 extension AMQPMessage {
     /// - Parameter type: the event's type, which is also the routing key.
     package static func event(_ type: String, _ body: [UInt8], correlationID: String?) -> AMQPMessage {
-        var properties = AMQPProperties()
-        properties.contentType = cloudEvent
-        properties.correlationID = correlationID
-        properties.type = "gaia.\(type)"
-        properties.appID = "gaia"
+        let properties = AMQPProperties(
+            contentType: cloudEvent, correlationID: correlationID, type: "gaia.\(type)", appID: "gaia")
         return AMQPMessage(exchange: FleetBroker.eventsExchange, routingKey: type, properties: properties, body: body)
     }
 }

@@ -22,9 +22,7 @@ extension DeadLetter {
         if let requested {
             return requested.map { ($0["type"]?.string ?? "", $0["subject"]?.string, $0["payload"]?.text ?? "{}") }
         }
-        var subject: String?
-        if case .string(let text)? = delivery.properties.headers[JobHeader.subject] { subject = text }
-        return [(type, subject, String(decoding: delivery.body, as: UTF8.self))]
+        return [(type, delivery.text(ofHeader: JobHeader.subject), String(decoding: delivery.body, as: UTF8.self))]
     }
 
     /// - Parameter verdicts: one for each of ``jobs``.

@@ -113,10 +113,7 @@ final class EnqueueService: Sendable {
             ])
         defer { span.end() }
         // Without an id, a second try after a lost commit must still find the first.
-        var id = ChangeID.untimed()
-        if case .string(let text)? = delivery.properties.headers[ChangeID.header.lowercased()] {
-            id = ChangeID(text) ?? id
-        }
+        let id = delivery.text(ofHeader: ChangeID.header.lowercased()).flatMap { ChangeID($0) } ?? ChangeID.untimed()
         let lines = await enqueuer.enqueue(
             jobs, producer: delivery.properties.appID,
             traceparent: tracer.traceparent(of: span.context) ?? traceparent,

@@ -208,7 +208,7 @@ extension Worker {
                 publication.bestEffort = result.events(
                     of: Job(
                         type: try JobType(validating: message.type), key: message.identity.key, payload: [],
-                        correlationID: message.correlationID, subject: delivery.subject))
+                        correlationID: message.correlationID, subject: delivery.text(ofHeader: JobHeader.subject)))
             }
             publication.answer(
                 with: result, replyTo: message.replyTo, correlationID: message.correlationID, waiters: waiters)
@@ -344,12 +344,5 @@ extension Rejection {
         case .conflict, .malformed, .missingKey, .unroutable: false
         case .tooLarge, .unknownType, .invalidJSON, .invalidParameters: true
         }
-    }
-}
-
-extension AMQPDelivery {
-    /// The subject of its job, if the message has one.
-    fileprivate var subject: String? {
-        if case .string(let subject)? = properties.headers[JobHeader.subject] { subject } else { nil }
     }
 }
