@@ -15,13 +15,9 @@ package final class JobProducer: Sendable {
     package let publisher: AMQPPublisher
     private let queues: QueueLookup
 
-    /// - Parameter topology: declared after each connect. Leave it out if the user has no permission to declare.
-    package init(
-        _ configuration: AMQPConfiguration, topology: AMQPTopology = AMQPTopology(),
-        publishTimeout: Duration = .seconds(30), logger: Logger
-    ) {
+    package init(_ configuration: AMQPConfiguration, publishTimeout: Duration = .seconds(30), logger: Logger) {
         publisher = AMQPPublisher(
-            configuration: configuration, topology: topology, publishTimeout: publishTimeout, logger: logger)
+            configuration: configuration, topology: AMQPTopology(), publishTimeout: publishTimeout, logger: logger)
         queues = QueueLookup(configuration, timeout: publishTimeout)
     }
 
@@ -56,9 +52,7 @@ package final class JobProducer: Sendable {
 /// without a queue are routed to `gaia.unroutable`.
 private final class QueueLookup: Sendable {
     private let configuration: AMQPConfiguration
-    /// Subsystems that are known to have a queue.
-    private let seen = Mutex<Set<String>>([])
-    /// Running checks, which concurrent callers share.
+    /// The checks that run, which concurrent callers share, and those that have found a queue.
     private let checks = Mutex<[String: Task<Bool?, Never>]>([:])
 
     init(_ configuration: AMQPConfiguration, timeout: Duration) {
@@ -69,27 +63,14 @@ private final class QueueLookup: Sendable {
 
     /// - Returns: the subsystems of these jobs that have no queue. If the broker does not answer, a subsystem is not included.
     func missing(for jobs: [Job]) async -> Set<String> {
-        let open = seen.withLock { seen in
-            var open: Set<String> = []
-            var last = ""
-            for job in jobs where job.type.subsystem != last {
-                last = job.type.subsystem
-                if !seen.contains(last) { open.insert(last) }
-            }
-            return open
-        }
         var missing: Set<String> = []
-        for subsystem in open {
-            switch await hasQueue(subsystem) {
-            case true?: seen.withLock { _ = $0.insert(subsystem) }
-            case false?: missing.insert(subsystem)
-            // The broker did not answer. Publishing will show whether it works.
-            case nil: break
-            }
+        for subsystem in Set(jobs.lazy.map(\.type.subsystem)) {
+            if await hasQueue(subsystem) == false { missing.insert(subsystem) }
         }
         return missing
     }
 
+    /// - Returns: nil if the broker did not answer. Publishing will show whether it works.
     private func hasQueue(_ subsystem: String) async -> Bool? {
         let check = checks.withLock { checks in
             if let check = checks[subsystem] { return check }
@@ -102,7 +83,7 @@ private final class QueueLookup: Sendable {
             return check
         }
         let answer = await check.value
-        checks.withLock { $0[subsystem] = nil }
+        if answer != true { checks.withLock { $0[subsystem] = nil } }
         return answer
     }
 }
