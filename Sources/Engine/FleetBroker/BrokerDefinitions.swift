@@ -40,8 +40,7 @@ package struct BrokerDefinitions: Sendable {
         package var write: String {
             switch self {
             case .worker: "^(amq[.]default|gaia[.](results|events|dead))$"
-            case .dispatcher: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
-            case .web: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
+            case .dispatcher, .web: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
             case .producer: "^gaia[.](jobs|enqueue)$"
             // Operators republish dead-lettered messages, and replace those from which they erase a person.
             case .operator: "^gaia[.](jobs|enqueue|dead)$"
@@ -85,72 +84,49 @@ package struct BrokerDefinitions: Sendable {
     package var topology: String {
         let topology = FleetBroker.topology(subsystems: subsystems).adding(additions)
         let host = JSONValue.string(virtualHost)
+        let policies = Self.limits.map { limit -> Entry in
+            [
+                "vhost": host, "name": .string(limit.name), "pattern": .string(limit.pattern),
+                "apply-to": .string("queues"), "priority": .number(0), "definition": .object(limit.definition),
+            ]
+        }
+        let exchanges = topology.exchanges.map { exchange -> Entry in
+            [
+                "vhost": host, "name": .string(exchange.name), "type": .string(exchange.kind), "durable": .bool(true),
+                "auto_delete": .bool(false), "internal": .bool(false), "arguments": JSONValue(exchange.arguments),
+            ]
+        }
+        let queues = topology.queues.map { queue -> Entry in
+            [
+                "vhost": host, "name": .string(queue.name), "durable": .bool(queue.durable),
+                "auto_delete": .bool(queue.autoDelete), "arguments": JSONValue(queue.arguments),
+            ]
+        }
+        let bindings = topology.bindings.map { binding -> Entry in
+            [
+                "vhost": host, "source": .string(binding.exchange), "destination": .string(binding.queue),
+                "destination_type": .string("queue"), "routing_key": .string(binding.routingKey),
+                "arguments": .object([:]),
+            ]
+        }
+        let hosts: [Entry] = [["name": host]]
         return Self.document([
-            ("vhosts", [.object(["name": .string(virtualHost)])]),
-            (
-                "policies",
-                Self.limits.map { limit in
-                    .object([
-                        "vhost": host, "name": .string(limit.name), "pattern": .string(limit.pattern),
-                        "apply-to": .string("queues"), "priority": .number(0),
-                        "definition": .object(limit.definition),
-                    ])
-                }
-            ),
-            (
-                "exchanges",
-                topology.exchanges.map { exchange in
-                    .object([
-                        "vhost": host, "name": .string(exchange.name), "type": .string(exchange.kind),
-                        "durable": .bool(true), "auto_delete": .bool(false),
-                        "internal": .bool(false), "arguments": JSONValue(exchange.arguments),
-                    ])
-                }
-            ),
-            (
-                "queues",
-                topology.queues.map { queue in
-                    .object([
-                        "vhost": host, "name": .string(queue.name), "durable": .bool(queue.durable),
-                        "auto_delete": .bool(queue.autoDelete), "arguments": JSONValue(queue.arguments),
-                    ])
-                }
-            ),
-            (
-                "bindings",
-                topology.bindings.map { binding in
-                    .object([
-                        "vhost": host, "source": .string(binding.exchange), "destination": .string(binding.queue),
-                        "destination_type": .string("queue"), "routing_key": .string(binding.routingKey),
-                        "arguments": JSONValue([String: AMQPValue]()),
-                    ])
-                }
-            ),
+            "vhosts": hosts, "policies": policies, "exchanges": exchanges, "queues": queues, "bindings": bindings,
         ])
     }
 
     /// The users and their permissions. The users cannot log in until you set their passwords.
     package var users: String {
-        Self.document([
-            (
-                "users",
-                Role.allCases.map { role in
-                    .object([
-                        "name": .string(user(role)), "tags": .array(role.tags.map { .string($0) }),
-                    ])
-                }
-            ),
-            (
-                "permissions",
-                Role.allCases.map { role in
-                    .object([
-                        "user": .string(user(role)), "vhost": .string(virtualHost),
-                        "configure": .string(role.configure), "write": .string(role.write),
-                        "read": .string(read(role)),
-                    ])
-                }
-            ),
-        ])
+        let accounts = Role.allCases.map { role -> Entry in
+            ["name": .string(user(role)), "tags": .array(role.tags.map { .string($0) })]
+        }
+        let permissions = Role.allCases.map { role -> Entry in
+            [
+                "user": .string(user(role)), "vhost": .string(virtualHost), "configure": .string(role.configure),
+                "write": .string(role.write), "read": .string(read(role)),
+            ]
+        }
+        return Self.document(["users": accounts, "permissions": permissions])
     }
 
     // MARK: Limits
@@ -176,11 +152,13 @@ package struct BrokerDefinitions: Sendable {
             ]),
     ]
 
+    private typealias Entry = [String: JSONValue]
+
     /// Writes each entry on its own line, so that diffs are easy to read.
-    private static func document(_ sections: [(name: String, entries: [JSONValue])]) -> String {
+    private static func document(_ sections: KeyValuePairs<String, [Entry]>) -> String {
         let texts = sections.map { section in
-            let lines = section.entries.map { "    \($0.text())" }.joined(separator: ",\n")
-            return "  \"\(section.name)\": [\n\(lines)\n  ]"
+            let lines = section.value.map { "    \(JSONValue.object($0).text())" }.joined(separator: ",\n")
+            return "  \"\(section.key)\": [\n\(lines)\n  ]"
         }
         return "{\n\(texts.joined(separator: ",\n"))\n}"
     }
@@ -190,14 +168,13 @@ extension JSONValue {
     /// - Precondition: the values are strings, integers or booleans, as in the fleet's topology.
     fileprivate init(_ arguments: [String: AMQPValue]) {
         self = .object(
-            Dictionary(
-                uniqueKeysWithValues: arguments.map { name, value in
-                    switch value {
-                    case .string(let text): (name, .string(text))
-                    case .int(let number): (name, .number(Double(number)))
-                    case .bool(let truth): (name, .bool(truth))
-                    default: preconditionFailure("definitions do not support the type of the argument \(name)")
-                    }
-                }))
+            arguments.mapValues { value -> JSONValue in
+                switch value {
+                case .string(let text): .string(text)
+                case .int(let number): .number(Double(number))
+                case .bool(let truth): .bool(truth)
+                default: preconditionFailure("definitions do not support the argument \(value)")
+                }
+            })
     }
 }
