@@ -497,7 +497,7 @@ let package = Package(
         // MARK: Lab: private servers, the demo and fault injection. Not part of the deployed program.
 
         lab.c("CClockShift"),
-        lab.library("FleetStack", ["CLinux", "Spawning", "SystemThreads"], isTestable: true),
+        lab.library("FleetStack", ["CLinux", "FleetModel", "Spawning", "SystemThreads"], isTestable: true),
         lab.library(
             "FleetLab",
             process + hummingbird + ["FleetCommands", "FleetConfiguration", "FleetStack", arguments]),

@@ -60,9 +60,6 @@ extension [any Subsystem] {
 
     /// Runs `body`, and then closes the subsystems in their order, also if it throws.
     package func closing<Value>(_ body: () async throws -> Value) async throws -> Value {
-        let result: Result<Value, any Error>
-        do { result = .success(try await body()) } catch { result = .failure(error) }
-        for subsystem in self { await subsystem.close() }
-        return try result.get()
+        try await withCleanup(body, cleanup: { for subsystem in self { await subsystem.close() } })
     }
 }

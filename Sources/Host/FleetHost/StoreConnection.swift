@@ -47,16 +47,12 @@ extension FleetConfiguration {
         let pool = PostgresPool(configuration: configuration, logger: logger)
         return try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask { try await pool.run() }
-            do {
-                let value = try await body(FleetStore(pool: pool))
-                await pool.close()
-                try await group.waitForAll()
-                return value
-            } catch {
+            return try await withCleanup {
+                try await body(FleetStore(pool: pool))
+            } cleanup: {
                 await pool.close()
                 // The pool's own error, such as a wrong password, says more than a statement that got no connection.
-                do { try await group.waitForAll() } catch let cause { throw cause }
-                throw error
+                try await group.waitForAll()
             }
         }
     }

@@ -26,16 +26,6 @@ package func polling<Value>(
     }
 }
 
-/// Runs `cleanup` also if `body` throws.
-package func withCleanup<Value>(
-    isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value, cleanup: () async throws -> Void
-) async throws -> Value {
-    let result: Result<Value, any Error>
-    do { result = .success(try await body()) } catch { result = .failure(error) }
-    try await cleanup()
-    return try result.get()
-}
-
 /// Starts a thread for code that blocks in system calls for a long time.
 func startThread(_ name: String, _ body: @escaping @Sendable () -> Void) throws {
     do { try SystemThread.start(name, body) } catch {

@@ -1,3 +1,4 @@
+import FleetModel
 import FleetStatus
 import FleetStore
 import Foundation
@@ -30,11 +31,12 @@ struct DatabaseProbe: Sendable {
         try await PostgresDedicated.probe(configuration, logger: logger)
         let pool = PostgresPool(configuration: configuration, logger: logger)
         let running = Task { try await pool.run() }
-        let result: Result<DatabaseState, any Error>
-        do { result = .success(try await read(pool, &notChecked)) } catch { result = .failure(error) }
-        await pool.close()
-        try await running.value
-        return try result.get()
+        return try await withCleanup {
+            try await read(pool, &notChecked)
+        } cleanup: {
+            await pool.close()
+            try await running.value
+        }
     }
 
     private func read(_ pool: PostgresPool, _ notChecked: inout [String]) async throws -> DatabaseState {

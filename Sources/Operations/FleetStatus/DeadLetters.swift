@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetModel
 import FleetStore
 
 /// The first dead-lettered and unroutable messages. They stay unacknowledged until the broker's session ends. Then those that were
@@ -114,15 +115,13 @@ extension DeadLetters {
             // A cancelled request must still learn its token and give the lock back, or others would wait for the lease.
             let taking = Task { try await store.tryLock(lock, holder: "a reader of dead letters", lease: lease) }
             if let token = try await taking.value {
-                let result: Result<Value, any Error>
-                do {
-                    result = .success(
-                        try await body {
-                            guard try await store.renewLock(lock, token: token, lease: lease) else { throw Busy() }
-                        })
-                } catch { result = .failure(error) }
-                _ = try await Task { try await store.unlock(lock, token: token) }.value
-                return try result.get()
+                return try await withCleanup {
+                    try await body {
+                        guard try await store.renewLock(lock, token: token, lease: lease) else { throw Busy() }
+                    }
+                } cleanup: {
+                    _ = try await Task { try await store.unlock(lock, token: token) }.value
+                }
             }
             guard ContinuousClock.now < end else { throw Busy() }
             try await Task.sleep(for: .milliseconds(100))

@@ -64,11 +64,8 @@ struct ProfileTasksCommand: AsyncParsableCommand {
         }
         let curl = CurlMulti(maxConnections: 1, maxConnectionsPerHost: 1, maxInFlight: 1)
         do {
-            let response = try await curl.perform(request)
-            await curl.close()
-            return response
+            return try await withCleanup({ try await curl.perform(request) }, cleanup: curl.close)
         } catch {
-            await curl.close()
             throw ProcessFailure(
                 .unavailable,
                 "cannot connect to \(url): \(error); is the process running, with admin.listen (GAIA_ADMIN_LISTEN) set?"

@@ -3,6 +3,7 @@ import BrowserPool
 import CurlClient
 import DevTools
 import FleetLab
+import FleetModel
 import FleetStack
 import FleetWeb
 

@@ -2,6 +2,7 @@ import BrowserPool
 import DevTools
 import FleetHost
 import FleetLab
+import FleetModel
 import FleetStack
 import Foundation
 

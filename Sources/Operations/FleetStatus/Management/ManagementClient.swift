@@ -1,4 +1,5 @@
 import CurlClient
+import FleetModel
 import Foundation
 
 /// A read-only client for RabbitMQ's management plugin.
@@ -14,12 +15,8 @@ package struct ManagementClient: Sendable {
         _ address: ManagementAddress, _ body: (ManagementClient) async throws -> Value
     ) async throws -> Value {
         let http = CurlMulti(CurlConfiguration(maxConnections: 2, userAgent: "gaia-doctor"))
-        let result: Result<Value, any Error>
-        do { result = .success(try await body(ManagementClient(address: address, http: http))) } catch {
-            result = .failure(error)
-        }
-        await http.close()
-        return try result.get()
+        let client = ManagementClient(address: address, http: http)
+        return try await withCleanup({ try await body(client) }, cleanup: http.close)
     }
 
     /// An answer with its `Date` header, and when the request started and ended.
