@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetBrokerHealth
+import FleetHost
 import FleetModel
 import FleetObservability
 import FleetWeb
@@ -61,9 +62,7 @@ final class LiveStream: Sendable {
         amqp.maxBodyBytes = LiveSettings.eventBytesMax
         (self.amqp, self.publisher, self.logger) = (amqp, publisher, logger)
         // Each page has its own connection. Do not log them all.
-        var quiet = logger
-        quiet.logLevel = max(logger.logLevel, .warning)
-        history = EventHistory(amqp, bytesMax: settings.memoryBytes, logger: quiet)
+        history = EventHistory(amqp, bytesMax: settings.memoryBytes, logger: logger.quiet(below: .warning))
     }
 
     /// Runs until the task is cancelled. The broker sends more events only after `deliver` has returned.

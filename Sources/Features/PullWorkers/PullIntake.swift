@@ -89,9 +89,7 @@ final class PullIntake: Sendable {
             settings, definitions: definitions, logger: logger,
             metrics: metrics
         ) { ready.notify() }
-        var quiet = logger
-        quiet.logLevel = .critical
-        let service = ServiceGroup(services: [worker], logger: quiet)
+        let service = ServiceGroup(services: [worker], logger: logger.quiet(below: .critical))
         try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask {
                 while await !ready.wait(atMost: .seconds(60)) { if Task.isCancelled { return } }

@@ -44,14 +44,12 @@ extension DashboardPages {
         try action(question: { "Publish \($0) again? If the cause is not fixed, they come back here." }) {
             messages, broker in
             try dashboard.settings.features.require(subsystems: messages.compactMap { $0.identity?.subsystem })
-            var quiet = dashboard.settings.logger
-            quiet.logLevel = max(quiet.logLevel, .error)
             let publisher = AMQPPublisher(
-                configuration: dashboard.setup.http.amqp, publishTimeout: .seconds(10), logger: quiet)
-            async let running: Void = publisher.run()
-            let reasons = try await DeadLetters.retry(messages, publisher, broker, store)
-            await publisher.close()
-            try await running
+                configuration: dashboard.setup.http.amqp, publishTimeout: .seconds(10),
+                logger: dashboard.settings.logger.quiet(below: .error))
+            let reasons = try await publisher.runDuring {
+                try await DeadLetters.retry(messages, publisher, broker, store)
+            }
             if let reason = reasons.first {
                 throw PageError(
                     "\(reasons.count) of \(messages.count) messages could not be published and stay here: \(reason)",
