@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetModel
 import FleetStatus
 import Foundation
 
@@ -7,7 +8,7 @@ struct ManagementProbe: Sendable {
     let address: ManagementAddress
     let amqp: AMQPConfiguration
 
-    private var host: String { ManagementClient.escaped(amqp.virtualHost) }
+    private var host: String { amqp.virtualHost.percentEncoded }
 
     /// Adds what only the management plugin knows. The counts of messages and consumers stay those from AMQP, because the
     /// plugin's are some seconds old.

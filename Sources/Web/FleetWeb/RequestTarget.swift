@@ -1,3 +1,4 @@
+import FleetModel
 import Foundation
 
 /// The path and the query of a request. Ambiguous ones are rejected.
@@ -87,12 +88,5 @@ package enum FormEncoding {
             separator: "&")
     }
 
-    static func encoded(_ text: String) -> String {
-        text.utf8.map { byte -> String in
-            switch Unicode.Scalar(byte) {
-            case "a"..."z", "A"..."Z", "0"..."9", "-", ".", "_", "/": String(Unicode.Scalar(byte))
-            default: (byte < 16 ? "%0" : "%") + String(byte, radix: 16, uppercase: true)
-            }
-        }.joined()
-    }
+    static func encoded(_ text: String) -> String { text.encodingPercent(except: "-._/") }
 }

@@ -115,18 +115,3 @@ extension CurlResponse {
     /// False if a proxy has answered. That says nothing about the request, whatever the status is.
     package var isFromFleet: Bool { fleetTime != nil }
 }
-
-extension String {
-    /// As a segment of a path, or a value in a query (RFC 3986).
-    package var percentEncoded: String {
-        let plain = Set("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~".utf8)
-        let digits = Array("0123456789ABCDEF".utf8)
-        // Clients remove the segments "." and "..".
-        let isDots = self == "." || self == ".."
-        let bytes = utf8.flatMap { byte in
-            plain.contains(byte) && !isDots
-                ? [byte] : [UInt8(ascii: "%"), digits[Int(byte >> 4)], digits[Int(byte & 15)]]
-        }
-        return String(decoding: bytes, as: UTF8.self)
-    }
-}

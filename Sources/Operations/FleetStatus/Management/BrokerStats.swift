@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetModel
 
 /// What the broker tells besides the sizes of its queues. It is cheap to read, so you can poll it.
 struct BrokerStats: Sendable {
@@ -17,7 +18,7 @@ struct BrokerStats: Sendable {
         }
         do {
             return try await ManagementClient.with(management) { client in
-                let host = ManagementClient.escaped(amqp.virtualHost)
+                let host = amqp.virtualHost.percentEncoded
                 let queues: [Queue] = try await client.get("queues/\(host)?columns=name,messages_unacknowledged")
                     .content
                 let nodes: [Node] = try await client.get("nodes?columns=name,mem_alarm,disk_free_alarm").content

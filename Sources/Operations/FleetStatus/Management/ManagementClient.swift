@@ -69,15 +69,6 @@ package struct ManagementClient: Sendable {
         }
     }
 
-    /// A name as one segment of a path.
-    package static func escaped(_ name: String) -> String {
-        // RFC 3986 leaves letters, digits and these four characters unescaped.
-        name.addingPercentEncoding(withAllowedCharacters: plain) ?? name
-    }
-
-    private static let plain = CharacterSet(
-        charactersIn: "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~")
-
     /// Parses a date such as `Mon, 30 Nov 2026 12:00:00 GMT`.
     private static func date(_ text: String) -> Date? {
         CurlResponse.unixSeconds(httpDate: text).map { Date(timeIntervalSince1970: Double($0)) }
