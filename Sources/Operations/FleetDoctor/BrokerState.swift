@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetModel
 import FleetStatus
 
 /// A snapshot of the broker. Without the management plugin, the properties that only it knows are nil.
@@ -94,19 +95,19 @@ enum ConsumerTimeout: Sendable, Equatable {
 struct QueueTraits: Sendable {
     /// `quorum`, `classic` or `stream`.
     var kind: String
-    var arguments: [String: ManagementValue] = [:]
+    var arguments: [String: JSONValue] = [:]
     /// The definition of its effective policy.
-    var policy: [String: ManagementValue] = [:]
+    var policy: [String: JSONValue] = [:]
     /// The nodes that have a replica. Nil until the broker has collected them.
     var members: [String]?
 
     /// The effective value of a property. An argument of the queue overrides a policy.
     ///
     /// - Parameter name: the name in policies, without `x-`.
-    func value(_ name: String) -> ManagementValue? { arguments["x-\(name)"] ?? policy[name] }
+    func value(_ name: String) -> JSONValue? { arguments["x-\(name)"] ?? policy[name] }
 
     /// The effective value of a limit: the lower of argument and policy.
     func least(_ name: String) -> Double? {
-        [arguments["x-\(name)"], policy[name]].compactMap { $0?.number }.min()
+        [arguments["x-\(name)"], policy[name]].compactMap { $0?.double }.min()
     }
 }

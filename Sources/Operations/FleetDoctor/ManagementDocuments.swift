@@ -1,3 +1,5 @@
+import FleetModel
+
 /// The answers of the management plugin, with only the fields that we need.
 enum ManagementDocument {
     struct Overview: Sendable, Decodable {
@@ -10,10 +12,10 @@ enum ManagementDocument {
         let memAlarm: Bool?
         let diskFreeAlarm: Bool?
         /// These contain text until the broker has measured a number.
-        let memUsed: ManagementValue?
-        let memLimit: ManagementValue?
-        let diskFree: ManagementValue?
-        let diskFreeLimit: ManagementValue?
+        let memUsed: JSONValue?
+        let memLimit: JSONValue?
+        let diskFree: JSONValue?
+        let diskFreeLimit: JSONValue?
         let partitions: [String]?
         /// Paths on the node's machine; missing files are marked with `(not found)`.
         let configFiles: [String]?

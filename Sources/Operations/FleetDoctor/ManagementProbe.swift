@@ -24,7 +24,7 @@ struct ManagementProbe: Sendable {
             state.server = try await readServer(client, &notes)
             let exchanges: [ManagementDocument.Exchange] = try await client.get("exchanges/\(host)").content
             for exchange in exchanges {
-                let alternate = exchange.arguments.values["alternate-exchange"]?.text
+                let alternate = exchange.arguments.values["alternate-exchange"]?.string
                 state.exchanges[exchange.name] = BrokerState.Exchange(
                     traits: .init(kind: exchange.type, isDurable: exchange.durable, alternate: alternate))
             }
@@ -65,7 +65,7 @@ struct ManagementProbe: Sendable {
     private func readConsumers(_ client: ManagementClient) async throws -> [BrokerState.Consumer] {
         let consumers: [ManagementDocument.Consumer] = try await client.get("consumers/\(host)").content
         return consumers.compactMap { consumer in
-            consumer.channelDetails.values["user"]?.text.map {
+            consumer.channelDetails.values["user"]?.string.map {
                 BrokerState.Consumer(queue: consumer.queue.name, user: $0)
             }
         }
@@ -133,8 +133,8 @@ extension BrokerState.Node {
     init(_ document: ManagementDocument.Node) {
         self.init(
             name: document.name, isRunning: document.running ?? true, hasMemoryAlarm: document.memAlarm ?? false,
-            hasDiskAlarm: document.diskFreeAlarm ?? false, memoryUsed: document.memUsed?.number,
-            memoryLimit: document.memLimit?.number, diskFree: document.diskFree?.number,
-            diskFreeLimit: document.diskFreeLimit?.number, partitions: document.partitions ?? [])
+            hasDiskAlarm: document.diskFreeAlarm ?? false, memoryUsed: document.memUsed?.double,
+            memoryLimit: document.memLimit?.double, diskFree: document.diskFree?.double,
+            diskFreeLimit: document.diskFreeLimit?.double, partitions: document.partitions ?? [])
     }
 }

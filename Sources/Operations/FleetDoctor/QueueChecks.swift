@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetModel
 import FleetStatus
 
 /// Checks whether queues are safe: dead-lettering, delivery limits, length limits and replicas. Each property can be an argument
@@ -35,22 +36,22 @@ extension Checks {
 
     private func deadLetters(_ wanted: AMQPQueue, _ traits: QueueTraits, _ place: String) {
         guard case .string(let exchange)? = wanted.arguments["x-dead-letter-exchange"] else { return }
-        let found = traits.value("dead-letter-exchange")?.text
+        let found = traits.value("dead-letter-exchange")?.string
         if found != exchange {
             add(
                 .deadLetterExchange, place,
                 found.map { "The queue dead-letters to \($0) instead of \(exchange)." }
                     ?? "The queue has no dead-letter exchange.",
                 remedy: recreate, advice: replaceAdvice)
-        } else if traits.value("dead-letter-strategy")?.text != "at-least-once" {
+        } else if traits.value("dead-letter-strategy")?.string != "at-least-once" {
             add(
                 .deadLetterStrategy, place, "The queue dead-letters at most once, not at least once.",
                 remedy: recreate, advice: replaceAdvice)
         }
-        if traits.value("overflow")?.text != "reject-publish" {
+        if traits.value("overflow")?.string != "reject-publish" {
             add(
                 .overflowDrops, place,
-                "The overflow behaviour is \(traits.value("overflow")?.text ?? "drop-head") instead of reject-publish.",
+                "The overflow behaviour is \(traits.value("overflow")?.string ?? "drop-head") instead of reject-publish.",
                 remedy: recreate, advice: replaceAdvice)
         }
     }

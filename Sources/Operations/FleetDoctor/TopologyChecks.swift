@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetModel
 import FleetStatus
 
 // Remedies for the topology.
@@ -49,7 +50,7 @@ extension Checks {
                 advice: "apply the topology, or import the definitions")
         }
         let single = "x-single-active-consumer"
-        if wanted.arguments[single] != nil, let traits = found.traits, traits.arguments[single] != .truth(true) {
+        if wanted.arguments[single] != nil, let traits = found.traits, traits.arguments[single] != .bool(true) {
             return add(
                 .queueKind, place, "It has no single active consumer, so groups can lose their order.",
                 remedy: "wait until a dispatcher has emptied it, delete it, then \(applyRemedy)", advice: replaceAdvice)

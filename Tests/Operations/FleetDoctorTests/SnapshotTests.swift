@@ -212,11 +212,11 @@ struct SnapshotTests {
                     alternate: exchange.name == FleetBroker.jobsExchange ? FleetBroker.unroutableExchange : nil))
         }
         for queue in needs.topology.queues {
-            let arguments = queue.arguments.compactMapValues { value -> ManagementValue? in
+            let arguments = queue.arguments.compactMapValues { value -> JSONValue? in
                 switch value {
-                case .string(let text): .text(text)
+                case .string(let text): .string(text)
                 case .int(let number): .number(Double(number))
-                case .bool(let truth): .truth(truth)
+                case .bool(let truth): .bool(truth)
                 default: nil
                 }
             }
