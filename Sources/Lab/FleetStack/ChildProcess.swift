@@ -1,9 +1,9 @@
 import CLinux
-import Dispatch
 import FoundationEssentials
 import Glibc
 import Spawning
 import Synchronization
+import SystemThreads
 
 /// A child process.
 ///
@@ -41,9 +41,6 @@ package final class ChildProcess: Sendable {
     package static let captureBytesMax = 16 << 20
 
     private struct State {
-        var status: ExitStatus?
-        var waiters: [UInt64: CheckedContinuation<ExitStatus?, Never>] = [:]
-        var waiterCount: UInt64 = 0
         /// Both streams, in order of arrival.
         var output: [UInt8] = []
         var standardOutput: [UInt8] = []
@@ -55,6 +52,7 @@ package final class ChildProcess: Sendable {
     /// The file that was executed.
     package let executable: String
     private let state = Mutex(State())
+    private let status = OneShot<ExitStatus>()
 
     private init(processID: Int32, executable: String) {
         self.processID = processID
@@ -153,9 +151,9 @@ package final class ChildProcess: Sendable {
 
     /// Sends a signal. Does nothing if the child has ended.
     package func signal(_ number: Int32) throws {
-        try state.withLock { state in
+        try state.withLock { _ in
             // The exit status is collected under the same lock. Until then the system does not reuse the id.
-            guard state.status == nil else { return }
+            guard isRunning else { return }
             guard kill(processID, number) == 0 else {
                 throw systemError("Cannot send signal \(number) to \(executable)")
             }
@@ -173,14 +171,19 @@ package final class ChildProcess: Sendable {
     }
 
     /// Waits until the child has ended, and returns how.
-    package func exitStatus() async -> ExitStatus {
-        while true {
-            if let status = await nextStatus(within: nil) { return status }
-        }
-    }
+    package func exitStatus() async -> ExitStatus { await status.waitUncancelled() }
 
     /// Waits until the child has ended, and returns how; nil if it still runs after the time limit.
-    package func exitStatus(within limit: Duration) async -> ExitStatus? { await nextStatus(within: limit) }
+    package func exitStatus(within limit: Duration) async -> ExitStatus? {
+        // In a task of its own, so that a cancelled caller still waits.
+        let waiting = Task { await status.wait() }
+        let timer = Task {
+            try await Task.sleep(for: limit)
+            waiting.cancel()
+        }
+        defer { timer.cancel() }
+        return await waiting.value
+    }
 
     /// Stops the child with SIGTERM, or with SIGKILL after the grace period. Returns how it ended.
     @discardableResult
@@ -192,7 +195,7 @@ package final class ChildProcess: Sendable {
     }
 
     /// Whether it has not ended yet.
-    package var isRunning: Bool { state.withLock { $0.status == nil } }
+    package var isRunning: Bool { status.value == nil }
 
     /// The captured standard output and standard error so far, in order of arrival.
     package var capturedOutput: String { state.withLock { String(decoding: $0.output, as: UTF8.self) } }
@@ -214,25 +217,6 @@ package final class ChildProcess: Sendable {
             return ended ? false : nil
         }
         return found ?? false
-    }
-
-    private func nextStatus(within limit: Duration?) async -> ExitStatus? {
-        await withCheckedContinuation { continuation in
-            let (status, ticket): (ExitStatus?, UInt64) = state.withLock { state in
-                if let status = state.status { return (status, 0) }
-                state.waiterCount += 1
-                state.waiters[state.waiterCount] = continuation
-                return (nil, state.waiterCount)
-            }
-            if let status {
-                continuation.resume(returning: status)
-            } else if let limit {
-                let milliseconds = DispatchTimeInterval.milliseconds(Int(limit.pollMilliseconds))
-                DispatchQueue.global().asyncAfter(deadline: .now() + milliseconds) {
-                    self.state.withLock { $0.waiters.removeValue(forKey: ticket) }?.resume(returning: nil)
-                }
-            }
-        }
     }
 }
 
@@ -271,16 +255,12 @@ extension ChildProcess {
         } while entries[0].revents == 0
 
         for entry in entries where entry.fd >= 0 { close(entry.fd) }
-        let (status, waiters) = state.withLock { state in
+        state.withLock { _ in
             var code: Int32 = 0
             while waitpid(processID, &code, 0) < 0 && errno == EINTR {}
             // The lower seven bits are the signal, the next byte is the exit code.
-            let status: ExitStatus = code & 0x7F == 0 ? .exited((code >> 8) & 0xFF) : .signalled(code & 0x7F)
-            state.status = status
-            defer { state.waiters = [:] }
-            return (status, Array(state.waiters.values))
+            status.set(code & 0x7F == 0 ? .exited((code >> 8) & 0xFF) : .signalled(code & 0x7F))
         }
-        for waiter in waiters { waiter.resume(returning: status) }
     }
 
     /// Reads all available output. Returns false when the pipe is closed.
