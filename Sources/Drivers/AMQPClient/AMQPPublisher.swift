@@ -123,6 +123,8 @@ package final class AMQPPublisher: Sendable {
     }
 
     private func cancel(_ batch: PublishBatch) {
+        // A refused batch does not count as pending, so the inbox must not keep its messages.
+        guard batch.answer.value == nil else { return }
         let isWithdrawn = inbox.withdraw { if case .publish(let other) = $0 { other === batch } else { false } }
         if isWithdrawn { batch.giveUp(unsent: "cancelled") } else { inbox.post(.cancel(batch)) }
     }

@@ -143,7 +143,14 @@ package final class Inbox<Message: Sendable>: Sendable {
         return count > 0
     }
 
-    package func takeAll() -> [Message] { state.withLock { take(&$0) } }
+    package func takeAll() -> [Message] {
+        // Outside the lock, so that no sender waits for this system call.
+        let signals = state.withLock { $0.signals > 0 } ? wakeup.takeSignals() : 0
+        return state.withLock { state in
+            state.signals -= signals
+            return exchange(&state.messages, with: [])
+        }
+    }
 
     /// Takes a message back.
     /// - Returns: false if it is not here, for example because the thread has taken it.
@@ -157,15 +164,7 @@ package final class Inbox<Message: Sendable>: Sendable {
 
     /// - Returns: the messages that nobody took.
     package func close() -> [Message] {
-        state.withLock { state in
-            state.isClosed = true
-            return take(&state)
-        }
-    }
-
-    private func take(_ state: inout State) -> [Message] {
-        if state.signals > 0 { state.signals -= wakeup.takeSignals() }
-        defer { state.messages = [] }
-        return state.messages
+        state.withLock { $0.isClosed = true }
+        return takeAll()
     }
 }

@@ -54,7 +54,7 @@ final class NameResolver: Sendable {
     }
 
     /// Calls `answer` on one of the threads; without addresses if there are none. Returns false if too many requests wait, or if
-    /// the system refuses a thread.
+    /// the system refuses the first thread.
     ///
     /// - Parameters:
     ///   - job: identifies the job that asks.
@@ -67,8 +67,13 @@ final class NameResolver: Sendable {
             if !state.hasRoom(for: job, waitingMax: waitingMax) { state.requests.removeAll { $0.deadline <= .now } }
             guard !state.isClosed, state.hasRoom(for: job, waitingMax: waitingMax) else { return false }
             if state.threads < threads {
-                do { try SystemThread.start("egress-names") { self.serve() } } catch { return false }
-                state.threads += 1
+                do {
+                    try SystemThread.start("egress-names") { self.serve() }
+                    state.threads += 1
+                } catch {
+                    // A thread that runs already can take the request later.
+                    if state.threads == 0 { return false }
+                }
             }
             state.requests.append(Request(host: host, job: job, deadline: deadline, answer: answer))
             return true

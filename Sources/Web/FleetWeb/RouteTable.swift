@@ -40,7 +40,9 @@ final class RouteTable: Sendable {
                 }
             }
         }
-        self.paths = paths
+        // A fixed segment goes before a placeholder, so that /memories/search is not taken for /memories/{id}.
+        func ranks(_ shape: [String?]) -> [Int] { shape.map { $0 == nil ? 1 : 0 } }
+        self.paths = paths.sorted { ranks($0.shape).lexicographicallyPrecedes(ranks($1.shape)) }
         self.groups = groups.map { (prefix: segments($0.prefix), group: $0) }.sorted {
             $0.prefix.count > $1.prefix.count
         }

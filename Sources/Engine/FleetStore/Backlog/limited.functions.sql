@@ -86,7 +86,8 @@ begin
     end if;
 end $$;
 
--- Spends one unit for each given job from the rate limits of its subsystem, its type and its subject.
+-- Spends one unit for each given job from the rate limits of its subsystem, its type and its subject. A job that was
+-- cancelled while it waited can still be picked, but it will not run, so it spends nothing.
 create or replace function gaia.spend_limits(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
 declare
@@ -97,7 +98,7 @@ begin
     from (
         select applied.name, count(*) as units
         from gaia.backlog entry, gaia.limits_of_job(the_subsystem, entry.type, entry.subject) applied
-        where entry.key = any (keys) and entry.subsystem = the_subsystem
+        where entry.key = any (keys) and entry.subsystem = the_subsystem and gaia.is_unfinished(entry.subsystem, entry.key)
         group by applied.name
     ) spent, gaia.limit_of(spent.name) rule
     where rule.rate is not null
@@ -111,14 +112,12 @@ create or replace function gaia.await_limits(
 language plpgsql as $$
 declare
     admitted constant text[] := gaia.admit(the_subsystem, keys);
+    places constant tid[] := gaia.places_of_jobs(the_subsystem, admitted);
     soon constant timestamptz := clock_timestamp() + interval '100 milliseconds';
     ready text[];
 begin
     -- If a job's deadline started with the attempt that has just ended, clear it. It starts again with the next claim.
-    update gaia.job set deadline_at = null
-    where ctid = any (array(
-        select (select ctid from gaia.job where subsystem = the_subsystem and key = given.key and deadline_at = claimed_at + deadline)
-        from unnest(admitted) as given (key)));
+    update gaia.job set deadline_at = null where ctid = any (places) and deadline_at = claimed_at + deadline;
     perform gaia.settle(the_subsystem, array_agg(entry.key), array_agg(entry.taken_at), false)
     from unnest(admitted) as given (key), gaia.backlog_by_key(the_subsystem, given.key) entry where entry.state = 'taken';
     ready := array(

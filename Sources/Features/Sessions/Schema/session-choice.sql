@@ -250,6 +250,10 @@ declare
     best gaia.ready_task;
     best_rank integer;
 begin
+    -- gaia.pick calls us if any type can start. That can be the type of an invalid job that has not left the backlog yet.
+    if gaia.start_room('session', 'session.task.v1', null, has_limits) = 0 then
+        return null;
+    end if;
     select min(lesson) filter (where is_own), array_agg(lesson) into own, preferred from gaia.current_preference where worker = caller.id;
     -- Buckets are sorted by the best rank that their tasks can have. So the loop can stop at the first bucket that can no longer win.
     for start in

@@ -21,7 +21,7 @@ extension NetworkSubsystem {
                 // A message can name the host of a redirect, which the server has chosen.
                 let mask = secrets.mask
                 switch error {
-                case let error as FileError: throw JobFailure(error)
+                case let error as FileError: throw mask(JobFailure(error))
                 case let error as CurlError: throw mask(JobFailure(error))
                 case let failure as JobFailure: throw mask(failure)
                 case let error as AsyncSemaphore.Overloaded: throw JobFailure.overloaded(error.description)
