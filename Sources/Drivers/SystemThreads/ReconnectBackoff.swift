@@ -1,8 +1,8 @@
 /// The pauses between connection attempts: a random time between zero and a ceiling that doubles with each failure (full
 /// jitter). This keeps a fleet from reconnecting all at once. Pure.
 package struct ReconnectBackoff: Sendable, Hashable {
-    private let initial: Duration
-    private let max: Duration
+    package let initial: Duration
+    package var max: Duration
     /// The ceiling of the last pause; nil if nothing has failed since ``reset()``.
     private var ceiling: Duration?
 
