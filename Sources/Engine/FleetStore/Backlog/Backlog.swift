@@ -183,7 +183,7 @@ extension FleetStore {
         Dictionary(grouping: deliveries, by: \.identity.subsystem).sorted { $0.key < $1.key }.map { subsystem, batch in
             let values: [PostgresValue] = [
                 .text(subsystem), .textArray(batch.map { $0.identity.key }), .timestampArray(batch.map { $0.takenAt }),
-                .bool(isPublished), pause.map { .int64($0.milliseconds) } ?? .null,
+                .bool(isPublished), .milliseconds(pause),
             ]
             return (SQL.settleJobs, values)
         }

@@ -88,7 +88,7 @@ package struct BacklogPlace: Sendable {
 extension FleetStore {
     /// The backlogs of the subsystems that are fair or have used theirs, sorted by name.
     package func backlogs(countMax: Int = FleetOverview.countMax) async throws -> [BacklogRecord] {
-        try await pool.execute(SQL.backlogOverview, [.int64(Int64(countMax))]).map { row in
+        try await pool.execute(SQL.backlogOverview, [.limit(countMax)]).map { row in
             var backlog = BacklogRecord(try SubsystemRecord(row))
             (backlog.waiting, backlog.ready) = (try row.get("waiting"), try row.get("startable"))
             (backlog.running, backlog.workers) = (try row.get("running"), try row.get("workers"))
@@ -105,7 +105,7 @@ extension FleetStore {
         -> [SubjectBacklog]
     {
         let arguments: [PostgresValue] = [
-            .text(subsystem), .optional(subject), .int64(Int64(limit)), .int64(Int64(FleetOverview.countMax)),
+            .text(subsystem), .optional(subject), .limit(limit), .limit(FleetOverview.countMax),
         ]
         return try await pool.execute(SQL.backlogSubjects, arguments).map { row in
             SubjectBacklog(
@@ -116,9 +116,8 @@ extension FleetStore {
 
     /// The oldest first.
     package func blockedGroups(in subsystem: String, atMost limit: Int) async throws -> [BlockedGroup] {
-        try await pool.execute(
-            SQL.backlogBlocked, [.text(subsystem), .int64(Int64(limit)), .int64(Int64(FleetOverview.countMax))]
-        ).map { row in
+        let values: [PostgresValue] = [.text(subsystem), .limit(limit), .limit(FleetOverview.countMax)]
+        return try await pool.execute(SQL.backlogBlocked, values).map { row in
             BlockedGroup(
                 group: try row.get("group_name"), key: try row.get("key"), state: try row.get("state"),
                 token: try row.get("token"), since: try row.time("finished_at"), waiting: try row.get("waiting"))
@@ -126,8 +125,7 @@ extension FleetStore {
     }
 
     func place(of job: JobIdentity) async throws -> BacklogPlace? {
-        let rows = try await pool.execute(
-            SQL.backlogPlace, [.text(job.subsystem), .text(job.key), .int64(Int64(BacklogPlace.countMax))])
+        let rows = try await pool.execute(SQL.backlogPlace, job.values + [.limit(BacklogPlace.countMax)])
         guard let row = rows.first else { return nil }
         let state = try BacklogPlace.State(stored: row.get("state"))
         func flag(_ column: String) throws -> Bool { try row.get(column, as: Bool?.self) ?? false }

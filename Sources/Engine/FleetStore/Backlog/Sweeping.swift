@@ -18,7 +18,7 @@ extension FleetStore {
 
     /// Jobs that have ended without a worker, and are still in the backlog.
     package func endedInBacklog(atMost limit: Int) async throws -> [JobIdentity] {
-        try await pool.execute(SQL.endedInBacklog, [.int64(Int64(limit))]).map { try $0.identity() }
+        try await pool.execute(SQL.endedInBacklog, [.limit(limit)]).map { try $0.identity() }
     }
 
     /// Removes these jobs from the backlog if they have ended and no worker has taken them, so that their groups go on.

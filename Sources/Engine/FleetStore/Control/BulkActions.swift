@@ -74,7 +74,7 @@ extension FleetStore {
     ) async throws -> String {
         let values: [PostgresValue] = [
             .text(verb.rawValue), .text(try PayloadCoding.encode(filter)), .text(actor), .bool(includesCleanup),
-            .limit(BulkAction.runningMax), patch.map { .text($0.text) } ?? .null,
+            .limit(BulkAction.runningMax), .optional(patch?.text),
         ]
         let id: String = try await pool.execute(SQL.bulkAdd, values).only().get(0)
         try await countBulkAction(id, within: time)
@@ -98,9 +98,7 @@ extension FleetStore {
 
     /// Lets the actions count whose queues are read, and notes what the others wait for.
     package func noteReading(_ waits: [(subsystem: String, text: String)]) async throws {
-        try await pool.execute(
-            SQL.bulkRead,
-            [.textArray(waits.map { $0.subsystem }), .textArray(waits.map { $0.text })])
+        try await pool.execute(SQL.bulkRead, [.textArray(waits.map(\.subsystem)), .textArray(waits.map(\.text))])
     }
 
     private func countFurther(_ action: BulkAction) async throws {
@@ -114,12 +112,8 @@ extension FleetStore {
         let found = try await jobs(
             matching: filter, oldestFirst: action.verb != .cancel, after: action.cursor.isEmpty ? nil : action.cursor,
             atMost: Self.countedMax)
-        try await pool.execute(
-            SQL.bulkCount,
-            [
-                .text(action.id), .text(action.cursor), .optional(found.next),
-                .textArray(found.jobs.map { $0.identity.subsystem }), .textArray(found.jobs.map { $0.identity.key }),
-            ])
+        let page: [PostgresValue] = [.text(action.id), .text(action.cursor), .optional(found.next)]
+        try await pool.execute(SQL.bulkCount, page + found.jobs.map(\.identity).values)
     }
 
     package func bulkAction(_ id: String) async throws -> BulkAction? {

@@ -109,8 +109,8 @@ extension FleetStore {
             // One cancellation cannot undo another, whatever their reasons are.
             let effect = change.verb.hasPrefix("cancel") ? bytes("cancel") : content
             let order: [PostgresValue] = [
-                request.id.sentAt.map { .int64($0) } ?? .null, bytes(change.scope), bytes(change.parent), effect,
-                change.job.map { .text($0.subsystem) } ?? .null, change.job.map { .text($0.key) } ?? .null,
+                .optional(request.id.sentAt), bytes(change.scope), bytes(change.parent), effect,
+                .optional(change.job?.subsystem), .optional(change.job?.key),
             ]
             let refusal: String? = try await pool.execute(SQL.requestBegin, name + [content] + order).only().get(0)
             if let refusal = refusal.flatMap(RequestRefusal.init) { throw refusal }
@@ -126,8 +126,7 @@ extension FleetStore {
             let (text, isChange) = outcome(answer)
             let end: [PostgresValue] = [
                 .text(try PayloadCoding.encode(answer)), .bool(isChange || request.isFromOperator),
-                line.map { .int64($0) } ?? .null,
-                .text(text),
+                .optional(line), .text(text),
             ]
             try await pool.execute(SQL.requestEnd, name + end)
             return answer

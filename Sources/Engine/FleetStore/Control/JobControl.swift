@@ -31,8 +31,7 @@ extension FleetStore {
     package static let morePayload = "more"
 
     package func cancel(_ identity: JobIdentity, reason: String) async throws -> CancelAnswer {
-        let rows = try await pool.execute(SQL.cancel, [.text(identity.subsystem), .text(identity.key), .text(reason)])
-        return try CancelAnswer(stored: rows.only().get(0))
+        try await CancelAnswer(stored: pool.execute(SQL.cancel, identity.values + [.text(reason)]).only().get(0))
     }
 
     /// Discards the jobs that have expired.
@@ -47,21 +46,16 @@ extension FleetStore {
     ///   job.
     package func resolve(
         _ identity: JobIdentity, as resolution: Resolution, reason: String, step: String? = nil, token: Int64? = nil
-    )
-        async throws -> String?
-    {
+    ) async throws -> String? {
         let (word, output): (String, String?) =
             switch resolution {
             case .succeeded(let output): ("succeeded", output)
             case .discarded: ("discarded", nil)
             }
-        let answer: String = try await pool.execute(
-            SQL.resolve,
-            [
-                .text(identity.subsystem), .text(identity.key), .text(word), .optional(output),
-                .text(reason), token.map { .int64($0) } ?? .null, .optional(step),
-            ]
-        ).only().get(0)
+        let values: [PostgresValue] = [
+            .text(word), .optional(output), .text(reason), .optional(token), .optional(step),
+        ]
+        let answer: String = try await pool.execute(SQL.resolve, identity.values + values).only().get(0)
         return answer == "resolved" ? nil : answer
     }
 
@@ -69,33 +63,25 @@ extension FleetStore {
     ///
     /// - Returns: false if the job does not wait for a time.
     package func runNow(_ identity: JobIdentity) async throws -> Bool {
-        try await pool.execute(SQL.runNow, [.text(identity.subsystem), .text(identity.key)]).only().get(0)
+        try await pool.execute(SQL.runNow, identity.values).only().get(0)
     }
 
     /// The jobs that this worker runs and that were cancelled, with the reasons.
     package func cancelledJobs(_ owner: WorkerEpoch) async throws -> [(identity: JobIdentity, reason: String)] {
-        try await pool.execute(SQL.cancelledJobs, [.int64(owner.worker), .int32(owner.epoch)]).map { row in
-            (try row.identity(), try row.get(2))
-        }
+        try await pool.execute(SQL.cancelledJobs, owner.values).map { (try $0.identity(), try $0.get(2)) }
     }
 
     /// Stores that this attempt is about to run alone.
     ///
     /// - Returns: false if the token no longer owns the job.
     package func runAlone(_ identity: JobIdentity, token: Int64) async throws -> Bool {
-        let rows = try await pool.execute(
-            SQL.runAlone, [.text(identity.subsystem), .text(identity.key), .int64(token)])
-        return !rows.isEmpty
+        try await !pool.execute(SQL.runAlone, identity.values + [.int64(token)]).isEmpty
     }
 
     /// Stores the progress of running jobs.
     package func note(_ progress: [(identity: JobIdentity, token: Int64, progress: JobProgress)]) async throws {
         if progress.isEmpty { return }
-        _ = try await pool.execute(
-            SQL.progress,
-            [
-                .textArray(progress.map { $0.identity.subsystem }), .textArray(progress.map { $0.identity.key }),
-                .int64Array(progress.map { $0.token }), .textArray(progress.map { $0.progress.document }),
-            ])
+        let claims = progress.map { ClaimID($0.identity, token: $0.token) }
+        try await pool.execute(SQL.progress, claims.values + [.textArray(progress.map { $0.progress.document })])
     }
 }

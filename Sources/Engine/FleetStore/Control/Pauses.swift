@@ -70,7 +70,7 @@ extension FleetStore {
         let scopes = try await pauses().map(\.scope)
         guard subsystems.contains(where: Pauses(scopes).isPaused(subsystem:)) else { return Pauses(scopes) }
         let rows = try await pool.execute(
-            SQL.pauseSearched, [.textArray(subsystems), .int64(Pauses.searchTime.milliseconds)])
+            SQL.pauseSearched, [.textArray(subsystems), .milliseconds(Pauses.searchTime)])
         return Pauses(scopes, searched: Set(try rows.map { try $0.get(0, as: String.self) }))
     }
 
@@ -78,8 +78,6 @@ extension FleetStore {
     ///
     /// - Returns: how many.
     package func cancelWaiting(term: Int64, atMost limit: Int) async throws -> Int {
-        try await pool.execute(
-            SQL.cancelWaiting, [.int64(term), .int64(Pauses.searchTime.milliseconds), .int64(Int64(limit))]
-        ).count
+        try await pool.execute(SQL.cancelWaiting, [.int64(term), .milliseconds(Pauses.searchTime), .limit(limit)]).count
     }
 }

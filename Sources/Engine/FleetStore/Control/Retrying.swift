@@ -42,20 +42,15 @@ extension FleetStore {
     package func retry(_ job: JobIdentity, payload: String? = nil, repeating steps: [String] = [], token: Int64? = nil)
         async throws -> String
     {
-        let values: [PostgresValue] = [
-            .text(job.subsystem), .text(job.key), .optional(payload), .textArray(steps),
-            token.map { .int64($0) } ?? .null,
-        ]
-        return try await pool.execute(SQL.retry, values).only().get(0)
+        let values: [PostgresValue] = [.optional(payload), .textArray(steps), .optional(token)]
+        return try await pool.execute(SQL.retry, job.values + values).only().get(0)
     }
 
     /// What ``retry(_:payload:repeating:token:)`` would do.
     package func retryPlan(_ job: JobIdentity, payload: String? = nil, repeating steps: [String] = []) async throws
         -> [RetryLine]
     {
-        try await retryLines([
-            .text(job.subsystem), .text(job.key), .optional(payload), .null, .textArray(steps),
-        ])
+        try await retryLines(job.values + [.optional(payload), .null, .textArray(steps)])
     }
 
     /// What ``retryRun(_:repeating:)`` would do.
@@ -74,8 +69,7 @@ extension FleetStore {
 
     /// Nil if there is no such job, or if it is in another state.
     package func stoppedJob(_ job: JobIdentity) async throws -> StoppedJob? {
-        let rows = try await pool.execute(SQL.stoppedJob, [.text(job.subsystem), .text(job.key)])
-        guard let row = rows.first else { return nil }
+        guard let row = try await pool.execute(SQL.stoppedJob, job.values).first else { return nil }
         return try StoppedJob(
             isIndeterminate: row.get("is_indeterminate"), objection: row.get("reason"), other: row.get("other"),
             startedSteps: row.get("started"))

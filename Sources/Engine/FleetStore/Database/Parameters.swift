@@ -8,6 +8,13 @@ extension PostgresValue {
     package static func limit(_ count: Int?) -> PostgresValue { count.map { .int64(Int64($0)) } ?? .null }
 
     static func optional(_ text: String?) -> PostgresValue { text.map { .text($0) } ?? .null }
+    static func optional(_ number: Int64?) -> PostgresValue { number.map { .int64($0) } ?? .null }
+    static func milliseconds(_ duration: Duration?) -> PostgresValue { optional(duration?.milliseconds) }
+}
+
+extension JobIdentity {
+    /// The first two parameters of most statements about a job.
+    var values: [PostgresValue] { [.text(subsystem), .text(key)] }
 }
 
 extension WorkerEpoch {

@@ -142,14 +142,11 @@ extension FleetStore {
     }
 
     /// - Returns: oldest first.
-    package func discardedJobs(
-        _ selection: DiscardedSelection, atMost limit: Int,
-        withPayloads: Bool = true
-    ) async throws -> [DiscardedJob] {
-        try await pool.execute(
-            SQL.discardedJobs,
-            selection.arguments + [.int32(Int32(limit)), .bool(withPayloads)]
-        ).map { row in
+    package func discardedJobs(_ selection: DiscardedSelection, atMost limit: Int, withPayloads: Bool = true)
+        async throws -> [DiscardedJob]
+    {
+        let values: [PostgresValue] = selection.arguments + [.int32(Int32(limit)), .bool(withPayloads)]
+        return try await pool.execute(SQL.discardedJobs, values).map { row in
             DiscardedJob(
                 identity: JobIdentity(subsystem: try row.get("subsystem"), key: try row.get("key")),
                 type: try row.get("type"), fingerprint: try row.get("fingerprint"), kind: try row.get("kind"),

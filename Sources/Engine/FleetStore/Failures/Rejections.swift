@@ -8,7 +8,7 @@ extension FleetStore {
     /// - Returns: the job's result, and whether this call ended it. Nil if the message belongs to no stored job, or if its job
     ///   must not run now.
     package func refuse(_ message: RejectedMessage, worker: String) async throws -> (result: JobResult, isNew: Bool)? {
-        let job: [PostgresValue] = [.text(message.identity.subsystem), .text(message.identity.key)]
+        let job = message.identity.values
         let values: [PostgresValue] = [
             .text(message.type), message.payloads.map { .textArray($0) } ?? .null,
             .int64(Int64(clamping: message.bytes)), .optional(message.replyTo), .optional(message.correlationID),

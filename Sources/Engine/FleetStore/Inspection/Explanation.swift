@@ -61,8 +61,7 @@ package struct JobDiagnostics: Sendable {
 extension FleetStore {
     /// Nil if there is no such job.
     package func diagnostics(of identity: JobIdentity) async throws -> JobDiagnostics? {
-        let rows = try await pool.execute(
-            SQL.explain, [.text(identity.subsystem), .text(identity.key), .int32(Self.livenessLockClass)])
+        let rows = try await pool.execute(SQL.explain, identity.values + [.int32(Self.livenessLockClass)])
         guard let row = rows.first else { return nil }
         func text(_ column: String) throws -> String? { try row.get(column) }
         let state = try JobState(stored: row.get("state"))

@@ -170,7 +170,7 @@ extension FleetStore {
 
     /// The workers that hold a lease, then those whose lease ended in the last hour. At most ``workersMax``.
     package func workers() async throws -> [WorkerRecord] {
-        return try await pool.execute(SQL.statusWorkers, [.int64(Int64(Self.workersMax))]).map { row in
+        return try await pool.execute(SQL.statusWorkers, [.limit(Self.workersMax)]).map { row in
             let unserved: String = try row.get("unserved")
             return WorkerRecord(
                 id: try row.get("id"), name: try row.get("name"), host: try row.get("host"),

@@ -105,10 +105,8 @@ extension FleetStore {
         -> [StoredLogLine]
     {
         guard record.level >= .masked else { return [] }
-        let job = record.identity
-        let rows = try await pool.execute(
-            SQL.logRead,
-            [.text(job.subsystem), .text(job.key), .int64(Int64(after)), .int32(Int32(first)), .int32(Int32(last))])
+        let range: [PostgresValue] = [.int64(Int64(after)), .int32(Int32(first)), .int32(Int32(last))]
+        let rows = try await pool.execute(SQL.logRead, record.identity.values + range)
         var previous = after
         return try rows.map { row in
             let number: Int = try row.get(0)

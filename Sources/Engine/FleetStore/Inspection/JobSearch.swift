@@ -74,8 +74,8 @@ extension FleetStore {
         let place = try IndexCursor(cursor ?? "")
         guard let hash = place.microseconds == nil ? 0 : Int64(place.name) else { throw InvalidCursor() }
         let values: [PostgresValue] = [
-            .text(try PayloadCoding.encode(filter)), .bool(oldestFirst), place.microseconds.map { .int64($0) } ?? .null,
-            .int64(hash), .int64(Int64(limit)), .int64(Int64(enough)), .double(time / .seconds(1)),
+            .text(try PayloadCoding.encode(filter)), .bool(oldestFirst), .optional(place.microseconds),
+            .int64(hash), .limit(limit), .int64(Int64(enough)), .double(time / .seconds(1)),
         ]
         var (page, total) = (JobMatches(), JobCount())
         var (lastJob, lastRead): (String?, Int64?)

@@ -9,9 +9,7 @@ package struct ClaimID: Sendable, Hashable {
     package init(_ identity: JobIdentity, token: Int64) { (self.identity, self.token) = (identity, token) }
 
     /// From the columns subsystem, key and token.
-    package init(_ row: PostgresRow) throws {
-        try self.init(JobIdentity(subsystem: row.get(0), key: row.get(1)), token: row.get(2))
-    }
+    package init(_ row: PostgresRow) throws { try self.init(row.identity(), token: row.get(2)) }
 }
 
 extension [ClaimID] {

@@ -50,6 +50,8 @@ package struct Waiter: Sendable, Hashable {
         self.correlationID = correlationID
     }
 
+    var values: [PostgresValue] { identity.values + [.optional(replyTo), .text(correlationID)] }
+
     package static func == (left: Waiter, right: Waiter) -> Bool {
         left.identity == right.identity && left.replyTo.map(ExactText.init) == right.replyTo.map(ExactText.init)
             && ExactText(left.correlationID) == ExactText(right.correlationID)
@@ -148,12 +150,8 @@ extension FleetStore {
     /// Deletes waiters that got their result.
     package func answered(_ waiters: [Waiter]) async throws {
         if waiters.isEmpty { return }
-        _ = try await pool.execute(
-            SQL.answered,
-            [
-                .textArray(waiters.map { $0.identity.subsystem }), .textArray(waiters.map { $0.identity.key }),
-                .textArray(waiters.map { $0.replyTo }), .textArray(waiters.map { $0.correlationID }),
-            ])
+        let replies: [PostgresValue] = [.textArray(waiters.map(\.replyTo)), .textArray(waiters.map(\.correlationID))]
+        try await pool.execute(SQL.answered, waiters.map(\.identity).values + replies)
     }
 
     /// The waiters of jobs that have ended.

@@ -79,7 +79,7 @@ extension FleetStore {
     ) async throws -> (deliveries: [DueDelivery], unreadable: [UnreadableDelivery]) {
         var deliveries: [DueDelivery] = []
         var unreadable: [UnreadableDelivery] = []
-        let values: [PostgresValue] = [.int32(Int32(limit)), .int64(Int64(payloadBytesMax)), .bool(isBacklogOnly)]
+        let values: [PostgresValue] = [.int32(Int32(limit)), .limit(payloadBytesMax), .bool(isBacklogOnly)]
         for row in try await pool.execute(SQL.due, values) {
             let identity = try row.identity()
             do {
@@ -157,15 +157,14 @@ extension FleetStore {
                 return (nil, JobFlaw(code: "invalid-json", text: error.description))
             }
         }
+        let values: [PostgresValue] = [
+            .textArray(normalised.map(\.payload)), .textArray(normalised.map(\.flaw?.code)),
+            .textArray(normalised.map(\.flaw?.text)), .int64(term),
+        ]
         var payloads: [JobIdentity: String] = [:]
-        for row in try await pool.execute(
-            SQL.normalise,
-            [
-                .textArray(open.map { $0.job.type.subsystem }), .textArray(open.map { $0.job.key }),
-                .textArray(normalised.map(\.payload)), .textArray(normalised.map(\.flaw?.code)),
-                .textArray(normalised.map(\.flaw?.text)), .int64(term),
-            ])
-        { payloads[try row.identity()] = try row.get(2, as: String?.self) }
+        for row in try await pool.execute(SQL.normalise, open.map(\.job.identity).values + values) {
+            payloads[try row.identity()] = try row.get(2, as: String?.self)
+        }
         return due.compactMap { delivery in
             guard delivery.needsNormalising else { return delivery }
             guard let payload = payloads[delivery.job.identity] else { return nil }
@@ -179,18 +178,13 @@ extension FleetStore {
     /// Deletes scheduled rows that cannot become a message, and discards their jobs if they exist.
     package func discardUnreadable(_ deliveries: [UnreadableDelivery], term: Int64) async throws {
         if deliveries.isEmpty { return }
-        let subsystems = PostgresValue.textArray(deliveries.map(\.identity.subsystem))
-        let keys = PostgresValue.textArray(deliveries.map(\.identity.key))
-        try await pool.pipeline([
-            (
-                SQL.normalise,
-                [
-                    subsystems, keys, .textArray(deliveries.map { _ in nil }),
-                    .textArray(deliveries.map { _ in "malformed" }), .textArray(deliveries.map(\.reason)), .int64(term),
-                ]
-            ),
-            (SQL.staged, [.int64(term), subsystems, keys, .timestampArray(deliveries.map(\.dueAt))]),
-        ])
+        let jobs = deliveries.map(\.identity).values
+        let flaws: [PostgresValue] = [
+            .textArray(deliveries.map { _ in nil }), .textArray(deliveries.map { _ in "malformed" }),
+            .textArray(deliveries.map(\.reason)), .int64(term),
+        ]
+        let rows: [PostgresValue] = [.int64(term), jobs[0], jobs[1], .timestampArray(deliveries.map(\.dueAt))]
+        try await pool.pipeline([(SQL.normalise, jobs + flaws), (SQL.staged, rows)])
         try await settleEnded(deliveries.map(\.identity), term: term)
     }
 
@@ -209,13 +203,9 @@ extension FleetStore {
     @discardableResult
     package func staged(_ deliveries: [DueDelivery], term: Int64) async throws -> Int {
         if deliveries.isEmpty { return 0 }
-        let rows = try await pool.execute(
-            SQL.staged,
-            [
-                .int64(term), .textArray(deliveries.map { $0.job.type.subsystem }),
-                .textArray(deliveries.map { $0.job.key }), .timestampArray(deliveries.map { $0.dueAt }),
-            ])
-        return Int(try rows.only().get(0, as: Int64.self))
+        let jobs = deliveries.map(\.job.identity).values
+        let values: [PostgresValue] = [.int64(term), jobs[0], jobs[1], .timestampArray(deliveries.map(\.dueAt))]
+        return try await pool.execute(SQL.staged, values).only().get(0)
     }
 
     /// Puts due jobs of one subsystem into the backlog, in this order, and deletes their scheduled rows.
@@ -236,13 +226,10 @@ extension FleetStore {
     /// - Parameter key: the key of one job; nil for all jobs of the subsystem.
     package func postpone(_ subsystem: String, key: String? = nil, by pause: Duration, term: Int64) async throws {
         let batch = 10_000
-        var count = batch
-        while count == batch {
-            let seconds = pause / .seconds(1)
-            count = try await pool.execute(
-                SQL.postpone, [.int64(term), .text(subsystem), .optional(key), .double(seconds), .int64(Int64(batch))]
-            ).affectedRows
-        }
+        let values: [PostgresValue] = [
+            .int64(term), .text(subsystem), .optional(key), .double(pause / .seconds(1)), .limit(batch),
+        ]
+        while try await pool.execute(SQL.postpone, values).affectedRows == batch {}
     }
 
     /// Adds jobs. Those that are due now join their groups in this order. A batch can contain a key twice: the second job is a

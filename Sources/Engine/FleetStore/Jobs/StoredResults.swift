@@ -74,7 +74,7 @@ extension FleetStore {
 
     /// The oldest results that the leader must publish; none if the term has ended.
     package func dueResults(atMost limit: Int, term: Int64) async throws -> [DueResult] {
-        try await pool.execute(SQL.resultsDue, [.int64(term), .int64(Int64(limit))]).map { try DueResult($0) }
+        try await pool.execute(SQL.resultsDue, [.int64(term), .limit(limit)]).map { try DueResult($0) }
     }
 
     /// - Parameter results: each with the pause before its next try, or with nil if it is done.

@@ -14,18 +14,10 @@ extension FleetStore {
 
     /// Removes a waiter.
     package func removeWaiter(_ waiter: Waiter) async throws {
-        _ = try await pool.execute(SQL.unwait, Self.arguments(waiter))
+        try await pool.execute(SQL.unwait, waiter.values)
     }
 
     private func note(_ waiter: Waiter) async throws -> JobState? {
-        guard let row = try await pool.execute(SQL.wait, Self.arguments(waiter)).first else { return nil }
-        return try JobState(stored: row.get(0))
-    }
-
-    private static func arguments(_ waiter: Waiter) -> [PostgresValue] {
-        [
-            .text(waiter.identity.subsystem), .text(waiter.identity.key), .optional(waiter.replyTo),
-            .text(waiter.correlationID),
-        ]
+        try await pool.execute(SQL.wait, waiter.values).first.map { try JobState(stored: $0.get(0)) }
     }
 }

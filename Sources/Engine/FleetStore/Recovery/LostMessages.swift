@@ -85,9 +85,8 @@ extension FleetStore {
         _ jobs: [JobIdentity], by worker: Int64, at time: PostgresTimestamp, returned: ContinuousClock.Instant? = nil
     ) async throws {
         try await noteMessages(of: jobs, for: .zero)
-        try await pool.execute(
-            SQL.messagesReported,
-            [.int64(worker), .timestamp(time), returned.map { .int64((.now - $0).milliseconds) } ?? .null])
+        let sinceReturn: Duration? = returned.map { $0.duration(to: .now) }
+        try await pool.execute(SQL.messagesReported, [.int64(worker), .timestamp(time), .milliseconds(sinceReturn)])
     }
 
     /// The queues that were ever compared with the ledger.
@@ -110,20 +109,19 @@ extension FleetStore {
     ///
     /// - Parameter subsystems: nil for all.
     package func doubtWorkers(of subsystems: [String]?, for span: Duration) async throws {
-        try await pool.execute(
-            SQL.doubtWorkers, [subsystems.map { .textArray($0) } ?? .null, .int64(span.milliseconds)])
+        try await pool.execute(SQL.doubtWorkers, [subsystems.map { .textArray($0) } ?? .null, .milliseconds(span)])
     }
 
     /// - Returns: how many results were scheduled.
     package func resendResults(term: Int64) async throws -> Int {
-        try await pool.execute(SQL.resendResults, [.int64(term), .int64(Int64(Self.unsettledMax))]).count
+        try await pool.execute(SQL.resendResults, [.int64(term), .limit(Self.unsettledMax)]).count
     }
 
     /// Has the leader publish a job again, whether or not its message is lost.
     ///
     /// - Returns: false if the job needs no message now, for example because it runs.
     package func republish(_ job: JobIdentity) async throws -> Bool {
-        try await !pool.execute(SQL.republish, [.text(job.subsystem), .text(job.key)]).isEmpty
+        try await !pool.execute(SQL.republish, job.values).isEmpty
     }
 }
 

@@ -244,16 +244,12 @@ extension FleetStore {
                 .text(schedule.payload), .text(cron.catchUp.rawValue), .text(cron.overlap.rawValue),
                 .text(first.description), .bool(cron.expression.isEveryHour), .bool(movesTicks), .optional(job.replyTo),
                 .optional(job.correlationID), .optional(job.subject), .int32(Int32(job.attemptsMax ?? 0)),
-                job.deadline.map { .int64($0.milliseconds) } ?? .null, .optional(job.backoff?.description),
+                .milliseconds(job.deadline), .optional(job.backoff?.description), .int32(Int32(clamping: job.priority)),
+                .optional(job.group?.name), .bool(job.group?.onFailure == .skip),
+                .milliseconds(job.group?.debounce?.quietTime), .milliseconds(job.group?.debounce?.delayMax),
+                .milliseconds(job.expiry?.duration),
             ]
-            let debounce = job.group?.debounce
-            let order: [PostgresValue] = [
-                .int32(Int32(clamping: job.priority)), .optional(job.group?.name), .bool(job.group?.onFailure == .skip),
-                debounce.map { .int64($0.quietTime.milliseconds) } ?? .null,
-                debounce.map { .int64($0.delayMax.milliseconds) } ?? .null,
-            ]
-            let expiry: PostgresValue = job.expiry?.duration.map { .int64($0.milliseconds) } ?? .null
-            let row = try await session.execute(SQL.cronPut, values + order + [expiry]).only()
+            let row = try await session.execute(SQL.cronPut, values).only()
             return CronPutAnswer(
                 isChanged: true, nextAt: try row.get(0, as: PostgresTimestamp.self).iso8601, isPaused: try row.get(1),
                 skipped: skipped)
@@ -271,7 +267,7 @@ extension FleetStore {
 
     /// Schedules in the order of their names, beginning after `name`.
     package func schedules(after name: String = "", atMost limit: Int = .max) async throws -> [CronRecord] {
-        try await pool.execute(SQL.cronPage, [.text(name), .int64(Int64(limit))]).map(CronRecord.init)
+        try await pool.execute(SQL.cronPage, [.text(name), .limit(limit)]).map(CronRecord.init)
     }
 
     package func schedule(named name: String) async throws -> CronRecord? {
@@ -280,7 +276,7 @@ extension FleetStore {
 
     /// The latest skipped ticks of a schedule, newest first.
     package func skippedTicks(of name: String, atMost limit: Int = SkippedTick.keptMax) async throws -> [SkippedTick] {
-        try await pool.execute(SQL.cronSkips, [.text(name), .int64(Int64(limit))]).map { row in
+        try await pool.execute(SQL.cronSkips, [.text(name), .limit(limit)]).map { row in
             SkippedTick(
                 tick: try row.get(0, as: PostgresTimestamp.self).iso8601, reason: try Self.word(row.get(1)),
                 job: try row.get(2, as: String?.self).map(Self.identity(ofScheduled:)))
@@ -306,9 +302,7 @@ extension FleetStore {
     }
 
     func scheduleProblems() async throws -> [CronProblem] {
-        let values: [PostgresValue] = [
-            .double(CronProblem.overdueAfter / .seconds(1)), .int64(Int64(FleetOverview.countMax)),
-        ]
+        let values: [PostgresValue] = [.double(CronProblem.overdueAfter / .seconds(1)), .limit(FleetOverview.countMax)]
         return try await pool.execute(SQL.cronProblems, values).map { row in
             try CronProblem(
                 name: row.get(0), overdueSeconds: row.get(1), isSkipping: row.get(2), isInvalid: row.get(3),

@@ -36,15 +36,12 @@ extension FleetStore {
 
     /// Whether the job has a signal with this key.
     package func has(_ signal: JobSignal) async throws -> Bool {
-        let values = [signal.job.subsystem, signal.job.key, signal.key].map(PostgresValue.text)
-        return try await !pool.execute(SQL.hasSignal, values).isEmpty
+        try await !pool.execute(SQL.hasSignal, signal.job.values + [.text(signal.key)]).isEmpty
     }
 
     /// The names of the signals that a job waits for. `wait` identifies the first step that waits for each.
     package func awaitedSignals(of job: JobIdentity, atMost limit: Int32) async throws -> [(name: String, wait: String)]
     {
-        try await pool.execute(SQL.awaitedSignals, [.text(job.subsystem), .text(job.key), .int32(limit)]).map {
-            (try $0.get(0), try $0.get(1))
-        }
+        try await pool.execute(SQL.awaitedSignals, job.values + [.int32(limit)]).map { (try $0.get(0), try $0.get(1)) }
     }
 }

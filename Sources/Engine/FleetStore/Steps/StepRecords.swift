@@ -115,12 +115,9 @@ package struct StepSummary: Sendable {
 
 extension FleetStore {
     func stepSummary(of record: JobRecord, for access: JobAccess) async throws -> StepSummary {
-        let job = record.identity
-        func arguments(_ count: Int) -> [PostgresValue] {
-            [.text(job.subsystem), .text(job.key), .int64(Int64(count)), .int64(Int64(StepSummary.valueBytesMax))]
-        }
-        let steps = try await pool.execute(SQL.stepSummary, arguments(StepSummary.stepsMax))
-        let signals = try await pool.execute(SQL.unreadSignals, arguments(StepSummary.signalsMax))
+        let (job, bytesMax) = (record.identity.values, PostgresValue.limit(StepSummary.valueBytesMax))
+        let steps = try await pool.execute(SQL.stepSummary, job + [.limit(StepSummary.stepsMax), bytesMax])
+        let signals = try await pool.execute(SQL.unreadSignals, job + [.limit(StepSummary.signalsMax), bytesMax])
         return try StepSummary(
             steps: steps.map { try StepRecord($0, of: record, for: access) },
             stepCount: steps.first?.get("total", as: Int.self) ?? 0,
@@ -135,7 +132,7 @@ extension FleetStore {
     package func calls(of job: JobIdentity, atMost count: Int) async throws
         -> (children: [(job: String, type: String?, state: String)], total: Int)
     {
-        let rows = try await pool.execute(SQL.calledJobs, [.text(job.subsystem), .text(job.key), .int64(Int64(count))])
+        let rows = try await pool.execute(SQL.calledJobs, job.values + [.limit(count)])
         let children = try rows.map { row -> (job: String, type: String?, state: String) in
             try (row.get("child"), row.get("type"), row.get("state"))
         }
@@ -147,15 +144,11 @@ extension FleetStore {
     /// - Returns: also the value of `after` for the next page, or nil after the last one.
     package func steps(
         of job: JobRecord, for access: JobAccess, named name: String? = nil, after: Int = 0, atMost count: Int = 500
-    )
-        async throws -> (steps: [StepRecord], next: Int?)
-    {
-        let rows = try await pool.execute(
-            SQL.stepPage,
-            [
-                .text(job.identity.subsystem), .text(job.identity.key), .optional(name), .int64(Int64(after)),
-                .int64(Int64(count)), .int64(Int64(StepLimit.totalBytes / 4)),
-            ])
+    ) async throws -> (steps: [StepRecord], next: Int?) {
+        let page: [PostgresValue] = [
+            .optional(name), .int64(Int64(after)), .limit(count), .limit(StepLimit.totalBytes / 4),
+        ]
+        let rows = try await pool.execute(SQL.stepPage, job.identity.values + page)
         let steps = try rows.map { try StepRecord($0, of: job, for: access) }
         let left = try rows.first?.get("total", as: Int.self) ?? 0
         return (steps, left > steps.count ? steps.last?.number : nil)

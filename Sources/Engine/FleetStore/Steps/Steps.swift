@@ -18,9 +18,7 @@ package final class StepStore: Sendable {
 
     /// The steps of a job that have ended, by the UTF-8 of their names.
     package func finishedSteps(of job: JobIdentity) async throws -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
-        let rows = try await retryingOnce {
-            try await store.pool.execute(SQL.finishedSteps, [.text(job.subsystem), .text(job.key)])
-        }
+        let rows = try await retryingOnce { try await store.pool.execute(SQL.finishedSteps, job.values) }
         return try rows.reduce(into: [:]) { steps, row in
             let kind = try StepKind(stored: row.get(1))
             let name: String = try row.get(0)

@@ -81,7 +81,7 @@ extension FleetStore {
     package func knownTypes() async throws -> KnownTypes {
         var (subsystems, types): ([String], [String]) = ([], [])
         var fair: Set<String> = []
-        for row in try await pool.execute(SQL.knownTypes, [.int64(Int64(Self.typesMax))]) {
+        for row in try await pool.execute(SQL.knownTypes, [.limit(Self.typesMax)]) {
             let name: String = try row.get(0)
             if try row.get(1, as: Bool.self) { types.append(name) } else { subsystems.append(name) }
             if try row.get(2, as: Bool.self) { fair.insert(name) }
@@ -91,12 +91,12 @@ extension FleetStore {
 
     /// All known types, sorted by name.
     package func jobTypes() async throws -> [JobTypeRecord] {
-        try await pool.execute(SQL.jobTypes, [.int64(Int64(Self.typesMax))]).map { try JobTypeRecord($0) }
+        try await pool.execute(SQL.jobTypes, [.limit(Self.typesMax)]).map { try JobTypeRecord($0) }
     }
 
     /// The releases of the workers that hold a lease, the oldest first. Remote workers count only if they name one.
     package func releases() async throws -> [ReleaseRecord] {
-        try await pool.execute(SQL.statusReleases, [.int64(Int64(Self.workersMax))]).map { row in
+        try await pool.execute(SQL.statusReleases, [.limit(Self.workersMax)]).map { row in
             ReleaseRecord(
                 release: try row.get("release"), version: try row.get("version"), workers: try row.get("workers"),
                 types: try row.get("types"))
@@ -110,7 +110,7 @@ extension FleetStore {
     package func otherHandlers(
         of type: JobType, than own: JobDefinition?, release: String?
     ) async throws -> [(schema: String, isLive: Bool)] {
-        let schema: PostgresValue = own.map { .text(JobTypeRecord($0).schema) } ?? .null
+        let schema = PostgresValue.optional(own.map { JobTypeRecord($0).schema })
         let values: [PostgresValue] = [.text(type.name), schema, .optional(release), .text(FleetModel.version)]
         return try await pool.execute(SQL.otherHandlers, values)
             .map { (schema: try $0.get(0, as: String.self), isLive: try $0.get(1, as: Bool.self)) }

@@ -187,14 +187,11 @@ extension FleetStore {
 
     /// - Returns: false if the epoch has ended. Then the worker no longer owns the jobs that it claimed in it.
     package func renew(_ owner: WorkerEpoch, lease: Duration, load: WorkerLoad, draining: Bool) async throws -> Bool {
-        let rows = try await pool.execute(
-            SQL.renewWorker,
-            [
-                .int64(owner.worker), .int32(owner.epoch), .int64(lease.milliseconds), .int32(Int32(load.busy)),
-                .text(draining ? "draining" : "live"), .text(try load.document),
-                .textArray(load.notStopping.map { "\($0.subsystem)/\($0.key)" }),
-            ])
-        return !rows.isEmpty
+        let values: [PostgresValue] = [
+            .milliseconds(lease), .int32(Int32(load.busy)), .text(draining ? "draining" : "live"),
+            .text(try load.document), .textArray(load.notStopping.map(\.description)),
+        ]
+        return try await !pool.execute(SQL.renewWorker, owner.values + values).isEmpty
     }
 
     /// Adds the row of a worker again if it is missing, so that the worker can begin another epoch.
@@ -228,8 +225,7 @@ extension FleetStore {
 
     /// Ends the lease after a drain.
     package func release(_ owner: WorkerEpoch) async throws {
-        let (statement, values) = Self.releasing(owner)
-        _ = try await pool.execute(statement, values)
+        try await pool.execute(SQL.releaseWorker, owner.values)
     }
 
     /// The statement of ``release(_:)``, for a transaction that does more.
@@ -271,13 +267,10 @@ extension FleetStore {
     package func endEpoch(
         of owner: WorkerEpoch, since renewal: PostgresTimestamp? = nil, term: Int64
     ) async throws -> Bool {
-        let rows = try await pool.execute(
-            SQL.endEpoch,
-            [
-                .int64(owner.worker), .int32(owner.epoch), .int32(Self.livenessLockClass), .int64(term),
-                renewal.map { .timestamp($0) } ?? .null,
-            ])
-        return !rows.isEmpty
+        let values: [PostgresValue] = [
+            .int32(Self.livenessLockClass), .int64(term), renewal.map { .timestamp($0) } ?? .null,
+        ]
+        return try await !pool.execute(SQL.endEpoch, owner.values + values).isEmpty
     }
 
     /// Makes parked deliveries due if the epoch that runs their job has ended.

@@ -27,7 +27,7 @@ extension FleetStore {
     package static let weightsMax = 10_000
 
     package func subsystemRecords() async throws -> [SubsystemRecord] {
-        try await pool.execute(SQL.subsystemRecords, [.int64(Int64(Self.typesMax))]).map { try SubsystemRecord($0) }
+        try await pool.execute(SQL.subsystemRecords, [.limit(Self.typesMax)]).map { try SubsystemRecord($0) }
     }
 
     /// Lets Swift workers serve a subsystem, and adds it if it is unknown. It keeps its mode.
@@ -53,14 +53,13 @@ extension FleetStore {
     /// - Returns: false if the subsystem has ``weightsMax`` other weights. Then nothing has changed.
     @discardableResult
     package func setWeight(_ weight: Double, of subject: String, in subsystem: String) async throws -> Bool {
-        try await pool.execute(
-            SQL.weightSet, [.text(subsystem), .text(subject), .double(weight), .int64(Int64(Self.weightsMax))]
-        ).only().get(0)
+        let values: [PostgresValue] = [.text(subsystem), .text(subject), .double(weight), .limit(Self.weightsMax)]
+        return try await pool.execute(SQL.weightSet, values).only().get(0)
     }
 
     /// The weights other than 1, sorted by subject.
     package func weights(in subsystem: String, atMost limit: Int = weightsMax) async throws -> [SubjectWeight] {
-        try await pool.execute(SQL.weightList, [.text(subsystem), .int64(Int64(limit))]).map {
+        try await pool.execute(SQL.weightList, [.text(subsystem), .limit(limit)]).map {
             SubjectWeight(subject: try $0.get(0), weight: try $0.get(1))
         }
     }
@@ -69,7 +68,7 @@ extension FleetStore {
     ///
     /// - Returns: false if the job blocks no group.
     package func skipBlocked(_ job: JobIdentity) async throws -> Bool {
-        try await pool.execute(SQL.skipBlocked, [.text(job.subsystem), .text(job.key)]).only().get(0)
+        try await pool.execute(SQL.skipBlocked, job.values).only().get(0)
     }
 }
 

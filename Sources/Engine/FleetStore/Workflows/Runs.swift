@@ -192,9 +192,7 @@ extension FleetStore {
         var found: [(name: String, cursor: String)] = []
         var next: String? = cursor ?? ""
         if order == .name {
-            let values: [PostgresValue] = [
-                .text(prefix), .text(try IndexCursor(cursor ?? "").name), .int64(Int64(limit + 1)),
-            ]
+            let values: [PostgresValue] = [.text(prefix), .text(try IndexCursor(cursor ?? "").name), .limit(limit + 1)]
             for row in try await pool.execute(SQL.runsByName, values) {
                 let name: String = try row.get(0)
                 found.append((name, "0/\(name)"))
@@ -225,7 +223,7 @@ extension FleetStore {
     /// Leaves out the runs that the ledger does not know.
     private func summaries(of names: [String], countedMax: Int) async throws -> [RunSummary] {
         var rows: [ExactText: [PostgresRow]] = [:]
-        for row in try await pool.execute(SQL.runSummaries, [.textArray(names), .int64(Int64(countedMax))]) {
+        for row in try await pool.execute(SQL.runSummaries, [.textArray(names), .limit(countedMax)]) {
             rows[ExactText(try row.get("run", as: String.self)), default: []].append(row)
         }
         return try names.compactMap { name -> RunSummary? in
@@ -262,7 +260,7 @@ extension FleetStore {
             let last = JobIdentity(place.name)
             let values: [PostgresValue] = [
                 .text(name), .int64(place.microseconds ?? 0), .text(last?.subsystem ?? ""), .text(last?.key ?? ""),
-                .int64(Int64(limit)), counted, .int64(Int64(RunJob.afterMax + 1)),
+                .limit(limit), counted, .int64(Int64(RunJob.afterMax + 1)),
             ]
             return Array(try await pool.execute(SQL.runJobs, values))
         }
@@ -276,7 +274,7 @@ extension FleetStore {
         }
         var failures: [RunJob] = []
         if summary.counts["discarded"] ?? summary.counts["indeterminate"] != nil {
-            failures = try await read(RunDetails.failuresMax, failuresAmong: .int64(Int64(countedMax))).map {
+            failures = try await read(RunDetails.failuresMax, failuresAmong: .limit(countedMax)).map {
                 try RunJob($0)
             }
         }

@@ -65,10 +65,7 @@ extension FleetStore {
             }
         }
         func arguments(_ list: [Dependency]) -> [PostgresValue] {
-            [
-                .int64(term), .textArray(list.map(\.job.subsystem)), .textArray(list.map(\.job.key)),
-                .textArray(list.map(\.upstream.subsystem)), .textArray(list.map(\.upstream.key)),
-            ]
+            [PostgresValue.int64(term)] + list.map(\.job).values + list.map(\.upstream).values
         }
         var jobs: Int64 = 0
         if !changed.isEmpty {
@@ -82,8 +79,7 @@ extension FleetStore {
     ///
     /// - Returns: at most 20 groups with at most 5 examples each, and the number of jobs in all groups.
     package func related(to job: JobIdentity, upstream: Bool) async throws -> (groups: [RelatedJobs], total: Int) {
-        let rows = try await pool.execute(
-            SQL.relatedJobs, [.text(job.subsystem), .text(job.key), .bool(upstream), .int32(5), .limit(20)])
+        let rows = try await pool.execute(SQL.relatedJobs, job.values + [.bool(upstream), .int32(5), .limit(20)])
         let groups = try rows.map { row in
             let subsystem: String = try row.get("subsystem")
             let keys = try RawJSON(row.get("examples", as: String.self)).elements?.compactMap(\.string) ?? []
@@ -101,9 +97,8 @@ extension FleetStore {
     package func holdingUpstream(
         of job: JobIdentity, isBlocking: Bool
     ) async throws -> (cause: JobIdentity, next: JobIdentity)? {
-        try await pool.execute(SQL.holdingUpstream, [.text(job.subsystem), .text(job.key), .bool(isBlocking)]).first.map
-        {
-            try (JobIdentity(subsystem: $0.get(0), key: $0.get(1)), JobIdentity(subsystem: $0.get(2), key: $0.get(3)))
+        try await pool.execute(SQL.holdingUpstream, job.values + [.bool(isBlocking)]).first.map {
+            try ($0.identity(), JobIdentity(subsystem: $0.get(2), key: $0.get(3)))
         }
     }
 
@@ -114,10 +109,7 @@ extension FleetStore {
 
     /// Subsystems, keys and upstream jobs, for `SQL.makeWait` and `SQL.hasDependencies`.
     static func dependencyArguments(_ requests: [ScheduleRequest]) -> [PostgresValue] {
-        [
-            .textArray(requests.map(\.job.type.subsystem)), .textArray(requests.map(\.job.key)),
-            .textArray(requests.map(\.after.document)),
-        ]
+        requests.map(\.job.identity).values + [.textArray(requests.map(\.after.document))]
     }
 }
 
@@ -183,7 +175,7 @@ package final class LedgerWorkflows: JobWorkflows {
     }
 
     package func failures(before job: JobIdentity, atMost count: Int) async throws -> [UpstreamResult] {
-        try await execute(SQL.upstreamFailures, [.text(job.subsystem), .text(job.key), .limit(count)]).map(Self.result)
+        try await execute(SQL.upstreamFailures, job.values + [.limit(count)]).map(Self.result)
     }
 
     private static func result(_ row: PostgresRow) throws -> UpstreamResult {
