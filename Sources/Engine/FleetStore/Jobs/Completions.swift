@@ -90,15 +90,10 @@ extension FleetStore {
         var positions = [JobIdentity: Int](minimumCapacity: completions.count)
         for (index, completion) in completions.enumerated() { positions[completion.identity] = index }
         precondition(positions.count == completions.count, "the batch contains a job twice")
-        let subsystems = PostgresValue.textArray(completions.map { $0.identity.subsystem })
         let keys = PostgresValue.textArray(completions.map { $0.identity.key })
-
-        let results = try await lockingJobs(
-            [
-                Self.succeeding(completions, subsystems, keys)
-                    ?? (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
-                (SQL.waiters, [keys]),
-            ] + statements + Self.suspending(completions) + Self.awaitingLimits(completions))
+        let write = Self.succeeding(completions) ?? Self.completing(completions, worker: worker)
+        let waits = Self.suspending(completions) + Self.awaitingLimits(completions)
+        let results = try await lockingJobs([write, (SQL.waiters, [keys])] + statements + waits)
         let waiters = try Self.waiters(in: results[1])
 
         var answers = [CompletionAnswer](repeating: .fenced, count: completions.count)
@@ -114,7 +109,7 @@ extension FleetStore {
         for row in results[0] { try note(row, attempt: row.get(2), finishedAt: row.get(3)) }
         if written < completions.count {
             let open = zip(completions, answers).filter { $1 == .fenced }.map(\.0)
-            for row in try await readBack(open) {
+            for row in try await pool.execute(SQL.readBack, open.claimValues + open.ownerValues) {
                 // If the state is the one that we want to write, an earlier call wrote it and its answer was lost.
                 let identity = try row.identity()
                 guard let position = positions[identity],
@@ -172,20 +167,8 @@ extension FleetStore {
         return waiters.mapValues { $0.count == 1 ? $0 : $0.filter { $0.replyTo != nil } }
     }
 
-    private func readBack(_ completions: [Completion]) async throws -> PostgresRows {
-        try await pool.execute(
-            SQL.readBack,
-            [
-                .textArray(completions.map { $0.identity.subsystem }), .textArray(completions.map { $0.identity.key }),
-                .int64Array(completions.map { $0.token }), .int64Array(completions.map { $0.owner.worker }),
-                .int32Array(completions.map { $0.owner.epoch }),
-            ])
-    }
-
     /// The short statement for a batch of successes. Nil if any attempt has ended in another way.
-    private static func succeeding(_ completions: [Completion], _ subsystems: PostgresValue, _ keys: PostgresValue)
-        -> (PostgresStatement, [PostgresValue])?
-    {
+    private static func succeeding(_ completions: [Completion]) -> (PostgresStatement, [PostgresValue])? {
         var outputs: [String?] = []
         for completion in completions {
             guard case .succeed(let output) = completion.settlement, completion.ifStepsFinished == nil else {
@@ -193,17 +176,13 @@ extension FleetStore {
             }
             outputs.append(output)
         }
-        let values: [PostgresValue] = [
-            subsystems, keys, .int64Array(completions.map { $0.token }), .textArray(outputs),
-            .int64Array(completions.map { $0.owner.worker }), .int32Array(completions.map { $0.owner.epoch }),
-        ]
-        return (SQL.succeed, values)
+        return (SQL.succeed, completions.claimValues + [PostgresValue.textArray(outputs)] + completions.ownerValues)
     }
 
     /// The statement that makes jobs wait in their steps, if any of them does. It must follow the completion, in its transaction.
     private static func suspending(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
-        let claims = completions.filter { $0.settlement == .suspend }.map { ClaimID($0.identity, token: $0.token) }
-        return claims.isEmpty ? [] : [(SQL.suspend, claims.values)]
+        let suspended = completions.filter { $0.settlement == .suspend }
+        return suspended.isEmpty ? [] : [(SQL.suspend, suspended.claimValues)]
     }
 
     /// The statement that makes jobs wait for their limits, if any of them does. It must follow the completion, in its transaction.
@@ -220,15 +199,12 @@ extension FleetStore {
         return [(SQL.awaitLimits, values)]
     }
 
-    /// For a transaction that does more than complete jobs. It takes ``completeArguments(_:_:_:_:)``.
-    package static let completeStatement = SQL.complete
-
     /// The statements that claim and complete plain jobs, for a benchmark that runs them from C.
     package static var claimAndCompleteSQL: (claim: String, complete: String) { (SQL.claimNew.sql, SQL.succeed.sql) }
 
-    package static func completeArguments(
-        _ completions: [Completion], _ subsystems: PostgresValue, _ keys: PostgresValue, _ worker: String
-    ) -> [PostgresValue] {
+    /// The statement that writes any settlement, also for a transaction that does more than complete jobs.
+    package static func completing(_ completions: [Completion], worker: String) -> (PostgresStatement, [PostgresValue])
+    {
         var outputs: [String?] = []
         var errors: [String?] = []
         var delays: [Int64?] = []
@@ -248,11 +224,20 @@ extension FleetStore {
             delays.append(delay)
             spends.append(spent)
         }
-        return [
-            subsystems, keys, .int64Array(completions.map { $0.token }),
+        let outcomes: [PostgresValue] = [
             .textArray(completions.map { $0.settlement.state.rawValue }), .textArray(outputs), .textArray(errors),
-            .int64Array(delays), .boolArray(spends), .int64Array(completions.map { $0.owner.worker }),
-            .int32Array(completions.map { $0.owner.epoch }), .boolArray(completions.map { $0.ifStepsFinished != nil }),
+            .int64Array(delays), .boolArray(spends),
         ]
+        let needsStep = PostgresValue.boolArray(completions.map { $0.ifStepsFinished != nil })
+        return (SQL.complete, completions.claimValues + outcomes + completions.ownerValues + [needsStep])
+    }
+}
+
+extension [Completion] {
+    /// Subsystems, keys and tokens.
+    fileprivate var claimValues: [PostgresValue] { map { ClaimID($0.identity, token: $0.token) }.values }
+    /// Workers and epochs.
+    fileprivate var ownerValues: [PostgresValue] {
+        [.int64Array(map { $0.owner.worker }), .int32Array(map { $0.owner.epoch })]
     }
 }

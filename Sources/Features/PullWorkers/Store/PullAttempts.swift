@@ -324,9 +324,7 @@ extension FleetStore {
             // The number of attempts ends these retries, however old the job is.
             let completion = attempt.completion(
                 .failed(failure), by: claim.owner, retryAgeMax: attempt.ownership.age + RetryPolicy.ageDefault)
-            let values = Self.completeArguments(
-                [completion], .textArray([identity.subsystem]), .textArray([identity.key]), name)
-            _ = try await session.pipeline([(Self.completeStatement, values), (Self.patientCommit, [])])
+            _ = try await session.pipeline([Self.completing([completion], worker: name), (Self.patientCommit, [])])
             return .written(attempt, completion.settlement, finishedAt: nil, waiters: [])
         }
         if let delivery = receipt.delivery(isPublished: false, verb: .fail) { try await settle(pulled: [delivery]) }
