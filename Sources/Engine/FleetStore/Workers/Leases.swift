@@ -33,6 +33,14 @@ package struct WorkerRegistration: Sendable {
         self.slots = slots
         self.mode = mode
     }
+
+    /// The first parameters of `SQL.registerWorker` and `SQL.restoreWorker`.
+    fileprivate var values: [PostgresValue] {
+        [
+            .text(name), .text(host), .int32(processID), .text(FleetModel.version), .textArray(subsystems),
+            .int32(Int32(slots)), .text(mode.rawValue), .optional(release), .text(types), .text(unserved),
+        ]
+    }
 }
 
 /// A trigger on `gaia.worker` has refused a worker, because remote workers serve one of its subsystems.
@@ -105,8 +113,7 @@ package struct WorkerLoad: Sendable {
         var waitedMilliseconds: Int64?
 
         enum CodingKeys: String, CodingKey {
-            case busy, slots, waiting, notices, holdings
-            case counters
+            case busy, slots, waiting, notices, holdings, counters
             case stalledSeconds = "stalled_s"
             case waitedMilliseconds = "waited_ms"
         }
@@ -115,16 +122,13 @@ package struct WorkerLoad: Sendable {
     /// `{"api": {"busy": 3, "slots": 20, "waiting": 0, "notices": [], "counters": {…}}}`
     var document: String {
         get throws {
-            let reported = Dictionary(
-                subsystems.map {
-                    (
-                        $0.name,
-                        Reported(
-                            busy: $0.busy, slots: $0.slots, waiting: $0.waiting, notices: $0.notices,
-                            holdings: $0.holdings, counters: $0.counters, stalledSeconds: $0.stalledSeconds,
-                            waitedMilliseconds: $0.waitedMilliseconds)
-                    )
-                }, uniquingKeysWith: { $1 })
+            var reported: [String: Reported] = [:]
+            for load in subsystems {
+                reported[load.name] = Reported(
+                    busy: load.busy, slots: load.slots, waiting: load.waiting, notices: load.notices,
+                    holdings: load.holdings, counters: load.counters, stalledSeconds: load.stalledSeconds,
+                    waitedMilliseconds: load.waitedMilliseconds)
+            }
             return String(decoding: try JSONEncoder().encode(reported), as: UTF8.self)
         }
     }
@@ -170,15 +174,9 @@ extension FleetStore {
     package func register(_ registration: WorkerRegistration, lease: Duration, hasLock: Bool = true) async throws
         -> WorkerEpoch
     {
-        let values: [PostgresValue] = [
-            .text(registration.name), .text(registration.host), .int32(registration.processID),
-            .text(FleetModel.version),
-            .textArray(registration.subsystems), .int32(Int32(registration.slots)), .int64(lease.milliseconds),
-            .text(registration.mode.rawValue), .optional(registration.release), .text(registration.types),
-            .bool(hasLock && registration.mode != .remote), .text(registration.unserved),
-        ]
+        let values: [PostgresValue] = [.milliseconds(lease), .bool(hasLock && registration.mode != .remote)]
         do {
-            let row = try await pool.pipeline([(SQL.registerWorker, values)])[0].only()
+            let row = try await pool.pipeline([(SQL.registerWorker, registration.values + values)])[0].only()
             return WorkerEpoch(worker: try row.get(0), epoch: try row.get(1))
         } catch let error as PostgresError where error.sqlState == "GA007" {
             throw RegistrationRefused(description: error.message)
@@ -196,15 +194,7 @@ extension FleetStore {
 
     /// Adds the row of a worker again if it is missing, so that the worker can begin another epoch.
     package func restoreWorker(_ registration: WorkerRegistration, as last: WorkerEpoch) async throws {
-        try await pool.execute(
-            SQL.restoreWorker,
-            [
-                .int64(last.worker), .int32(last.epoch), .text(registration.name), .text(registration.host),
-                .int32(registration.processID),
-                .text(FleetModel.version), .textArray(registration.subsystems), .int32(Int32(registration.slots)),
-                .text(registration.mode.rawValue), .optional(registration.release), .text(registration.types),
-                .text(registration.unserved),
-            ])
+        try await pool.execute(SQL.restoreWorker, registration.values + last.values)
     }
 
     package func beginEpoch(worker: Int64, lease: Duration) async throws -> WorkerEpoch {

@@ -2,11 +2,11 @@
 
 -- name: registerWorker
 -- Adds a worker and begins its first epoch.
--- $1 name, $2 host, $3 process id, $4 version, $5 subsystems, $6 slots, $7 lease in ms, $8 mode, $9 release, $10 types,
--- $11 has_lock, $12 unserved
+-- $1 name, $2 host, $3 process id, $4 version, $5 subsystems, $6 slots, $7 mode, $8 release, $9 types, $10 unserved,
+-- $11 lease in ms, $12 has_lock
 insert into gaia.worker (
-    name, host, process_id, version, subsystems, slots, lease_until, mode, release, types, types_hash, has_lock, unserved)
-values ($1, $2, $3, $4, $5, $6, now() + gaia.from_ms($7), $8, $9, $10::text::jsonb, gaia.text_hash($10::text), $11, $12::text::jsonb)
+    name, host, process_id, version, subsystems, slots, mode, release, types, types_hash, unserved, lease_until, has_lock)
+values ($1, $2, $3, $4, $5, $6, $7, $8, $9::text::jsonb, gaia.text_hash($9::text), $10::text::jsonb, now() + gaia.from_ms($11), $12)
 returning id, epoch;
 
 -- name: renewWorker
@@ -20,11 +20,10 @@ returning epoch;
 -- name: restoreWorker
 -- Adds a running worker's row again if it was deleted, or is missing from a restored backup. If the row exists with an older epoch, we
 -- update it. Either way the row gets the worker's last epoch, so that its next epoch is higher than all earlier ones.
--- $1 worker, $2 its last epoch, $3 name, $4 host, $5 process id, $6 version, $7 subsystems, $8 slots, $9 mode, $10 release,
--- $11 types, $12 unserved
+-- $1 to $10 as for `SQL.registerWorker`, $11 worker, $12 its last epoch
 insert into gaia.worker (
-    id, epoch, name, host, process_id, version, subsystems, slots, state, lease_until, gone_at, mode, release, types, types_hash, unserved)
-values ($1, $2, $3, $4, $5, $6, $7, $8, 'gone', now(), now(), $9, $10, $11::text::jsonb, gaia.text_hash($11::text), $12::text::jsonb)
+    name, host, process_id, version, subsystems, slots, mode, release, types, types_hash, unserved, id, epoch, state, lease_until, gone_at)
+values ($1, $2, $3, $4, $5, $6, $7, $8, $9::text::jsonb, gaia.text_hash($9::text), $10::text::jsonb, $11, $12, 'gone', now(), now())
 on conflict (id) do update set epoch = excluded.epoch, state = 'gone' where worker.epoch < excluded.epoch;
 
 -- name: epochOf
