@@ -31,10 +31,10 @@ extension FleetStore {
         if jobs.isEmpty { return }
         switch change {
         case .added:
-            try await pool.execute(SQL.deadLetterNote, jobs.values)
+            try await pool.execute(SQL.deadLetterNote, jobs.values + [.bool(false)])
             // A job that the ledger has is published again, but not at once: its next message may fail in the same way.
             try await noteMessages(of: jobs, for: .seconds(600))
-        case .dropped: try await pool.execute(SQL.deadLetterDrop, jobs.values)
+        case .dropped: try await pool.execute(SQL.deadLetterNote, jobs.values + [.bool(true)])
         case .retried(let since): try await pool.execute(SQL.deadLetterForget, jobs.values + [.timestamp(since)])
         }
     }

@@ -61,22 +61,14 @@ from seen left join ended on true
 where seen.verdict = 'ours';
 
 -- name: deadLetterNote
--- Records that the messages of these jobs were dead-lettered. We skip jobs that are stored in gaia.job.
--- $1 subsystems, $2 keys
-insert into gaia.dead_letter (subsystem, key)
-select distinct subsystem, key from unnest($1::text[], $2::text[]) as given (subsystem, key)
-where not exists (select from gaia.job_by_key(given.subsystem, given.key))
-order by subsystem, key
-on conflict (subsystem, key) do update set at = now(), dropped_at = null;
-
--- name: deadLetterDrop
--- Records that an operator has deleted these jobs' dead letters. A message that the broker itself dead-lettered has no row here yet.
--- $1 subsystems, $2 keys
+-- Records that the messages of these jobs were dead-lettered, or that an operator has deleted them. We skip jobs that are stored in
+-- gaia.job. A message that the broker itself dead-lettered has no row here until it is deleted.
+-- $1 subsystems, $2 keys, $3 whether they were deleted
 insert into gaia.dead_letter (subsystem, key, dropped_at)
-select distinct subsystem, key, now() from unnest($1::text[], $2::text[]) as given (subsystem, key)
+select distinct subsystem, key, case when $3::bool then now() end from unnest($1::text[], $2::text[]) as given (subsystem, key)
 where not exists (select from gaia.job_by_key(given.subsystem, given.key))
 order by subsystem, key
-on conflict (subsystem, key) do update set dropped_at = now();
+on conflict (subsystem, key) do update set at = case when $3 then dead_letter.at else now() end, dropped_at = excluded.dropped_at;
 
 -- name: deadLetterForget
 -- Forgets dead letters that an operator has published again. We keep rows newer than $3: they mean that the new message was rejected too.
