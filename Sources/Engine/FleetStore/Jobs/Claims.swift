@@ -18,7 +18,7 @@ package struct WorkerEpoch: Sendable, Hashable, CustomStringConvertible {
 package struct ClaimRequest: Sendable {
     package let job: Job
     /// The payload as the text of `RawJSON`.
-    package let payload: String
+    package internal(set) var payload: String
     /// Stored with the job on its first claim.
     package let attemptsMax: Int
     /// Whether the job can run again if its worker is lost while it runs.
@@ -28,7 +28,7 @@ package struct ClaimRequest: Sendable {
     /// The delay in its message. Only ``FleetStore/store(_:by:)`` applies it, and the job's expiry.
     package let delay: Duration?
     /// Whether the job has come from the ledger. It only saves a statement: the answer is the same if it is wrong.
-    package let isStored: Bool
+    var isStored: Bool
 
     /// Whether `SQL.claimNew` is likely to claim it.
     fileprivate var isPlain: Bool { !isStored && job.run == nil && job.deadline == nil }

@@ -39,18 +39,17 @@ extension FleetStore {
         var answers = try await question(requests)
         let conflicts = answers.indices.filter { if case .conflict = answers[$0] { true } else { false } }
         if conflicts.isEmpty { return answers }
-        var existing: [Int: ExistingJob] = [:]
-        for (index, job) in try await self.existingJobs(conflicts.map { (requests[$0].job, requests[$0].payload) }) {
-            existing[conflicts[index]] = job
-        }
+        let existing = try await existingJobs(conflicts.map { (requests[$0].job, requests[$0].payload) })
         var retries: [(index: Int, request: ClaimRequest)] = []
         var free: [JobIdentity] = []
-        for index in conflicts {
-            let job = existing[index]
+        for (index, job) in zip(conflicts, existing) {
             if let job, !job.isSound {
                 answers[index] = .unreadable("somebody changed its payload, but not payload_hash")
             } else if let job, job.isSame, let payload = job.payload {
-                retries.append((index, requests[index].withPayload(payload)))
+                var request = requests[index]
+                request.payload = payload
+                request.isStored = true
+                retries.append((index, request))
             } else if let job, !job.isSame, !job.isFree {
                 continue
             } else {
@@ -68,37 +67,22 @@ extension FleetStore {
         return answers
     }
 
-    /// The stored jobs with the same keys, by index. Jobs without one are left out.
-    func existingJobs(_ jobs: [(job: Job, payload: String)]) async throws -> [(index: Int, job: ExistingJob)] {
+    /// For each job, the stored one with the same key, or nil.
+    func existingJobs(_ jobs: [(job: Job, payload: String)]) async throws -> [ExistingJob?] {
         if jobs.isEmpty { return [] }
-        return try await pool.execute(
-            SQL.compare,
-            [
-                .textArray(jobs.map { $0.job.type.subsystem }), .textArray(jobs.map { $0.job.key }),
-                .textArray(jobs.map { $0.job.type.name }), .textArray(jobs.map(\.payload)),
-            ]
-        ).map { row in
+        var existing = [ExistingJob?](repeating: nil, count: jobs.count)
+        let contents: [PostgresValue] = [.textArray(jobs.map { $0.job.type.name }), .textArray(jobs.map(\.payload))]
+        for row in try await pool.execute(SQL.compare, jobs.map { $0.job.identity }.values + contents) {
             let index = try row.get(0, as: Int.self) - 1
-            let state = try JobState(stored: row.get(1))
             let payload: String? = try row.get(3)
             let repeatsErased: Bool = try row.get(6)
             let isSame =
                 try row.get(2, as: Bool.self)
                 && (repeatsErased || payload.map { RawJSON.areSame($0, jobs[index].payload) } ?? true)
-            return (
-                index,
-                ExistingJob(
-                    state: state, isSame: isSame, payload: payload, isFree: try row.get(4), isSound: try row.get(5))
-            )
+            existing[index] = try ExistingJob(
+                state: JobState(stored: row.get(1)), isSame: isSame, payload: payload, isFree: row.get(4),
+                isSound: row.get(5))
         }
-    }
-}
-
-extension ClaimRequest {
-    /// The same request with the stored text of its payload.
-    fileprivate func withPayload(_ payload: String) -> ClaimRequest {
-        ClaimRequest(
-            job: job, payload: payload, attemptsMax: attemptsMax, isRepeatable: isRepeatable, publishedAt: publishedAt,
-            delay: delay, isStored: true)
+        return existing
     }
 }

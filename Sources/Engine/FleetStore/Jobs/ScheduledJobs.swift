@@ -256,7 +256,7 @@ extension FleetStore {
         }
         let taken = requests.indices.filter { !isMade[$0] && undone[requests[$0].job.identity] == nil }
         var answers = requests.map { undone[$0.job.identity] ?? .scheduled }
-        for (index, answer) in zip(taken, try await compare(taken.map { requests[$0] })) {
+        for (index, answer) in zip(taken, try await compare(taken.map { (requests[$0].job, requests[$0].payload) })) {
             let request = requests[index]
             answers[index] =
                 answer
@@ -304,16 +304,15 @@ extension FleetStore {
     /// Compares these jobs with the stored ones, without writing anything: duplicate, conflict, or nil if the key is free. A key
     /// is also free if its job was discarded before it ran.
     package func compareWithLedger(_ documents: [JobDocument]) async throws -> [ScheduleAnswer?] {
-        try await compare(documents.map { ScheduleRequest(job: $0.job, payload: $0.payload, delay: .zero) })
+        try await compare(documents.map { ($0.job, $0.payload) })
     }
 
-    private func compare(_ requests: [ScheduleRequest]) async throws -> [ScheduleAnswer?] {
-        var answers = [ScheduleAnswer?](repeating: nil, count: requests.count)
-        for (index, row) in try await existingJobs(requests.map { ($0.job, $0.payload) })
-        where row.isSame || !row.isFree {
-            answers[index] = row.isSame ? .duplicate(row.state) : .conflict
+    private func compare(_ jobs: [(job: Job, payload: String)]) async throws -> [ScheduleAnswer?] {
+        try await existingJobs(jobs).map { stored -> ScheduleAnswer? in
+            guard let stored else { return nil }
+            if stored.isSame { return .duplicate(stored.state) }
+            return stored.isFree ? nil : ScheduleAnswer.conflict
         }
-        return answers
     }
 
     private static func scheduleArguments(_ requests: [ScheduleRequest]) -> [PostgresValue] {
