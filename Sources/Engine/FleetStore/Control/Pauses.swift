@@ -59,9 +59,7 @@ extension FleetStore {
 
     package func pauses() async throws -> [PauseRecord] {
         try await pool.execute(SQL.pauseList).map { row in
-            PauseRecord(
-                scope: try row.get(0), reason: try row.get(1),
-                since: try row.get(2, as: PostgresTimestamp.self).iso8601)
+            try PauseRecord(scope: row.get("scope"), reason: row.get("reason"), since: row.time("since"))
         }
     }
 

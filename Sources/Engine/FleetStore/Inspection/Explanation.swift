@@ -65,24 +65,18 @@ extension FleetStore {
         guard let row = rows.first else { return nil }
         func text(_ column: String) throws -> String? { try row.get(column) }
         let state = try JobState(stored: row.get("state"))
-        var owner: JobDiagnostics.Owner?
-        if let name = try text("worker") {
-            owner = JobDiagnostics.Owner(
-                name: name, isOwner: try row.get("is_owned"), isConnected: try row.get("is_connected"),
-                isNotStopping: try row.get("is_not_stopping"))
+        let owner = try text("worker").map { name in
+            try JobDiagnostics.Owner(
+                name: name, isOwner: row.get("is_owned"), isConnected: row.get("is_connected"),
+                isNotStopping: row.get("is_not_stopping"))
         }
-        var pause: PauseRecord?
-        if let scope = try text("pause"), let since = try row.optionalTime("paused_at") {
-            pause = PauseRecord(scope: scope, reason: try text("pause_reason") ?? "", since: since)
+        let pause = try text("pause").map {
+            try PauseRecord(scope: $0, reason: row.get("pause_reason"), since: row.time("paused_at"))
         }
-        var lock: JobDiagnostics.Lock?
-        if let name = try text("lock_awaited") {
-            lock = JobDiagnostics.Lock(name: name, holder: try text("lock_holder"), worker: try text("lock_worker"))
+        let lock = try text("lock_awaited").map {
+            try JobDiagnostics.Lock(name: $0, holder: text("lock_holder"), worker: text("lock_worker"))
         }
-        var cancelRequest: (reason: String, at: String)?
-        if let reason = try text("cancel_reason"), let at = try row.optionalTime("cancel_requested_at") {
-            cancelRequest = (reason, at)
-        }
+        let cancelRequest = try text("cancel_reason").map { (reason: $0, at: try row.time("cancel_requested_at")) }
         return JobDiagnostics(
             state: state, type: try row.get("type"), attempt: try row.get("attempt"),
             attemptsMax: try row.get("attempts_max"), claimedAt: try row.optionalTime("claimed_at"),

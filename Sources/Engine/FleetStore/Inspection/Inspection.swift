@@ -150,9 +150,7 @@ extension FleetStore {
 
     /// Jobs by subsystem and state.
     package func jobCounts() async throws -> [(subsystem: String, state: String, jobs: Int)] {
-        try await pool.execute(SQL.statusJobs).map { row in
-            (try row.get(0), try row.get(1), try row.get(2, as: Int.self))
-        }
+        try await pool.execute(SQL.statusJobs).map { (try $0.get(0), try $0.get(1), try $0.get(2, as: Int.self)) }
     }
 
     /// Jobs of one subsystem by state, and how many retries they took.

@@ -118,11 +118,7 @@ extension FleetStore {
                 text:
                     "the payload has \(bytes) bytes, the limit is \(payloadBytesMax) (limits.payload_bytes); only its beginning "
                     + "was kept; store large data elsewhere and let the job fetch it")
-            var json = JSONWriter()
-            json.beginObject()
-            json.member("beginning", payload)
-            json.endObject()
-            payload = json.text
+            payload = JSONWriter.object { json in json.member("beginning", payload) }.text
             backoff = nil
         }
         return DueDelivery(
@@ -284,14 +280,10 @@ extension FleetStore {
         if !waiting.isEmpty { statements.append((SQL.makeWait, Self.dependencyArguments(waiting))) }
         let named = Set(waiting.flatMap(\.after).compactMap { JobIdentity($0.job) })
         let upstream = requests.map(\.job.identity).filter(named.contains)
-        if !upstream.isEmpty {
-            statements.append((SQL.withdrawDependents, upstream.values))
-        }
+        if !upstream.isEmpty { statements.append((SQL.withdrawDependents, upstream.values)) }
         let listCount = statements.count
         let grouped = requests.filter { $0.job.group != nil }.map(\.job.identity)
-        if !grouped.isEmpty {
-            statements.append((SQL.reservePlaces, grouped.values))
-        }
+        if !grouped.isEmpty { statements.append((SQL.reservePlaces, grouped.values)) }
         let jobs = try await lockingJobs(statements).prefix(listCount).map { rows in
             try rows.map { try $0.identity() }
         }

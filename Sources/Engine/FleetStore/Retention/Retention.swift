@@ -78,8 +78,7 @@ package struct RetentionRange: Sendable {
 extension FleetStore {
     package func retentionRanges() async throws -> [RetentionRange] {
         try await pool.execute(SQL.retainRanges).map { row in
-            let part = try Retention.Part(stored: row.get(1))
-            return try RetentionRange(type: row.get(0), part: part, start: row.get(2))
+            try RetentionRange(type: row.get(0), part: Retention.Part(stored: row.get(1)), start: row.get(2))
         }
     }
 
@@ -97,9 +96,7 @@ extension FleetStore {
         ]
         guard let row = try await pool.execute(SQL.retain, values).first else { return (0, nil) }
         let next = try row.get(1, as: PostgresTimestamp?.self)
-        return (
-            try row.get(0, as: Int.self), next.map { RetentionRange(type: range.type, part: range.part, start: $0) }
-        )
+        return (try row.get(0), next.map { RetentionRange(type: range.type, part: range.part, start: $0) })
     }
 
     /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of what operators did.

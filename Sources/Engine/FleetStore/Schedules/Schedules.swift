@@ -250,9 +250,8 @@ extension FleetStore {
                 .milliseconds(job.expiry?.duration),
             ]
             let row = try await session.execute(SQL.cronPut, values).only()
-            return CronPutAnswer(
-                isChanged: true, nextAt: try row.get(0, as: PostgresTimestamp.self).iso8601, isPaused: try row.get(1),
-                skipped: skipped)
+            return try CronPutAnswer(
+                isChanged: true, nextAt: row.time("next_at"), isPaused: row.get("paused"), skipped: skipped)
         }
     }
 

@@ -95,10 +95,7 @@ extension StepAnswer {
         case "repeated": self = .repeated(output: result ?? "null")
         case "stale": self = .stale
         case "invalid": self = .invalid(result ?? "")
-        case "erased":
-            self = .invalid(
-                "the result of the step '\(name)' was erased; repeat the step"
-            )
+        case "erased": self = .invalid("the result of the step '\(name)' was erased; repeat the step")
         case "removed":
             self = .invalid(
                 "the step '\(name)' has called a job whose output retention has removed; call one with another key, "

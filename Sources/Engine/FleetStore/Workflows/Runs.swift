@@ -269,14 +269,11 @@ extension FleetStore {
         let jobs = try rows.prefix(limit).map { try RunJob($0) }
         var next: String?
         if rows.count > limit {
-            let last = jobs[limit - 1].identity
-            next = "\(try rows[limit - 1].get("microseconds", as: Int64.self))/\(last.subsystem)/\(last.key)"
+            next = "\(try rows[limit - 1].get("microseconds", as: Int64.self))/\(jobs[limit - 1].identity)"
         }
         var failures: [RunJob] = []
         if summary.counts["discarded"] ?? summary.counts["indeterminate"] != nil {
-            failures = try await read(RunDetails.failuresMax, failuresAmong: .limit(countedMax)).map {
-                try RunJob($0)
-            }
+            failures = try await read(RunDetails.failuresMax, failuresAmong: .limit(countedMax)).map { try RunJob($0) }
         }
         return RunDetails(summary: summary, jobs: jobs, next: next, failures: failures)
     }
