@@ -244,12 +244,14 @@ extension FleetStore {
                 .text(schedule.payload), .text(cron.catchUp.rawValue), .text(cron.overlap.rawValue),
                 .text(first.description), .bool(cron.expression.isEveryHour), .bool(movesTicks), .optional(job.replyTo),
                 .optional(job.correlationID), .optional(job.subject), .int32(Int32(job.attemptsMax ?? 0)),
-                .milliseconds(job.deadline), .optional(job.backoff?.description), .int32(Int32(clamping: job.priority)),
-                .optional(job.group?.name), .bool(job.group?.onFailure == .skip),
+                .milliseconds(job.deadline), .optional(job.backoff?.description),
+            ]
+            let options: [PostgresValue] = [
+                .int32(Int32(clamping: job.priority)), .optional(job.group?.name), .bool(job.group?.onFailure == .skip),
                 .milliseconds(job.group?.debounce?.quietTime), .milliseconds(job.group?.debounce?.delayMax),
                 .milliseconds(job.expiry?.duration),
             ]
-            let row = try await session.execute(SQL.cronPut, values).only()
+            let row = try await session.execute(SQL.cronPut, values + options).only()
             return try CronPutAnswer(
                 isChanged: true, nextAt: row.time("next_at"), isPaused: row.get("paused"), skipped: skipped)
         }
