@@ -33,7 +33,7 @@ extension FleetStore {
         let values: [PostgresValue] = [
             .text(name), title.map { .text($0) } ?? .null, isClosed.map { .bool($0) } ?? .null,
         ]
-        return try await pool.execute(SQL.lessonPut, values).only().get(0)
+        return try await pool.execute(SQL.lessonPut, values).single().get(0)
     }
 
     /// The lessons that were created or have tasks, sorted by name.

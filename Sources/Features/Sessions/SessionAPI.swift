@@ -22,7 +22,7 @@ struct SessionAPI: WebPart {
             let rows = try await retryingOnce {
                 try await store.pool.execute(SQL.taskCounts, [.int64(Int64(TaskCounts.countMax))])
             }
-            return .json(.ok, Array(try rows.only().get(0, as: String.self).utf8))
+            return .json(.ok, Array(try rows.single().get(0, as: String.self).utf8))
         }
         return [RouteGroup("/v1/sessions", isCrossOrigin: true, [list, tasks])]
     }

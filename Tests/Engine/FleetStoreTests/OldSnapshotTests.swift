@@ -56,6 +56,6 @@ struct OldSnapshotTests {
             sql:
                 "select sum(idx_tup_read)::int8 from pg_stat_user_indexes where relname in ('lane', 'backlog', 'backlog_clock')"
         )
-        return try await pool.execute(read).only().get(0, as: Int64.self)
+        return try await pool.execute(read).single().get(0, as: Int64.self)
     }
 }

@@ -20,7 +20,7 @@ private struct SmallWork: JobParameters {
 extension TestFleet {
     fileprivate func count(_ rows: String) async throws -> Int64 {
         let statement = PostgresStatement(name: "test-\(rows.hashValue)", sql: "select count(*) from \(rows)")
-        return try await store.pool.execute(statement).only().get(0)
+        return try await store.pool.execute(statement).single().get(0)
     }
 
     fileprivate func awaitBacklog(_ count: Int64, where condition: String = "true") async throws {

@@ -29,7 +29,7 @@ extension FleetStore {
         let values: [PostgresValue] = [
             .text(name), .text(holder), .int64(lease.milliseconds), .int64(wait.milliseconds),
         ]
-        return try await pool.execute(statement, values).only().get(0)
+        return try await pool.execute(statement, values).single().get(0)
     }
 
     /// Whether the request with this number holds the lock now.
@@ -37,7 +37,7 @@ extension FleetStore {
     /// - Throws: `PostgresError` with ``staleTokenState`` if the request no longer waits.
     package func holdsLock(_ name: String, number: Int64) async throws -> Bool {
         let statement = PostgresStatement(name: "test-lock-poll", sql: "select gaia.lock_poll($1, $2)")
-        return try await pool.execute(statement, [.text(name), .int64(number)]).only().get(0)
+        return try await pool.execute(statement, [.text(name), .int64(number)]).single().get(0)
     }
 
     /// Guards the transaction of `session`: nobody else can get the lock until it ends.

@@ -125,7 +125,7 @@ extension FleetStore {
         _ pick: Pick, settling deliveries: [BacklogDelivery] = [], isRepeat: Bool = true
     ) async throws -> (jobs: [TakenJob], wait: Duration?) {
         let statements = [(SQL.commitLazily, [])] + Self.settling(deliveries, isPublished: true) + Self.picking([pick])
-        let row = try await pool.pipeline(statements)[statements.count - 1].only()
+        let row = try await pool.pipeline(statements)[statements.count - 1].single()
         let wait = try row.get(1, as: Int64?.self).map { Duration.milliseconds($0) }
         guard try isRepeat || row.get(0, as: Int32.self) > 0 else { return ([], wait) }
         // In a second transaction, so that a client that stops reading a large answer does not keep the backlog locked.

@@ -76,7 +76,7 @@ extension FleetStore {
             .text(verb.rawValue), .text(try PayloadCoding.encode(filter)), .text(actor), .bool(includesCleanup),
             .limit(BulkAction.runningMax), .optional(patch?.text),
         ]
-        let id: String = try await pool.execute(SQL.bulkAdd, values).only().get(0)
+        let id: String = try await pool.execute(SQL.bulkAdd, values).single().get(0)
         try await countBulkAction(id, within: time)
         return id
     }
@@ -150,7 +150,7 @@ extension FleetStore {
     /// - Returns: whether any is under way, and whether more can be done at once.
     @discardableResult
     package func advanceBulkActions(term: Int64) async throws -> (isActive: Bool, hasMore: Bool) {
-        var hasMore: Bool = try await pool.execute(SQL.bulkTidy, [.int64(term)]).only().get(0)
+        var hasMore: Bool = try await pool.execute(SQL.bulkTidy, [.int64(term)]).single().get(0)
         let actions = try await pool.execute(SQL.bulkDue, [.limit(BulkAction.runningMax)]).map(BulkAction.init)
         var fault: (any Error)?
         for action in actions where action.state != .counting || action.reading == nil {
@@ -158,7 +158,7 @@ extension FleetStore {
                 if action.state == .counting {
                     try await countFurther(action)
                     hasMore = true
-                } else if try await pool.execute(SQL.bulkAdvance, [.text(action.id), .int64(term)]).only().get(0) {
+                } else if try await pool.execute(SQL.bulkAdvance, [.text(action.id), .int64(term)]).single().get(0) {
                     hasMore = true
                 }
             } catch  where DatabaseFault.isLocal(error) {

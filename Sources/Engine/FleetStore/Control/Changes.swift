@@ -112,7 +112,7 @@ extension FleetStore {
                 .optional(request.id.sentAt), bytes(change.scope), bytes(change.parent), effect,
                 .optional(change.job?.subsystem), .optional(change.job?.key),
             ]
-            let refusal: String? = try await pool.execute(SQL.requestBegin, name + [content] + order).only().get(0)
+            let refusal: String? = try await pool.execute(SQL.requestBegin, name + [content] + order).single().get(0)
             if let refusal = refusal.flatMap(RequestRefusal.init) { throw refusal }
             // The line comes first, so that it is not missing if the process dies during a change that is not atomic.
             var line: Int64?

@@ -31,7 +31,7 @@ extension FleetStore {
     package static let morePayload = "more"
 
     package func cancel(_ identity: JobIdentity, reason: String) async throws -> CancelAnswer {
-        try await CancelAnswer(stored: pool.execute(SQL.cancel, identity.values + [.text(reason)]).only().get(0))
+        try await CancelAnswer(stored: pool.execute(SQL.cancel, identity.values + [.text(reason)]).single().get(0))
     }
 
     /// Discards the jobs that have expired.
@@ -55,7 +55,7 @@ extension FleetStore {
         let values: [PostgresValue] = [
             .text(word), .optional(output), .text(reason), .optional(token), .optional(step),
         ]
-        let answer: String = try await pool.execute(SQL.resolve, identity.values + values).only().get(0)
+        let answer: String = try await pool.execute(SQL.resolve, identity.values + values).single().get(0)
         return answer == "resolved" ? nil : answer
     }
 
@@ -63,7 +63,7 @@ extension FleetStore {
     ///
     /// - Returns: false if the job does not wait for a time.
     package func runNow(_ identity: JobIdentity) async throws -> Bool {
-        try await pool.execute(SQL.runNow, identity.values).only().get(0)
+        try await pool.execute(SQL.runNow, identity.values).single().get(0)
     }
 
     /// The jobs that this worker runs and that were cancelled, with the reasons.

@@ -11,7 +11,7 @@ package struct OperatorAction: Sendable {
 extension FleetStore {
     /// Records an action before it happens, and returns its id.
     package func beginAction(_ verb: String, on target: String, by actor: String) async throws -> Int64 {
-        try await pool.execute(SQL.actionBegin, [.text(actor), .text(verb), .text(target)]).only().get(0)
+        try await pool.execute(SQL.actionBegin, [.text(actor), .text(verb), .text(target)]).single().get(0)
     }
 
     /// The actions up to this id, the latest first.

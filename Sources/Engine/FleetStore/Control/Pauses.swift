@@ -49,12 +49,12 @@ extension FleetStore {
     ///
     /// - Returns: false if it was already paused.
     package func pause(_ scope: String, reason: String) async throws -> Bool {
-        try await pool.execute(SQL.pause, [.text(scope), .text(reason)]).only().get(0, as: Int64.self) > 0
+        try await pool.execute(SQL.pause, [.text(scope), .text(reason)]).single().get(0, as: Int64.self) > 0
     }
 
     /// - Returns: false if it was not paused.
     package func resume(_ scope: String) async throws -> Bool {
-        try await pool.execute(SQL.resume, [.text(scope)]).only().get(0, as: Int64.self) > 0
+        try await pool.execute(SQL.resume, [.text(scope)]).single().get(0, as: Int64.self) > 0
     }
 
     package func pauses() async throws -> [PauseRecord] {

@@ -43,7 +43,7 @@ extension FleetStore {
         async throws -> String
     {
         let values: [PostgresValue] = [.optional(payload), .textArray(steps), .optional(token)]
-        return try await pool.execute(SQL.retry, job.values + values).only().get(0)
+        return try await pool.execute(SQL.retry, job.values + values).single().get(0)
     }
 
     /// What ``retry(_:payload:repeating:token:)`` would do.

@@ -11,7 +11,7 @@ package enum DatabaseFault {
             if error.kind == .decoding { return true }
             // 21: a row named twice; 22: data exception; 23: a constraint; 54: program limit exceeded.
             return error.sqlState.map { ["21", "22", "23", "54"].contains($0.prefix(2)) } ?? false
-        case is UnknownState, is UnknownLockAnswer, is UnexpectedRowCount: return true
+        case is UnknownState: return true
         default: return false
         }
     }

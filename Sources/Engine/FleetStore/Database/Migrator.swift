@@ -48,7 +48,7 @@ extension FleetStore {
 
     /// - Throws: ``NotReady`` if the database has other tables than a schema.
     package func schemaStatus(_ schemas: [Schema] = [.engine]) async throws -> SchemaStatus {
-        guard try await pool.execute(SQL.migrationTableExists).only().get(0, as: Bool.self) else { return .empty }
+        guard try await pool.execute(SQL.migrationTableExists).single().get(0, as: Bool.self) else { return .empty }
         let history = try SchemaHistory(await pool.execute(SQL.migrationHistory))
         let behind = try schemas.filter { try [.missing, .outdated].contains(history.state(of: $0)) }
         if !behind.isEmpty { return .behind(behind.map(\.name)) }

@@ -37,7 +37,8 @@ extension FleetStore {
     }
 
     private func checkReady(_ configuration: PostgresConfiguration, schemas: [Schema], logger: Logger) async throws {
-        guard try await PostgresDedicated.probe(configuration, with: SQL.writable, logger: logger).only().get(0) else {
+        guard try await PostgresDedicated.probe(configuration, with: SQL.writable, logger: logger).single().get(0)
+        else {
             throw PostgresError(
                 kind: .server(sqlState: "25006"),
                 message: "it is read-only; switch default_transaction_read_only off, or connect to the primary")
@@ -62,7 +63,7 @@ extension FleetStore {
             guard connection.hasDirectURL else { return session }
             let mark = PostgresValue.int64(.random(in: .min ... .max))
             try await session.execute(SQL.markSession, [mark])
-            if try await pool.execute(SQL.findSession, [mark]).only().get(0) { return session }
+            if try await pool.execute(SQL.findSession, [mark]).single().get(0) { return session }
             throw PostgresError(
                 kind: .invalidConfiguration,
                 message: "the direct URL leads to another database or server than database.url")

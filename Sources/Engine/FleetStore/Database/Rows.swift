@@ -3,22 +3,6 @@
 import FleetModel
 import PostgresClient
 
-extension PostgresRows {
-    /// The row of a statement that always returns exactly one.
-    package func only() throws -> PostgresRow {
-        guard let row = first, count == 1 else { throw UnexpectedRowCount(count: count) }
-        return row
-    }
-}
-
-/// A statement that always returns one row returned another number: the schema does not match the program.
-package struct UnexpectedRowCount: Error, Sendable, CustomStringConvertible {
-    package let count: Int
-    package var description: String {
-        "the database returned \(count) rows instead of one; check that the schema is current: gaia migrate"
-    }
-}
-
 extension PostgresRow {
     /// The job whose subsystem and key are in the first two columns.
     func identity() throws -> JobIdentity { try JobIdentity(subsystem: get(0), key: get(1)) }

@@ -136,8 +136,8 @@ extension FleetStore {
     /// - Returns: whether more may be left.
     package func foldCauses() async throws -> Bool {
         let changesMax: Int32 = 5_000
-        let hasUnassigned = try await pool.execute(SQL.assignSubgroups).only().get(0, as: Bool.self)
-        let folded = try await pool.execute(SQL.foldCauses, [.int32(changesMax)]).only().get(0, as: Int32.self)
+        let hasUnassigned = try await pool.execute(SQL.assignSubgroups).single().get(0, as: Bool.self)
+        let folded = try await pool.execute(SQL.foldCauses, [.int32(changesMax)]).single().get(0, as: Int32.self)
         return hasUnassigned || folded == changesMax
     }
 
@@ -187,5 +187,5 @@ extension FleetStore {
     }
 
     /// The time of the database.
-    package func now() async throws -> PostgresTimestamp { try await pool.execute(SQL.now).only().get(0) }
+    package func now() async throws -> PostgresTimestamp { try await pool.execute(SQL.now).single().get(0) }
 }

@@ -191,7 +191,7 @@ extension FleetStore {
     }
 
     private func historyClock() async throws -> (now: PostgresTimestamp, isComplete: Bool) {
-        let row = try await pool.execute(SQL.historyClock).only()
+        let row = try await pool.execute(SQL.historyClock).single()
         return try (row.get(0), row.get(1))
     }
 }
@@ -235,7 +235,7 @@ extension FleetStore {
     /// - Returns: whether more can be left.
     @discardableResult
     package func foldHistory(term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
-        try await pool.execute(SQL.foldHistory, [.int64(term), .int32(limit)]).only().get(0, as: Int64.self) == limit
+        try await pool.execute(SQL.foldHistory, [.int64(term), .int32(limit)]).single().get(0, as: Int64.self) == limit
     }
 
     /// Deletes some rows that no period shows any more.
@@ -243,6 +243,7 @@ extension FleetStore {
     /// - Returns: whether more can be left.
     @discardableResult
     package func retainHistory(term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
-        try await pool.execute(SQL.retainHistory, [.int64(term), .int32(limit)]).only().get(0, as: Int64.self) >= limit
+        try await pool.execute(SQL.retainHistory, [.int64(term), .int32(limit)]).single().get(0, as: Int64.self)
+            >= limit
     }
 }

@@ -53,7 +53,7 @@ package struct FleetOverview: Sendable, Equatable {
 extension FleetStore {
     /// Takes the same time however many jobs there are.
     package func overview() async throws -> FleetOverview {
-        let row = try await pool.execute(SQL.overview, [.limit(FleetOverview.countMax)]).only()
+        let row = try await pool.execute(SQL.overview, [.limit(FleetOverview.countMax)]).single()
         var overview = FleetOverview()
         if let record = try await leader(), record.leads {
             overview.leader = .init(name: record.name, term: record.term, sinceSeconds: record.sinceSeconds)

@@ -36,7 +36,7 @@ package struct FleetState: Sendable, Equatable {
 
 extension FleetStore {
     package func fleetState() async throws -> FleetState {
-        let row = try await pool.execute(SQL.fleetState).only()
+        let row = try await pool.execute(SQL.fleetState).single()
         return FleetState(
             scheduledJobs: try row.get("scheduled_jobs"), overdue: try row.get("overdue"),
             overdueSeconds: try row.get("overdue_seconds"), held: try row.get("held"),

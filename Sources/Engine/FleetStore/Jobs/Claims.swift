@@ -243,7 +243,7 @@ extension FleetStore {
     @discardableResult
     func freeKeys(of identities: [JobIdentity]) async throws -> Int {
         if identities.isEmpty { return 0 }
-        return try await lockingJobs(SQL.freeKeys, identities.values).only().get(0)
+        return try await lockingJobs(SQL.freeKeys, identities.values).single().get(0)
     }
 
     private static func positions(of requests: [ClaimRequest]) -> [JobIdentity: Int] {

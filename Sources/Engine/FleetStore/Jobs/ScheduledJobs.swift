@@ -188,7 +188,7 @@ extension FleetStore {
     ///
     /// - Parameter afterSkipping: the last read found no job. So those that are due are locked, and can wait a moment.
     package func nextDue(afterSkipping: Bool = false) async throws -> Duration? {
-        try await pool.execute(SQL.nextDue, [.bool(afterSkipping)]).only().get(0, as: Int64?.self).map {
+        try await pool.execute(SQL.nextDue, [.bool(afterSkipping)]).single().get(0, as: Int64?.self).map {
             .milliseconds(max($0, 0))
         }
     }
@@ -201,7 +201,7 @@ extension FleetStore {
         if deliveries.isEmpty { return 0 }
         let jobs = deliveries.map(\.job.identity).values
         let values: [PostgresValue] = [.int64(term), jobs[0], jobs[1], .timestampArray(deliveries.map(\.dueAt))]
-        return try await pool.execute(SQL.staged, values).only().get(0)
+        return try await pool.execute(SQL.staged, values).single().get(0)
     }
 
     /// Puts due jobs of one subsystem into the backlog, in this order, and deletes their scheduled rows.

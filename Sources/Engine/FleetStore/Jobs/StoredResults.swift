@@ -90,6 +90,6 @@ extension FleetStore {
             .textArray(replies.map(\.job.subsystem)), .textArray(replies.map(\.job.key)),
             .textArray(replies.map(\.to.queue)), .textArray(replies.map(\.to.correlationID)),
         ]
-        return try await pool.execute(SQL.resultsPublished, values).only().get(0, as: Int.self)
+        return try await pool.execute(SQL.resultsPublished, values).single().get(0, as: Int.self)
     }
 }

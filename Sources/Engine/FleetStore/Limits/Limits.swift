@@ -223,7 +223,7 @@ extension FleetStore {
 
     /// - Returns: false if there was none.
     package func removeLimit(_ name: String) async throws -> Bool {
-        try await pool.execute(SQL.limitRemove, [.text(name)]).only().get(0)
+        try await pool.execute(SQL.limitRemove, [.text(name)]).single().get(0)
     }
 
     /// Closes names for the whole fleet.
@@ -239,7 +239,7 @@ extension FleetStore {
 
     /// - Returns: false if it was not closed.
     package func openLimit(_ name: String) async throws -> Bool {
-        try await pool.execute(SQL.limitOpen, [.text(name)]).only().get(0)
+        try await pool.execute(SQL.limitOpen, [.text(name)]).single().get(0)
     }
 
     /// The limits, then other names that are closed or in use.

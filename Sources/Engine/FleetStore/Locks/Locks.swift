@@ -156,18 +156,10 @@ extension FleetStore {
                 case "busy": .busy
                 case "fenced": .fenced
                 case "gone": .gone
-                case let name: throw UnknownLockAnswer(name: name)
-            }
+                case let name: throw UnknownState(name: name)
+                }
         }
         return answers
-    }
-}
-
-/// The database gave an answer that this program does not know, because its functions are newer.
-package struct UnknownLockAnswer: Error, Sendable, CustomStringConvertible {
-    package let name: String
-    package var description: String {
-        "the database gave the unknown answer '\(name)' about a lock; this program is older than the schema: upgrade it"
     }
 }
 
@@ -179,14 +171,14 @@ extension FleetStore {
     /// - Parameter lease: 100 ms to a day.
     /// - Returns: its token, or nil if another holder has the lock or waits for it.
     package func tryLock(_ name: String, holder: String, lease: Duration) async throws -> Int64? {
-        try await pool.execute(SQL.lockTry, [.text(name), .text(holder), .int64(lease.milliseconds)]).only().get(0)
+        try await pool.execute(SQL.lockTry, [.text(name), .text(holder), .int64(lease.milliseconds)]).single().get(0)
     }
 
     /// Renews the lease, from now on.
     ///
     /// - Returns: false if the lock is no longer held with this token.
     package func renewLock(_ name: String, token: Int64, lease: Duration) async throws -> Bool {
-        try await pool.execute(SQL.lockRenew, [.text(name), .int64(token), .int64(lease.milliseconds)]).only().get(0)
+        try await pool.execute(SQL.lockRenew, [.text(name), .int64(token), .int64(lease.milliseconds)]).single().get(0)
     }
 
     /// Releases a lock, or leaves its queue.
@@ -194,7 +186,7 @@ extension FleetStore {
     /// - Returns: false if there was nothing with this token.
     @discardableResult
     package func unlock(_ name: String, token: Int64) async throws -> Bool {
-        try await pool.execute(SQL.lockRelease, [.text(name), .int64(token)]).only().get(0)
+        try await pool.execute(SQL.lockRelease, [.text(name), .int64(token)]).single().get(0)
     }
 }
 

@@ -39,7 +39,7 @@ extension FleetStore {
             findings[subsystem, default: QueueFindings()].lost += try row.get(1, as: Int.self)
             findings[subsystem, default: QueueFindings()].unchecked += try row.get(2, as: Int.self)
         }
-        return try answers[1].only().get(0)
+        return try answers[1].single().get(0)
     }
 
     /// A marker for this moment.
@@ -66,7 +66,7 @@ extension FleetStore {
     ///
     /// - Returns: how many.
     @discardableResult
-    package func confirmMarkers() async throws -> Int { try await pool.execute(SQL.queueConfirm).only().get(0) }
+    package func confirmMarkers() async throws -> Int { try await pool.execute(SQL.queueConfirm).single().get(0) }
 
     /// What a worker checks all the time.
     ///
@@ -74,7 +74,7 @@ extension FleetStore {
     ///   call ``report(_:by:at:returned:)`` with it. Bulk actions wait for the queues of the `unread` subsystems.
     package func upkeep(of worker: Int64) async throws -> (server: String, report: PostgresTimestamp?, unread: [String])
     {
-        let row = try await pool.execute(SQL.server, [.int64(worker)]).only()
+        let row = try await pool.execute(SQL.server, [.int64(worker)]).single()
         return try (row.get(0), row.get(1), row.get(2))
     }
 

@@ -40,7 +40,7 @@ extension FleetStore {
         try await pool.execute(SQL.eraseFilters, [.text(person)])
         var (erased, end) = (0, ContinuousClock.now + patience)
         while true {
-            let count: Int = try await pool.execute(SQL.eraseJobs, [.text(person), .int32(Self.erasedJobsMax)]).only()
+            let count: Int = try await pool.execute(SQL.eraseJobs, [.text(person), .int32(Self.erasedJobsMax)]).single()
                 .get(0)
             if count > 0 {
                 (erased, end) = (erased + count, .now + patience)
@@ -49,7 +49,7 @@ extension FleetStore {
             // Before the last check: its locks wait for transactions that copy a result to replaced jobs.
             try await eraseFromBacklog(person)
             let answers = try await pool.pipeline([(SQL.bitmapScans, []), (SQL.eraseJobsLeft, [.text(person)])])
-            let left: Int = try answers[1].only().get(0)
+            let left: Int = try answers[1].single().get(0)
             if left == 0 || ContinuousClock.now >= end { return (erased, left) }
             try await Task.sleep(for: Self.erasePause)
         }
@@ -58,12 +58,12 @@ extension FleetStore {
     private func eraseFromBacklog(_ person: String) async throws {
         for row in try await pool.execute(SQL.eraseSubsystems) {
             let values: [PostgresValue] = [.text(try row.get(0)), .text(person), .int32(Self.erasedRowsMax)]
-            while try await pool.execute(SQL.eraseFromBacklog, values).only().get(0, as: Int.self) > 0 {}
+            while try await pool.execute(SQL.eraseFromBacklog, values).single().get(0, as: Int.self) > 0 {}
         }
     }
 
     /// - Returns: how many schedules named an erased person.
-    package func eraseSchedules() async throws -> Int { try await pool.execute(SQL.eraseSchedules).only().get(0) }
+    package func eraseSchedules() async throws -> Int { try await pool.execute(SQL.eraseSchedules).single().get(0) }
 
     /// For jobs outside the ledger: whether each declares an erased person, and if it is for others too, its payload without them.
     package func screen(_ jobs: [(type: String, subject: String?, payload: String)]) async throws

@@ -101,7 +101,9 @@ extension FleetStore {
 
     /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of what operators did.
     package func retainRest(_ retention: Retention, term: Int64) async throws -> Int {
-        Int(try await pool.execute(SQL.retainRest, [retention.otherHours, .int64(term)]).only().get(0, as: Int64.self))
+        Int(
+            try await pool.execute(SQL.retainRest, [retention.otherHours, .int64(term)]).single().get(0, as: Int64.self)
+        )
     }
 
     /// Deletes some old signals whose job has not come.
@@ -109,6 +111,6 @@ extension FleetStore {
     /// - Returns: whether more can be left.
     package func retainSignals(_ retention: Retention, term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
         let rows = try await pool.execute(SQL.retainSignals, [retention.otherHours, .int64(term), .int32(limit)])
-        return try rows.only().get(0, as: Int64.self) == limit
+        return try rows.single().get(0, as: Int64.self) == limit
     }
 }

@@ -235,7 +235,7 @@ extension FleetStore {
         return try await pool.withTransaction { session in
             var movesTicks = false
             if try await !session.execute(SQL.cronLock, [.text(job.key)]).isEmpty {
-                let stored = try await CronRecord(session.execute(SQL.cronShow, [.text(job.key)]).only())
+                let stored = try await CronRecord(session.execute(SQL.cronShow, [.text(job.key)]).single())
                 movesTicks = !schedule.hasTimes(of: stored)
             }
             let skipped = movesTicks ? try await skipDueTicks(of: job.key, session) : 0
@@ -251,7 +251,7 @@ extension FleetStore {
                 .milliseconds(job.group?.debounce?.quietTime), .milliseconds(job.group?.debounce?.delayMax),
                 .milliseconds(job.expiry?.duration),
             ]
-            let row = try await session.execute(SQL.cronPut, values + options).only()
+            let row = try await session.execute(SQL.cronPut, values + options).single()
             return try CronPutAnswer(
                 isChanged: true, nextAt: row.time("next_at"), isPaused: row.get("paused"), skipped: skipped)
         }
@@ -279,7 +279,8 @@ extension FleetStore {
     package func skippedTicks(of name: String, atMost limit: Int = SkippedTick.keptMax) async throws -> [SkippedTick] {
         try await pool.execute(SQL.cronSkips, [.text(name), .limit(limit)]).map { row in
             SkippedTick(
-                tick: try row.get(0, as: PostgresTimestamp.self).iso8601, reason: try Self.word(row.get(1)),
+                tick: try row.get(0, as: PostgresTimestamp.self).iso8601,
+                reason: try SkippedTick.Reason(stored: row.get(1)),
                 job: try row.get(2, as: String?.self).map(Self.identity(ofScheduled:)))
         }
     }
@@ -289,7 +290,7 @@ extension FleetStore {
         var runs: [ExactText: [ScheduledRun]] = [:]
         for row in try await pool.execute(SQL.cronResults, [.textArray(names)]) {
             let run = try ScheduledRun(
-                run: row.get("run"), at: row.time("at"), state: Self.word(row.get("state")),
+                run: row.get("run"), at: row.time("at"), state: .init(stored: row.get("state")),
                 job: row.get("job", as: String?.self).map(Self.identity(ofScheduled:)), code: row.get("code"),
                 hasJobs: row.get("has_jobs"))
             runs[ExactText(try row.get("name", as: String.self)), default: []].append(run)
@@ -317,7 +318,7 @@ extension FleetStore {
     /// - Returns: nil if there is no schedule with this name.
     package func runSchedule(_ name: String, id: String, ignoresOverlap: Bool = false) async throws -> CronRunAnswer? {
         try await pool.execute(SQL.cronRun, [.text(name), .text(id), .bool(ignoresOverlap)]).first.map { row in
-            try CronRunAnswer(outcome: Self.word(row.get(0)), job: Self.identity(ofScheduled: row.get(1)))
+            try CronRunAnswer(outcome: .init(stored: row.get(0)), job: Self.identity(ofScheduled: row.get(1)))
         }
     }
 
@@ -336,15 +337,4 @@ extension FleetStore {
     static func identity(ofScheduled job: String) -> JobIdentity {
         JobIdentity(job) ?? JobIdentity(subsystem: job, key: "")
     }
-
-    static func word<Word: RawRepresentable<String>>(_ text: String) throws -> Word {
-        guard let word = Word(rawValue: text) else { throw UnknownCronWord(text: text) }
-        return word
-    }
-}
-
-/// The ledger has answered with a word of a newer release.
-private struct UnknownCronWord: Error, CustomStringConvertible {
-    let text: String
-    var description: String { "this program does not know '\(text)' for a schedule; upgrade it" }
 }

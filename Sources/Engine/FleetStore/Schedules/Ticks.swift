@@ -103,7 +103,7 @@ extension FleetStore {
                 let kinds: [String: TickOutcome.Kind] = ["created": .created, "waiting": .waiting, "locked": .locked]
                 let word: String = try row.get("outcome")
                 return TickOutcome(
-                    kind: try kinds[word] ?? .skipped(Self.word(word)), count: try row.get("ticks"),
+                    kind: try kinds[word] ?? .skipped(SkippedTick.Reason(stored: word)), count: try row.get("ticks"),
                     first: try row.time("first_tick"), last: try row.time("last_tick"),
                     job: try row.get("job", as: String?.self).map(Self.identity(ofScheduled:)))
             }
@@ -118,7 +118,7 @@ extension FleetStore {
     func skipDueTicks(of name: String, _ session: PostgresSession) async throws -> Int {
         var skipped = 0
         for _ in 0..<10 {
-            let row = try await session.execute(SQL.cronLock, [.text(name)]).only()
+            let row = try await session.execute(SQL.cronLock, [.text(name)]).single()
             guard try row.get("is_due", as: Bool.self) else { break }
             let values: [PostgresValue]
             do {
@@ -130,7 +130,7 @@ extension FleetStore {
                 // Its ticks cannot be computed, and the caller is about to correct it.
                 break
             }
-            skipped += Int(try await session.execute(SQL.cronRetire, values).only().get(0, as: Int64.self))
+            skipped += Int(try await session.execute(SQL.cronRetire, values).single().get(0, as: Int64.self))
         }
         return skipped
     }

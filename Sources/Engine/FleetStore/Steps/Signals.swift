@@ -18,7 +18,7 @@ extension FleetStore {
         do {
             // It holds no connection while it waits.
             word = try await retryingLocks(for: Self.signalPatience) {
-                try await store.lockingJobs(SQL.sendSignal, values).only().get(0)
+                try await store.lockingJobs(SQL.sendSignal, values).single().get(0)
             }
         } catch  where DatabaseFault.isLock(error) {
             throw SignalRefusal(

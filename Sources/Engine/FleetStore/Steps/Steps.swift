@@ -54,7 +54,7 @@ package final class StepStore: Sendable {
     }
 
     private func writeAlone(_ request: Request) async throws -> Row {
-        let row = try await store.pool.execute(statement, Self.values([request], isShared: false)).only()
+        let row = try await store.pool.execute(statement, Self.values([request], isShared: false)).single()
         return try (row.get(0), row.get(1))
     }
 

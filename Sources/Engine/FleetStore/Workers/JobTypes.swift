@@ -118,7 +118,7 @@ extension FleetStore {
 
     /// Something that still needs a subsystem, or nil.
     package func need(ofSubsystem name: String) async throws -> SubsystemNeed? {
-        let row = try await pool.execute(SQL.needsSubsystem, [.text(name)]).only()
+        let row = try await pool.execute(SQL.needsSubsystem, [.text(name)]).single()
         if let worker = try row.get("worker", as: String?.self) { return .worker(worker) }
         if let schedule = try row.get("schedule", as: String?.self) { return .schedule(schedule) }
         return try row.get("job", as: String?.self).map { .job($0) }
@@ -128,6 +128,6 @@ extension FleetStore {
     ///
     /// - Returns: false if there was nothing with this name.
     package func forget(type name: String) async throws -> Bool {
-        try await pool.execute(SQL.forgetTypes, [.text(name)]).only().get(0, as: Int64.self) > 0
+        try await pool.execute(SQL.forgetTypes, [.text(name)]).single().get(0, as: Int64.self) > 0
     }
 }

@@ -176,7 +176,7 @@ extension FleetStore {
     {
         let values: [PostgresValue] = [.milliseconds(lease), .bool(hasLock && registration.mode != .remote)]
         do {
-            let row = try await pool.pipeline([(SQL.registerWorker, registration.values + values)])[0].only()
+            let row = try await pool.pipeline([(SQL.registerWorker, registration.values + values)])[0].single()
             return WorkerEpoch(worker: try row.get(0), epoch: try row.get(1))
         } catch let error as PostgresError where error.sqlState == "GA007" {
             throw RegistrationRefused(description: error.message)
@@ -201,7 +201,7 @@ extension FleetStore {
         // The leader can end the last epoch between the two statements.
         while true {
             let last = try await WorkerEpoch(
-                worker: worker, epoch: pool.execute(SQL.epochOf, [.int64(worker)]).only().get(0))
+                worker: worker, epoch: pool.execute(SQL.epochOf, [.int64(worker)]).single().get(0))
             if let next = try await beginEpoch(after: last, lease: lease) { return next }
         }
     }
@@ -229,7 +229,7 @@ extension FleetStore {
     package static func holdLiveness(of worker: Int64, on session: PostgresSession) async throws -> Bool {
         let rows = try await session.execute(
             SQL.holdLiveness, [.int32(livenessLockClass), .int32(Int32(truncatingIfNeeded: worker))])
-        return try rows.only().get(0)
+        return try rows.single().get(0)
     }
 
     /// Records whether the worker holds its liveness lock. While it does not, only its lease counts.
@@ -237,7 +237,7 @@ extension FleetStore {
     /// - Returns: whether a session has the lock.
     @discardableResult
     package func noteLivenessLock(of worker: Int64) async throws -> Bool {
-        try await pool.execute(SQL.noteLivenessLock, [.int32(Self.livenessLockClass), .int64(worker)]).only().get(0)
+        try await pool.execute(SQL.noteLivenessLock, [.int32(Self.livenessLockClass), .int64(worker)]).single().get(0)
     }
 
     /// The liveness of all workers whose epoch has not ended.
@@ -277,12 +277,12 @@ extension FleetStore {
 
     /// Tries to take the leader's lock. The server releases it when the session ends.
     package static func takeLeadership(on session: PostgresSession) async throws -> Bool {
-        try await session.execute(SQL.takeLeadership, [.int32(leaderLockClass)]).only().get(0)
+        try await session.execute(SQL.takeLeadership, [.int32(leaderLockClass)]).single().get(0)
     }
 
     /// Begins a term. Uses the session that holds the lock, so it fails if that session was lost meanwhile.
     package static func beginTerm(name: String, on session: PostgresSession) async throws -> Int64 {
-        try await session.execute(SQL.beginTerm, [.text(name), .null]).only().get(0)
+        try await session.execute(SQL.beginTerm, [.text(name), .null]).single().get(0)
     }
 
     /// The last term, if nobody leads.
@@ -324,7 +324,7 @@ extension FleetStore {
 
     /// Whether a dispatcher has noticed a failover or a restore in this time.
     package func hasLostCommits(within time: Duration) async throws -> Bool {
-        try await pool.execute(SQL.recentLoss, [.int64(time.milliseconds)]).only().get(0)
+        try await pool.execute(SQL.recentLoss, [.int64(time.milliseconds)]).single().get(0)
     }
 }
 

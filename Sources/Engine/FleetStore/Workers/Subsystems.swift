@@ -41,7 +41,7 @@ extension FleetStore {
     /// - Returns: false if remote workers serve it and the mode is `fifo`. Then nothing has changed.
     @discardableResult
     package func setMode(_ mode: SubsystemMode, of subsystem: String) async throws -> Bool {
-        try await pool.execute(SQL.subsystemSetMode, [.text(subsystem), .text(mode.rawValue)]).only().get(0)
+        try await pool.execute(SQL.subsystemSetMode, [.text(subsystem), .text(mode.rawValue)]).single().get(0)
     }
 
     /// The name of a schedule of the subsystem whose jobs need the mode `fair`, or nil.
@@ -54,7 +54,7 @@ extension FleetStore {
     @discardableResult
     package func setWeight(_ weight: Double, of subject: String, in subsystem: String) async throws -> Bool {
         let values: [PostgresValue] = [.text(subsystem), .text(subject), .double(weight), .limit(Self.weightsMax)]
-        return try await pool.execute(SQL.weightSet, values).only().get(0)
+        return try await pool.execute(SQL.weightSet, values).single().get(0)
     }
 
     /// The weights other than 1, sorted by subject.
@@ -68,7 +68,7 @@ extension FleetStore {
     ///
     /// - Returns: false if the job blocks no group.
     package func skipBlocked(_ job: JobIdentity) async throws -> Bool {
-        try await pool.execute(SQL.skipBlocked, job.values).only().get(0)
+        try await pool.execute(SQL.skipBlocked, job.values).single().get(0)
     }
 }
 

@@ -282,7 +282,7 @@ extension FleetStore {
     package func cancelRun(_ name: String, reason: String, includesCleanup: Bool = false) async throws
         -> RunCancelAnswer
     {
-        let row = try await pool.execute(SQL.cancelRun, [.text(name), .text(reason), .bool(includesCleanup)]).only()
+        let row = try await pool.execute(SQL.cancelRun, [.text(name), .text(reason), .bool(includesCleanup)]).single()
         return try RunCancelAnswer(
             isKnown: row.get("is_known"), cancelled: row.get("cancelled"), requested: row.get("requested"),
             spared: row.get("spared"), isComplete: row.get("is_complete"))
@@ -298,12 +298,12 @@ extension FleetStore {
 
     /// A job that must end before the run can be retried.
     package func busyJob(ofRun name: String) async throws -> String? {
-        try await pool.execute(SQL.busyJobOfRun, [.text(name)]).only().get(0, as: String?.self)
+        try await pool.execute(SQL.busyJobOfRun, [.text(name)]).single().get(0, as: String?.self)
     }
 
     /// - Parameter jobs: those that have ended and run again, as `SUBSYSTEM/KEY`.
     package func retryRun(_ name: String, repeating jobs: [String] = []) async throws -> RunRetryAnswer {
-        let row = try await pool.execute(SQL.retryRun, [.text(name), .textArray(jobs)]).only()
+        let row = try await pool.execute(SQL.retryRun, [.text(name), .textArray(jobs)]).single()
         let outcome = try RunRetryAnswer.Outcome(stored: row.get("outcome"))
         return try RunRetryAnswer(
             outcome: outcome, retried: row.get("retried"), wasCancelled: row.get("was_cancelled"),

@@ -69,7 +69,7 @@ extension FleetStore {
         }
         var jobs: Int64 = 0
         if !changed.isEmpty {
-            jobs = try await pool.execute(SQL.dependencySettle, arguments(changed)).only().get(0)
+            jobs = try await pool.execute(SQL.dependencySettle, arguments(changed)).single().get(0)
         }
         if !unchecked.isEmpty { try await pool.execute(SQL.dependencyCycles, arguments(unchecked)) }
         return DependencyReview(last: last, hasChanged: jobs > 0)
@@ -104,7 +104,7 @@ extension FleetStore {
 
     /// The number of jobs that wait for one of these jobs to succeed.
     package func countDependents(of jobs: [JobIdentity]) async throws -> Int {
-        try await pool.execute(SQL.dependents, [.textArray(jobs.map(\.description))]).only().get(0)
+        try await pool.execute(SQL.dependents, [.textArray(jobs.map(\.description))]).single().get(0)
     }
 
     /// Subsystems, keys and upstream jobs, for `SQL.makeWait` and `SQL.hasDependencies`.
@@ -139,7 +139,7 @@ package final class LedgerWorkflows: JobWorkflows {
                 defer { end.finish() }
                 _ = await previous?.result
                 try Task.checkCancellation()
-                return try await self.execute(SQL.fanOut, arguments).only().get(0)
+                return try await self.execute(SQL.fanOut, arguments).single().get(0)
             }
             last = task
             return task

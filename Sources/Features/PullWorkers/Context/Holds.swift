@@ -53,7 +53,7 @@ extension FleetStore {
 
     /// The rate that applies to a name.
     func rate(of name: String) async throws -> LimitRule? {
-        let row = try await pool.execute(SQL.limitOfName, [.text(name)]).only()
+        let row = try await pool.execute(SQL.limitOfName, [.text(name)]).single()
         return try row.get(1, as: Double?.self).map { try LimitRule(name: row.get(0), rate: $0, burst: row.get(2)) }
     }
 
@@ -61,7 +61,7 @@ extension FleetStore {
     ///
     /// - Parameter wait: how long the caller will try again. With zero, a request that gets nothing is withdrawn.
     package func take(_ hold: Hold, within wait: Duration) async throws -> HoldAnswer {
-        let row = try await pool.execute(SQL.holdTake, hold.values + [.int64(wait.milliseconds)]).only()
+        let row = try await pool.execute(SQL.holdTake, hold.values + [.int64(wait.milliseconds)]).single()
         return switch try row.get(0, as: String.self) {
         case "held": .held(token: try row.get(1))
         case "closed": .closed(pause: .milliseconds(try row.get(2, as: Int64.self)))

@@ -174,7 +174,7 @@ extension FleetStore {
         for row in answers[1] {
             try progress[JobIdentity(subsystem: row.get(0), key: row.get(1))] = row.get(2, as: String.self)
         }
-        let name: String = try answers[3].only().get(0)
+        let name: String = try answers[3].single().get(0)
         return try zip(reports, answers[2]).map { report, row in
             guard let progress = progress[report.claim.identity] else { return nil }
             return try PulledAttempt(row, report.claim, worker: name).map { ($0, progress) }
@@ -317,7 +317,7 @@ extension FleetStore {
                 (SQL.pullAttempts, Self.values([(claim.id, claim.owner, .fail)])),
             ])
             guard let name = try answers[1].first?.get(0, as: String.self),
-                let attempt = try PulledAttempt(answers[2].only(), claim.id, worker: name)
+                let attempt = try PulledAttempt(answers[2].single(), claim.id, worker: name)
             else { return .stale }
             let failure =
                 attempt.isRepeatable ? failure : JobFailure(.unsafe, code: failure.code, message: failure.message)

@@ -44,7 +44,7 @@ extension FleetStore {
     package func claim(_ request: PullRequest, affinityWait: Duration? = nil) async throws -> PullAnswer {
         if let answer = try await claim([request], affinityWait, isShared: false)[0] { return answer }
         // The claim was refused. Find out why.
-        let slots = try await refusable([request.caller.check()])[0].only().get(1, as: Int32.self)
+        let slots = try await refusable([request.caller.check()])[0].single().get(1, as: Int32.self)
         guard request.jobsMax <= Int(slots) else {
             throw PullRefusal(
                 .invalid,
@@ -134,7 +134,7 @@ extension FleetStore {
         let values: [PostgresValue] = [
             .int64Array(waiting), .int64(affinityWait.milliseconds), .int32(Int32(clamping: limit)),
         ]
-        return try await pool.execute(type.match, values).only().get(0)
+        return try await pool.execute(type.match, values).single().get(0)
     }
 
     /// Frees the jobs of a request, because its response was not sent. Call it at most once for each answer.

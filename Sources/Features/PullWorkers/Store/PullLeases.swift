@@ -199,7 +199,7 @@ extension FleetStore {
             ]
             statements += [(SQL.pullTypes, columns), (SQL.pullTypesCheck, bound)]
         }
-        let row = try await refusable(statements)[0].only()
+        let row = try await refusable(statements)[0].single()
         let owner = try WorkerEpoch(worker: row.get(0), epoch: row.get(1))
         return (owner, try await claimedJobs([(PullCaller(credential, owner: owner), nil)])[0])
     }
@@ -223,7 +223,7 @@ extension FleetStore {
         return try await refusable([
             (SQL.pullRenew, caller.owner.values + values), caller.check(),
             (SQL.pullStatus, [.int64(caller.owner.worker)]),
-        ])[2].only().get(0)
+        ])[2].single().get(0)
     }
 
     /// Ends a lease. The worker's jobs go to others at once, unless they must not be repeated.
