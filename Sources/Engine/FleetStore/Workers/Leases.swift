@@ -178,7 +178,8 @@ extension FleetStore {
         do {
             let row = try await pool.pipeline([(SQL.registerWorker, registration.values + values)])[0].single()
             return WorkerEpoch(worker: try row.get(0), epoch: try row.get(1))
-        } catch let error as PostgresError where error.sqlState == "GA007" {
+        } catch {
+            guard error.sqlState == "GA007" else { throw error }
             throw RegistrationRefused(description: error.message)
         }
     }
