@@ -38,14 +38,10 @@ with seen as materialized (
     returning job.attempt
 ), ended as materialized (
     select 'discarded' as state, now() as finished_at, jsonb_build_array(error) as errors,
-        gaia.end_job($1, $2, 'discarded', error, publishes => false)::text
+        -- If the job has a backlog row that no worker has taken, no worker will remove that row. The leader does so when it publishes.
+        gaia.end_job(
+            $1, $2, 'discarded', error, publishes => exists (select from gaia.backlog_by_key($1, $2) where taken_at is null))::text
     from sealed, lateral (select $8::jsonb || jsonb_build_object('attempt', attempt, 'at', gaia.time_text(now()))) refusal (error)
-), settled as (
-    -- If the job has a backlog row that no worker has taken, no worker will remove that row. An 'answer' row makes the leader do it.
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    select $1, $2, now(), 'answer' from ended
-    where exists (select from gaia.backlog where key = $2 and subsystem = $1 and taken_at is null)
-    on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null
 ), noted as (
     -- The message may repeat the job with a different reply address. Save the job's own address in gaia.waiter, so it gets the result too.
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)

@@ -127,20 +127,16 @@ $$;
 create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
 begin
-    delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
     -- Remove dependencies left by an earlier job with this key that was deleted by hand. If already met, they would never release this job.
     delete from gaia.dependency where subsystem = the_subsystem and key = the_key;
     if not gaia.add_dependencies(the_subsystem, the_key, after) then
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
+        delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
         return false;
     end if;
     perform gaia.hold_back(the_subsystem, the_key);
     update gaia.job set is_cleanup = true
     where subsystem = the_subsystem and key = the_key and finished_at is null and (select bool_and(always) from gaia.upstreams(after));
-    -- A job for an erased person is cancelled as soon as it is stored. We must still publish its result.
-    if not gaia.is_unfinished(the_subsystem, the_key) then
-        perform gaia.publish_now(the_subsystem, the_key);
-    end if;
     return true;
 end $$;
 
