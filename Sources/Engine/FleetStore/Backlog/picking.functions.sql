@@ -276,10 +276,8 @@ create or replace function gaia.advance_lane(entry gaia.backlog) returns void
 language plpgsql as $$
 begin
     update gaia.lane set head = (select turn from gaia.lane_jobs(lane.subsystem, lane.subject, lane.priority, lane.type, lane.head, 1))
-    where head = entry.turn and ctid = (
-        select ctid from gaia.lane
-        where subject = entry.subject and subsystem = entry.subsystem and priority = entry.priority and type = entry.type
-          and generation = (select generation from gaia.clock_of(entry.subsystem)));
+    where subject = entry.subject and subsystem = entry.subsystem and priority = entry.priority and type = entry.type
+      and generation = (select generation from gaia.clock_of(entry.subsystem)) and head = entry.turn;
 end $$;
 
 -- Keeps picks fast while an old snapshot is open, such as that of pg_dump. The indexes then keep every old version of a lane or taken job.

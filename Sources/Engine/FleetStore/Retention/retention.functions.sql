@@ -133,11 +133,10 @@ begin
         delete from gaia.dead_letter using sorted where dead_letter.subsystem = sorted.subsystem and dead_letter.key = sorted.key
     ), signals as (
         delete from gaia.signal where key = any (keys) and subsystem = the_subsystem
-    ), waiters as (
-        delete from gaia.waiter
-        where ctid = any (array(select ctid from gaia.waiter where key = any (keys) and subsystem = the_subsystem for update skip locked))
     )
     delete from gaia.dependency using gone where dependency.subsystem = gone.subsystem and dependency.key = gone.key;
+    perform gaia.delete_waiters(array_agg(subsystem), array_agg(key), array_agg(reply_to), array_agg(correlation_id))
+    from gaia.waiter where key = any (keys) and subsystem = the_subsystem;
 end $$;
 
 -- Removes the payloads, outputs, steps and logs of locked jobs. We keep their signals' keys, so that we still recognise a repeated signal.
