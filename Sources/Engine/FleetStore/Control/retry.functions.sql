@@ -55,19 +55,13 @@ language sql immutable as $$ select job.is_undoing and job.state <> 'cancelled' 
 -- With `heeds_people`, we ignore callers that a person has cancelled, dropped or resolved as discarded.
 create or replace function gaia.is_wanted(child gaia.job, heeds_people boolean) returns boolean
 language plpgsql stable as $$
-declare
-    step gaia.step;
-    caller gaia.job;
 begin
-    for step in select * from gaia.calls_of(child.subsystem, child.key) loop
-        select * into caller from gaia.job where subsystem = step.subsystem and key = step.key;
-        continue when caller.state = 'succeeded' or gaia.is_caught(step, caller.steps)
-            or caller.finished_at is null and step.finished_at is not null or heeds_people and gaia.is_given_up(caller);
-        if caller.finished_at is null or not caller.is_child or gaia.is_wanted(caller, heeds_people) then
-            return true;
-        end if;
-    end loop;
-    return false;
+    return exists (
+        select from gaia.calls_of(child.subsystem, child.key) step, gaia.job_by_key(step.subsystem, step.key) caller
+        where case
+            when caller.state = 'succeeded' or gaia.is_caught(step, caller.steps) or heeds_people and gaia.is_given_up(caller) then false
+            when caller.finished_at is null then step.finished_at is null
+            else not caller.is_child or gaia.is_wanted(caller, heeds_people) end);
 end $$;
 
 -- Returns why a job cannot be retried, or null. We check only the job and its children. `other` names the step, job or run in the way.
@@ -439,21 +433,19 @@ end $$;
 -- - The job was asked to stop, and would end as cancelled after the retry.
 -- - The job is part of a clean-up that has begun, and a clean-up must not run beside the other jobs.
 create or replace function gaia.busy_job(the_run text) returns text
-language plpgsql stable as $$
-begin
-    return (
-        select min(subsystem || '/' || key) from gaia.job
-        where run = the_run and finished_at is null and (waits_for is distinct from 'jobs' or is_cleanup and exists (
-            -- A waiting clean-up job also delays the retry if the job that enqueued it has succeeded, because it is about to start.
-            select from gaia.dependencies_of(job.subsystem, job.key) dependency,
-                gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key) upstream
-            where dependency.plan_token is not null and upstream.state = 'succeeded')
-        ) and (
-            is_undoing
-            or state = 'running' and exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
-            -- A clean-up job without an `always` dependency was enqueued or called by another clean-up job, so the clean-up has begun.
-            or is_cleanup and (gaia.has_begun(job) or not exists (select from gaia.dependencies_of(job.subsystem, job.key) where always))));
-end $$;
+language sql stable as $$
+    select min(subsystem || '/' || key) from gaia.job
+    where run = the_run and finished_at is null and (waits_for is distinct from 'jobs' or is_cleanup and exists (
+        -- A waiting clean-up job also delays the retry if the job that enqueued it has succeeded, because it is about to start.
+        select from gaia.dependencies_of(job.subsystem, job.key) dependency,
+            gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key) upstream
+        where dependency.plan_token is not null and upstream.state = 'succeeded')
+    ) and (
+        is_undoing
+        or state = 'running' and exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
+        -- A clean-up job without an `always` dependency was enqueued or called by another clean-up job, so the clean-up has begun.
+        or is_cleanup and (gaia.has_begun(job) or not exists (select from gaia.dependencies_of(job.subsystem, job.key) where always)))
+$$;
 
 -- Ends the cancellation of a run, and runs its discarded and cancelled jobs again, in the caller's transaction.
 -- A job that a person has cancelled or dropped stays as it is.

@@ -38,10 +38,7 @@ $$;
 create or replace function gaia.is_same_json(one text, other text) returns boolean
 language plpgsql immutable strict as $$
 begin
-    if one = other then
-        return true;
-    end if;
-    return one::jsonb = other::jsonb;
+    return one = other or one::jsonb = other::jsonb;
 exception when data_exception or program_limit_exceeded then
     return false;
 end $$;

@@ -109,14 +109,9 @@ language plpgsql stable as $$
 declare
     parts constant text[] := regexp_match(the_key, '^cron/(.+)/([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}Z)$');
 begin
-    if parts is null or not exists (select from gaia.cron where name = parts[1] and split_part(type, '.', 1) = the_subsystem) then
-        return null;
-    end if;
-    begin
-        return parts[2]::timestamptz;
-    exception when data_exception then
-        return null;
-    end;
+    return (select parts[2]::timestamptz from gaia.cron where name = parts[1] and split_part(type, '.', 1) = the_subsystem);
+exception when data_exception then
+    return null;
 end $$;
 
 -- Computes the new state of a dependency from the ledger. PostgreSQL inlines this function, so keep it one stable SQL statement.
