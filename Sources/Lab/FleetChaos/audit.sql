@@ -5,7 +5,6 @@ create schema chaos;
 create table chaos.transition (
     number bigint generated always as identity primary key,
     at timestamptz not null,
-    subsystem text not null,
     key text not null,
     old_state text,
     new_state text not null,
@@ -20,10 +19,9 @@ create table chaos.transition (
 
 create function chaos.note_transition() returns trigger language plpgsql as $$
 begin
-    insert into chaos.transition (
-        at, subsystem, key, old_state, new_state, old_token, new_token, worker, epoch, stolen, application)
+    insert into chaos.transition (at, key, old_state, new_state, old_token, new_token, worker, epoch, stolen, application)
     values (
-        clock_timestamp(), new.subsystem, new.key, old.state, new.state, old.token, new.token, new.worker, new.epoch,
+        clock_timestamp(), new.key, old.state, new.state, old.token, new.token, new.worker, new.epoch,
         coalesce(
             old.state = 'running'
                 and (new.token > old.token and (old.worker, old.epoch) <> (new.worker, new.epoch)
@@ -58,13 +56,7 @@ create trigger chaos_update after update on gaia.step
 for each row when (old.state <> new.state or new.state = 'started' and old.token <> new.token) execute function chaos.note_step();
 
 -- Writes that only the leader may do, by a dispatcher that was no longer the leader when it sent the statement.
-create table chaos.stale_write (
-    at timestamptz not null,
-    what text not null,
-    application text not null,
-    leader text not null,
-    term bigint not null
-);
+create table chaos.stale_write (what text not null, application text not null, leader text not null);
 
 -- When each term was first renewed. `gaia.leader.since` is too early to judge a write: the term begins only with the commit.
 create table chaos.term (term bigint primary key, renewed_at timestamptz not null);
@@ -85,9 +77,7 @@ begin
     select * into lead from gaia.leader;
     if current_setting('application_name') like 'dispatcher%' and current_setting('application_name') <> lead.name
         and statement_timestamp() > (select renewed_at from chaos.term where term = lead.term) then
-        insert into chaos.stale_write values (
-            clock_timestamp(), tg_op || ' of ' || tg_table_name, current_setting('application_name'), lead.name,
-            lead.term);
+        insert into chaos.stale_write values (tg_op || ' of ' || tg_table_name, current_setting('application_name'), lead.name);
     end if;
     return null;
 end $$;
@@ -113,12 +103,12 @@ for each row when (old.epoch <> new.epoch) execute function chaos.note_epoch();
 -- The harness writes here to measure how long a commit takes.
 create table chaos.probe (n integer);
 
--- The name and process id of each worker, even if its row in gaia.worker was deleted during the run.
-create table chaos.worker_name (worker bigint primary key, name text not null, process integer not null);
+-- The name of each worker, even if its row in gaia.worker was deleted during the run.
+create table chaos.worker_name (worker bigint primary key, name text not null);
 
 create function chaos.note_worker_name() returns trigger language plpgsql as $$
 begin
-    insert into chaos.worker_name values (new.id, new.name, new.process_id) on conflict do nothing;
+    insert into chaos.worker_name values (new.id, new.name) on conflict do nothing;
     return null;
 end $$;
 

@@ -413,8 +413,7 @@ begin
     insert into gaia.limit_closed as closed (name, until, reason)
     values (limit_close.name, clock_timestamp() + pause, left(coalesce(limit_close.reason, ''), 200))
     on conflict on constraint limit_closed_pkey do update
-    set until = excluded.until, reason = excluded.reason,
-        since = case when closed.until > clock_timestamp() then closed.since else now() end
+    set until = excluded.until, reason = excluded.reason
     where closed.until < excluded.until;
     if found then
         perform pg_notify('gaia_limit', '');

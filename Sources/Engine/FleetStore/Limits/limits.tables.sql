@@ -34,8 +34,7 @@ create table gaia.known_limit (
 create table gaia.limit_closed (
     name text primary key,
     until timestamptz not null,
-    reason text not null,
-    since timestamptz not null default now()
+    reason text not null
 );
 
 -- The token bucket of each name whose rate was used recently. A missing row means a full bucket. The table is unlogged, so that requests
