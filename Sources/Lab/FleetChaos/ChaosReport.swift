@@ -4,11 +4,6 @@ import FleetModel
 
 /// The result of a run.
 package struct ChaosReport: Sendable {
-    private struct Count {
-        let name: String
-        let value: Int
-    }
-
     /// Why the run ended early: a fault could not be injected, so the run proves nothing. nil if all were injected.
     package let failure: ChaosError?
     package private(set) var violations: [Violation]
@@ -38,7 +33,7 @@ package struct ChaosReport: Sendable {
             return count > 0 ? [fault.rawValue, Terminal.grouped(count)] : nil
         }
         if !faultCounts.isEmpty { parts.append(Terminal.table(["fault", "injections"], faultCounts)) }
-        parts.append(Terminal.table(["what", "count"], counts.map { [$0.name, Terminal.grouped($0.value)] }))
+        parts.append(Terminal.table(["what", "count"], counts))
         if !recoveries.isEmpty { parts.append(Terminal.table(["fault", "recovery"], recoveries)) }
         let rescueSeconds = checker.rescueSeconds
         if !rescueSeconds.isEmpty {
@@ -79,151 +74,113 @@ package struct ChaosReport: Sendable {
         let keys = violations.flatMap { $0.keys.prefix(2) }.flatMap { key in
             evidence.pipelines.first { $0.keys.contains(key) }?.keys ?? [key]
         }
-        return Array(Set(keys)).sorted().prefix(10).map { Timeline(evidence, key: $0).text }
+        return Array(Set(keys)).sorted().prefix(10).map { timeline(of: $0) }
     }
 
-    private var counts: [Count] {
-        func journal(_ outcome: JournalEntry.Outcome) -> Int {
-            evidence.journal.filter { $0.outcome == outcome }.count
+    /// The history of one job, from all records.
+    private func timeline(of key: String) -> String {
+        var lines: [(at: Double, text: String)] = []
+        func add(at time: Double, _ text: String) { lines.append((time, text)) }
+        for entry in evidence.journal where entry.key == key {
+            add(
+                at: entry.at.inSeconds,
+                "producer  \(entry.route.rawValue): \(entry.outcome.rawValue), payload '\(entry.nonce)' \(entry.why)")
         }
-        let jobs = evidence.ledger.filter { !ProbeJobs.isProbe($0.key) && !Pipeline.has($0.key) }
-        let states = Dictionary(grouping: jobs.values, by: \.state).mapValues(\.count)
-        let effects = evidence.effects.filter { $0.step == .effect && $0.isAccepted && $0.stepName == nil }
-        let acknowledged = Set(evidence.journal.filter { $0.outcome == .ok }.map(\.key))
-        var counts = [
-            Count(name: "enqueues confirmed", value: journal(.ok)),
-            Count(name: "enqueues failed", value: journal(.failed)),
-            Count(name: "enqueues with unknown outcome", value: journal(.unknown)),
-            Count(name: "transactions rolled back", value: journal(.rolledBack)),
-            Count(name: "jobs confirmed", value: acknowledged.count),
-            Count(
-                name: "jobs lost with a queue or a commit",
-                value: acknowledged.subtracting(evidence.ledger.keys).count),
-            Count(name: "changes of jobs lost with a commit", value: checker.losses.changes.count),
-            Count(
-                name: "results lost with a queue", value: checker.losses.results.count { evidence.results[$0] == nil }),
-        ]
-        for (state, count) in states.sorted(by: { $0.key < $1.key }) {
-            counts.append(
-                Count(
-                    name: state == "scheduled" ? "jobs that wait for failed or absent jobs" : "jobs \(state)",
-                    value: count))
+        for (label, changes) in [("ledger    ", evidence.transitions), ("lost      ", checker.losses.changes)] {
+            for line in changes where line.key == key {
+                let worker = line.worker.flatMap { evidence.workerNames[$0] } ?? ""
+                let change = "\(line.oldState ?? "-") → \(line.newState), token \(line.token)"
+                let owner = "owner \(worker) epoch \(line.epoch ?? 0)"
+                add(at: line.at - evidence.epoch, "\(label)\(change), \(owner), by \(line.application)")
+            }
         }
-        let pulled = Set(evidence.workload.items.filter(\.kind.isPulled).map(\.key))
-        let returned = evidence.transitions.filter { $0.oldState == "running" && $0.newState == "queued" }
-        let affected = Set(effects.map(\.key))
-        let grouped = evidence.workload.items.filter { affected.contains($0.key) }.compactMap(\.group)
-        counts += [
-            Count(name: "groups with effects", value: Set(grouped).count),
-            Count(name: "jobs of groups with effects", value: grouped.count),
-            Count(name: "pull jobs and tasks confirmed", value: pulled.intersection(acknowledged).count),
-            Count(
-                name: "pull jobs and tasks returned to the backlog", value: returned.count { pulled.contains($0.key) }),
-            Count(
-                name: "jobs that ran after upstream jobs",
-                value: evidence.workload.items.count {
-                    !$0.after.isEmpty && evidence.ledger[$0.key]?.state == "succeeded"
-                }),
-            Count(name: "effects accepted", value: effects.count),
-            Count(name: "effects repeated by a later claim", value: effects.count - affected.count),
-            Count(
-                name: "effects rejected for an outdated token", value: evidence.effects.filter { !$0.isAccepted }.count),
-            Count(name: "results received", value: evidence.results.values.reduce(0) { $0 + $1.values.reduce(0, +) }),
-            Count(
-                name: "results repeated with the same id",
-                value: evidence.results.values.reduce(0) { $0 + $1.values.reduce(-1, +) }),
-            Count(
-                name: "conflicting messages in gaia.dead",
-                value: evidence.deadLetters.count { $0.reason == "conflict" }),
-            Count(
-                name: "good jobs discarded after three lost workers",
-                value: evidence.workload.items.count { $0.kind != .poison && checker.isTakenForPoison($0.key) }),
-            Count(name: "processes that ended", value: evidence.ends.count),
-            Count(name: "most database connections", value: evidence.footprint.connectionsMost),
-            Count(name: "most memory of a process, MB", value: evidence.footprint.most(\.residentBytes) >> 20),
-            Count(name: "most descriptors of a process", value: evidence.footprint.most(\.descriptors)),
-            Count(name: "most threads of a process", value: evidence.footprint.most(\.threads)),
-        ]
-        return counts + pipelineCounts
-    }
-
-    private var pipelineCounts: [Count] {
-        func finished(_ kind: String) -> Int { evidence.steps.count { $0.kind == kind && $0.state == "succeeded" } }
-        let pipelines = evidence.pipelines
-        let effects = evidence.effects.filter(\.isAccepted).compactMap { effect in
-            effect.stepName.map { "\(effect.key)/\($0)" }
-        }
-        return [
-            Count(name: "runs", value: pipelines.count),
-            Count(name: "runs of pull workers", value: pipelines.count(where: \.isPulled)),
-            Count(name: "runs with a discarded job", value: pipelines.count { $0.ending == .fails }),
-            Count(name: "runs cancelled", value: pipelines.count { $0.ending == .isCancelled }),
-            Count(
-                name: "clean-up jobs succeeded",
-                value: pipelines.count { evidence.ledger[$0.key(.tidy)]?.state == "succeeded" }),
-            Count(name: "steps recorded", value: finished("step")),
-            Count(name: "steps repeated because they were not recorded", value: effects.count - Set(effects).count),
-            Count(
-                name: "indeterminate steps resolved",
-                value: evidence.transitions.count { Pipeline.has($0.key) && $0.oldState == "indeterminate" }),
-            Count(name: "sleeps ended", value: finished("sleep")),
-            Count(name: "signals read", value: finished("signal")),
-            Count(name: "calls answered", value: finished("call")),
-        ]
-    }
-}
-
-/// The history of one job, from all records.
-struct Timeline {
-    let key: String
-    private let lines: [(at: Double, text: String)]
-
-    init(_ evidence: Evidence, key: String) {
-        self.key = key
-        var lines: [(at: Double, text: String)] = evidence.journal.filter { $0.key == key }.map {
-            (
-                $0.at.inSeconds,
-                "producer  \($0.route.rawValue): \($0.outcome.rawValue), payload '\($0.nonce)' \($0.why)"
-            )
-        }
-        let lost = evidence.injections.flatMap(\.outcome.lostChanges).map { ($0, "lost      ") }
-        lines += (evidence.transitions.map { ($0, "ledger    ") } + lost).filter { $0.0.key == key }.map {
-            line, label in
-            let worker = line.worker.flatMap { evidence.workerNames[$0] } ?? ""
-            return (
-                line.at - evidence.epoch,
-                "\(label)\(line.oldState ?? "-") → \(line.newState), token \(line.token), owner \(worker) epoch \(line.epoch ?? 0), by \(line.application)"
-            )
-        }
-        lines += evidence.effects.filter { $0.key == key }.map {
-            (
-                $0.at.inSeconds,
-                "target    \($0.stepName ?? $0.step.rawValue) with token \($0.token), process \($0.process), payload '\($0.nonce)'"
-                    + ($0.lock.map { " lock \($0)" } ?? "") + ($0.lockToken.map { " token \($0)" } ?? "")
-                    + ($0.isAccepted ? "" : ": rejected")
-            )
+        for effect in checker.effects[key, default: []] {
+            var text = "target    \(effect.stepName ?? effect.step.rawValue) with token \(effect.token), "
+            text += "process \(effect.process), payload '\(effect.nonce)'"
+            if let lock = effect.lock, let token = effect.lockToken { text += " lock \(lock) token \(token)" }
+            add(at: effect.at.inSeconds, effect.isAccepted ? text : "\(text): rejected")
         }
         if let first = lines.map(\.at).min(), let last = lines.map(\.at).max() {
             for record in evidence.injections
             where record.ended.inSeconds > first - 5 && record.began.inSeconds < last + 5 {
-                lines.append(
-                    (record.began.inSeconds, "fault     \(record.injection.fault.rawValue): \(record.evidence)"))
-                lines.append((record.ended.inSeconds, "          \(record.injection.fault.rawValue) ended"))
+                add(at: record.began.inSeconds, "fault     \(record.injection.fault.rawValue): \(record.evidence)")
+                add(at: record.ended.inSeconds, "          \(record.injection.fault.rawValue) ended")
             }
         }
         if let row = evidence.ledger[key] {
-            lines.append(
-                (
-                    .infinity,
-                    "final     \(row.state), token \(row.token), attempt \(row.attempt), crashes \(row.crashes), errors \(row.errors.prefix(600))"
-                ))
+            let numbers = "token \(row.token), attempt \(row.attempt), crashes \(row.crashes)"
+            add(at: .infinity, "final     \(row.state), \(numbers), errors \(row.errors.prefix(600))")
         }
         let results = evidence.results[key] ?? [:]
-        lines.append((.infinity, "results   \(results.map { "\($0.key) × \($0.value)" }.joined(separator: ", "))"))
-        self.lines = lines.sorted { $0.at < $1.at }
+        add(at: .infinity, "results   \(results.map { "\($0.key) × \($0.value)" }.joined(separator: ", "))")
+        let texts = lines.sorted { $0.at < $1.at }.map { "  \($0.at.isFinite ? Seconds.text($0.at) : "") \($0.text)" }
+        return "\(key)\n" + texts.joined(separator: "\n")
     }
 
-    var text: String {
-        "\(key)\n" + lines.map { "  \($0.at.isFinite ? Seconds.text($0.at) : "") \($0.text)" }.joined(separator: "\n")
+    /// A row for each number of the run.
+    private var counts: [[String]] {
+        var rows: [[String]] = []
+        func add(_ name: String, _ count: Int) { rows.append([name, Terminal.grouped(count)]) }
+        func journal(_ outcome: JournalEntry.Outcome) -> Int { evidence.journal.count { $0.outcome == outcome } }
+        func finished(_ kind: String) -> Int { evidence.steps.count { $0.kind == kind && $0.state == "succeeded" } }
+        func hasSucceeded(_ key: String) -> Bool { evidence.ledger[key]?.state == "succeeded" }
+
+        let acknowledged = Set(evidence.journal.filter { $0.outcome == .ok }.map(\.key))
+        add("enqueues confirmed", journal(.ok))
+        add("enqueues failed", journal(.failed))
+        add("enqueues with unknown outcome", journal(.unknown))
+        add("transactions rolled back", journal(.rolledBack))
+        add("jobs confirmed", acknowledged.count)
+        add("jobs lost with a queue or a commit", acknowledged.subtracting(evidence.ledger.keys).count)
+        add("changes of jobs lost with a commit", checker.losses.changes.count)
+        add("results lost with a queue", checker.losses.results.count { evidence.results[$0] == nil })
+        let jobs = evidence.ledger.filter { !ProbeJobs.isProbe($0.key) && !Pipeline.has($0.key) }
+        let states = Dictionary(grouping: jobs.values, by: \.state).mapValues(\.count)
+        for (state, count) in states.sorted(by: { $0.key < $1.key }) {
+            add(state == "scheduled" ? "jobs that wait for failed or absent jobs" : "jobs \(state)", count)
+        }
+
+        let items = evidence.workload.items
+        let effects = evidence.effects.filter { $0.step == .effect && $0.isAccepted && $0.stepName == nil }
+        let pulled = Set(items.filter(\.kind.isPulled).map(\.key))
+        let returned = evidence.transitions.filter { $0.oldState == "running" && $0.newState == "queued" }
+        let affected = Set(effects.map(\.key))
+        let grouped = items.filter { affected.contains($0.key) }.compactMap(\.group)
+        let blamed = items.filter { $0.kind != .poison && checker.isTakenForPoison($0.key) }
+        add("groups with effects", Set(grouped).count)
+        add("jobs of groups with effects", grouped.count)
+        add("pull jobs and tasks confirmed", pulled.intersection(acknowledged).count)
+        add("pull jobs and tasks returned to the backlog", returned.count { pulled.contains($0.key) })
+        add("jobs that ran after upstream jobs", items.count { !$0.after.isEmpty && hasSucceeded($0.key) })
+        add("effects accepted", effects.count)
+        add("effects repeated by a later claim", effects.count - affected.count)
+        add("effects rejected for an outdated token", evidence.effects.count { !$0.isAccepted })
+        add("results received", evidence.results.values.reduce(0) { $0 + $1.values.reduce(0, +) })
+        add("results repeated with the same id", evidence.results.values.reduce(0) { $0 + $1.values.reduce(-1, +) })
+        add("conflicting messages in gaia.dead", evidence.deadLetters.count { $0.reason == "conflict" })
+        add("good jobs discarded after three lost workers", blamed.count)
+        add("processes that ended", evidence.ends.count)
+        add("most database connections", footprint.connectionsMost)
+        add("most memory of a process, MB", footprint.most(\.residentBytes) >> 20)
+        add("most descriptors of a process", footprint.most(\.descriptors))
+        add("most threads of a process", footprint.most(\.threads))
+
+        let pipelines = evidence.pipelines
+        let resolved = evidence.transitions.filter { Pipeline.has($0.key) && $0.oldState == "indeterminate" }
+        let steps = evidence.effects.filter(\.isAccepted).compactMap { effect in
+            effect.stepName.map { "\(effect.key)/\($0)" }
+        }
+        add("runs", pipelines.count)
+        add("runs of pull workers", pipelines.count(where: \.isPulled))
+        add("runs with a discarded job", pipelines.count { $0.ending == .fails })
+        add("runs cancelled", pipelines.count { $0.ending == .isCancelled })
+        add("clean-up jobs succeeded", pipelines.count { hasSucceeded($0.key(.tidy)) })
+        add("steps recorded", finished("step"))
+        add("steps repeated because they were not recorded", steps.count - Set(steps).count)
+        add("indeterminate steps resolved", resolved.count)
+        add("sleeps ended", finished("sleep"))
+        add("signals read", finished("signal"))
+        add("calls answered", finished("call"))
+        return rows
     }
 }
