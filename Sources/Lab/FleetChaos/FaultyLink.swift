@@ -23,77 +23,10 @@ package final class FaultyLink: Sendable {
         var isDown = false
     }
 
-    package let port: Int
-    private let server: any Channel
-    private let relays: Relays
-
-    private init(server: any Channel, port: Int, relays: Relays) {
-        self.server = server
-        self.port = port
-        self.relays = relays
-    }
-
-    /// Listens, and relays each connection to a port on the loopback address.
-    package static func start(to target: Int) async throws -> FaultyLink {
-        let relays = Relays()
-        let bootstrap = ServerBootstrap(group: MultiThreadedEventLoopGroup.singleton)
-            .serverChannelOption(.backlog, value: 256)
-            .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
-            .childChannelOption(.autoRead, value: false)
-            .childChannelInitializer { near in
-                if relays.impairment.isDown { return near.eventLoop.makeFailedFuture(ChaosError("the link is down")) }
-                return ClientBootstrap(group: near.eventLoop)
-                    .channelOption(.autoRead, value: false)
-                    .connect(host: "127.0.0.1", port: target)
-                    .flatMap { far in
-                        near.eventLoop.makeCompletedFuture {
-                            let out = Relay(.outbound, to: far, relays)
-                            let back = Relay(.inbound, to: near, relays)
-                            try near.pipeline.syncOperations.addHandler(out)
-                            try far.pipeline.syncOperations.addHandler(back)
-                            relays.add(near, far)
-                        }
-                        .flatMap { near.setOption(.autoRead, value: true) }
-                        .flatMap { far.setOption(.autoRead, value: true) }
-                    }
-            }
-        let server = try await bootstrap.bind(host: "127.0.0.1", port: 0).get()
-        guard let port = server.localAddress?.port else { throw ChaosError("a relay of the harness has no port") }
-        return FaultyLink(server: server, port: port, relays: relays)
-    }
-
-    package func close() async throws {
-        try await server.close()
-        relays.cut(hard: false)
-    }
-
-    /// The number of open connections.
-    var connections: Int { relays.count }
-
-    func set(_ impairment: Impairment) { relays.set(impairment) }
-
-    /// A link that is down resets all connections, and closes new ones at once.
-    package func setDown(_ isDown: Bool) {
-        // Muting also stops a connection that is just being made.
-        relays.set(Impairment(muted: isDown ? Set(Direction.allCases) : [], isDown: isDown))
-        if isDown { relays.cut(hard: true) }
-    }
-
-    /// Resets all connections.
-    ///
-    /// - Returns: the number of connections.
-    func reset() -> Int { relays.cut(hard: true) }
-
-    /// Resets all connections on the process's side. On the server's side they stay open and silent for this time.
-    ///
-    /// - Returns: the number of connections.
-    func orphan(for span: Duration) -> Int { relays.orphan(for: span) }
-}
-
-/// The connections of a link and their current impairment.
-private final class Relays: Sendable {
     private struct State {
-        var impairment = FaultyLink.Impairment()
+        var server: (any Channel)?
+        var port = 0
+        var impairment = Impairment()
         var pairs: [ObjectIdentifier: (near: any Channel, far: any Channel)] = [:]
         /// Connections whose end is hidden from the server.
         var orphans: Set<ObjectIdentifier> = []
@@ -101,10 +34,63 @@ private final class Relays: Sendable {
 
     private let state = Mutex(State())
 
-    var impairment: FaultyLink.Impairment { state.withLock { $0.impairment } }
-    var count: Int { state.withLock { $0.pairs.count } }
+    package var port: Int { state.withLock { $0.port } }
+    /// The number of open connections.
+    var connections: Int { state.withLock { $0.pairs.count } }
+    fileprivate var impairment: Impairment { state.withLock { $0.impairment } }
 
-    func set(_ impairment: FaultyLink.Impairment) {
+    /// Listens, and relays each connection to a port on the loopback address.
+    package static func start(to target: Int) async throws -> FaultyLink {
+        let link = FaultyLink()
+        let bootstrap = ServerBootstrap(group: MultiThreadedEventLoopGroup.singleton)
+            .serverChannelOption(.backlog, value: 256)
+            .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
+            .childChannelOption(.autoRead, value: false)
+            .childChannelInitializer { near in
+                if link.impairment.isDown { return near.eventLoop.makeFailedFuture(ChaosError("the link is down")) }
+                return ClientBootstrap(group: near.eventLoop)
+                    .channelOption(.autoRead, value: false)
+                    .connect(host: "127.0.0.1", port: target)
+                    .flatMap { far in
+                        near.eventLoop.makeCompletedFuture {
+                            let out = Relay(.outbound, to: far, link)
+                            let back = Relay(.inbound, to: near, link)
+                            try near.pipeline.syncOperations.addHandler(out)
+                            try far.pipeline.syncOperations.addHandler(back)
+                            link.add(near, far)
+                        }
+                        .flatMap { near.setOption(.autoRead, value: true) }
+                        .flatMap { far.setOption(.autoRead, value: true) }
+                    }
+            }
+        let server = try await bootstrap.bind(host: "127.0.0.1", port: 0).get()
+        guard let port = server.localAddress?.port else { throw ChaosError("a relay of the harness has no port") }
+        link.state.withLock { state in
+            state.server = server
+            state.port = port
+        }
+        return link
+    }
+
+    package func close() async throws {
+        let server = state.withLock { $0.server }
+        try await server?.close()
+        cut(hard: false)
+    }
+
+    /// A link that is down resets all connections, and closes new ones at once.
+    package func setDown(_ isDown: Bool) {
+        // Muting also stops a connection that is just being made.
+        set(Impairment(muted: isDown ? Set(Direction.allCases) : [], isDown: isDown))
+        if isDown { cut(hard: true) }
+    }
+
+    /// Resets all connections.
+    ///
+    /// - Returns: the number of connections.
+    func reset() -> Int { cut(hard: true) }
+
+    func set(_ impairment: Impairment) {
         let channels = state.withLock { state in
             state.impairment = impairment
             return state.pairs.values.flatMap { [$0.near, $0.far] }
@@ -113,7 +99,7 @@ private final class Relays: Sendable {
         for channel in channels { channel.pipeline.fireUserInboundEventTriggered(ImpairmentChanged()) }
     }
 
-    func add(_ near: any Channel, _ far: any Channel) {
+    private func add(_ near: any Channel, _ far: any Channel) {
         state.withLock { $0.pairs[ObjectIdentifier(near)] = (near, far) }
         for channel in [near, far] {
             channel.closeFuture.whenComplete { [self] _ in
@@ -123,7 +109,7 @@ private final class Relays: Sendable {
     }
 
     @discardableResult
-    func cut(hard: Bool) -> Int {
+    private func cut(hard: Bool) -> Int {
         let pairs = state.withLock { Array($0.pairs.values) }
         for channel in pairs.flatMap({ [$0.near, $0.far] }) { close(channel, hard: hard) }
         return pairs.count
@@ -138,6 +124,9 @@ private final class Relays: Sendable {
         }
     }
 
+    /// Resets all connections on the process's side. On the server's side they stay open and silent for this time.
+    ///
+    /// - Returns: the number of connections.
     func orphan(for span: Duration) -> Int {
         let pairs = state.withLock { state in
             state.orphans.formUnion(state.pairs.keys)
@@ -164,22 +153,22 @@ private final class Relay: ChannelInboundHandler {
 
     private let direction: FaultyLink.Direction
     private let peer: any Channel
-    private let relays: Relays
+    private let link: FaultyLink
     private var held: [ByteBuffer] = []
     private var isEnded = false
     /// How many delayed writes are still to come, and when the last one is due.
     private var delayed = 0
     private var last = NIODeadline.uptimeNanoseconds(0)
 
-    init(_ direction: FaultyLink.Direction, to peer: any Channel, _ relays: Relays) {
+    init(_ direction: FaultyLink.Direction, to peer: any Channel, _ link: FaultyLink) {
         self.direction = direction
         self.peer = peer
-        self.relays = relays
+        self.link = link
     }
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         let bytes = unwrapInboundIn(data)
-        let impairment = relays.impairment
+        let impairment = link.impairment
         if impairment.muted.contains(direction) || !held.isEmpty {
             held.append(bytes)
             // Stop reading, to bound the memory. The sender then has to wait.
@@ -200,7 +189,7 @@ private final class Relay: ChannelInboundHandler {
     }
 
     func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
-        guard event is ImpairmentChanged, !relays.impairment.muted.contains(direction) else {
+        guard event is ImpairmentChanged, !link.impairment.muted.contains(direction) else {
             context.fireUserInboundEventTriggered(event)
             return
         }
@@ -220,7 +209,7 @@ private final class Relay: ChannelInboundHandler {
     func channelInactive(context: ChannelHandlerContext) {
         isEnded = true
         // A blocked direction also blocks the end of the connection.
-        if !relays.impairment.muted.contains(direction), !relays.isOrphan(context.channel) { peer.close(promise: nil) }
+        if !link.impairment.muted.contains(direction), !link.isOrphan(context.channel) { peer.close(promise: nil) }
         context.fireChannelInactive()
     }
 
