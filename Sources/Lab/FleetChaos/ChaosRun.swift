@@ -100,7 +100,7 @@ package struct ChaosRun: Sendable {
         return try await withCleanup {
             _ = try await FleetStore(pool: pool).migrate(Features.standard.schemas)
             try await pool.script(LedgerAssertions.sql)
-            try await observer.install()
+            try await pool.script(EmbeddedText.audit_sql)
             try await FleetBroker.awaitReady(amqp, Observer.topology, limit: ChaosOptions.patience, logger: logger)
             if let cluster = stack.cluster {
                 for queue in Observer.topology.queues { try await cluster.awaitQuorum(of: queue.name) }
@@ -193,8 +193,7 @@ package struct ChaosRun: Sendable {
         let addresses = ports.map { "127.0.0.1:\($0)" }
         var webs: [Supervisor] = []
         for (index, address) in addresses.enumerated() {
-            let settings = ["GAIA_HTTP_LISTEN": address]
-            webs.append(try await supervisor("web-\(index + 1)", [gaia, "web"], settings))
+            webs.append(try await supervisor("web-\(index + 1)", [gaia, "web"], ["GAIA_HTTP_LISTEN": address]))
         }
         var sessions: [Supervisor] = []
         for index in 0..<ChaosOptions.sessions {

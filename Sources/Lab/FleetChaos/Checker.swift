@@ -152,8 +152,7 @@ struct Checker: Sendable {
         switch kind {
         case .effect, .lock, .pulled, .task, .novel, .parent: ["succeeded"]
         case .once: ["succeeded", "indeterminate"]
-        case .failing: ["discarded"]
-        case .poison, .flawed: ["discarded"]
+        case .failing, .poison, .flawed: ["discarded"]
         case .cancelled: ["cancelled"]
         }
     }
@@ -539,12 +538,9 @@ struct Checker: Sendable {
         var findings = peak("bytes of memory", \.residentBytes, Footprint.residentBytesMax)
         findings += peak("open descriptors", \.descriptors, Footprint.descriptorsMax)
         findings += peak("threads", \.threads, Footprint.threadsMax)
-        if evidence.footprint.connectionsMost > evidence.connectionsMax {
-            findings.append(
-                (
-                    "\(evidence.footprint.connectionsMost) connections to the database, more than "
-                        + "\(evidence.connectionsMax)", []
-                ))
+        let most = evidence.footprint.connectionsMost
+        if most > evidence.connectionsMax {
+            findings.append(("\(most) connections to the database, more than \(evidence.connectionsMax)", []))
         }
         return findings
     }

@@ -205,10 +205,8 @@ extension Fault.Part {
     /// Faults of one group never overlap. All dispatchers are one group, since the leader is not known in advance.
     var group: String {
         switch self {
-        case .worker, .web, .session: name
+        case .worker, .web, .session, .broker, .database: name
         case .dispatcher, .leader: "dispatchers"
-        case .broker: "broker"
-        case .database: "database"
         }
     }
 }

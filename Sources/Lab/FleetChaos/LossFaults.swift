@@ -24,7 +24,10 @@ extension Injector {
             (try? await AMQPSession.withConnection(observer.amqp) { try await $0.declare(Observer.ownTopology) }) != nil
         }
         outcome.lostMessages = .all
-        outcome.lostResults = try await excuseResults(endedAfter: answered)
+        // These results can have been in a queue when its messages were lost.
+        let lost = try await observer.endedJobs().subtracting(answered).filter { isResultDue($0) }
+        saved.withLock { $0.lostResults.formUnion(lost) }
+        outcome.lostResults = lost
         probes.openGate()
         try await awaitRecovery(&outcome)
         try await fleet.live.excuseLoss(after: events, within: ChaosOptions.patience)
@@ -164,13 +167,6 @@ extension Injector {
         // The checker reports results that never arrive.
         _ = try await awaitNone { ended.filter { isResultDue($0) } }
         return ended
-    }
-
-    /// The results that can have been in a queue when its messages were lost.
-    private func excuseResults(endedAfter earlier: Set<String>) async throws -> Set<String> {
-        let lost = try await observer.endedJobs().subtracting(earlier).filter { isResultDue($0) }
-        saved.withLock { $0.lostResults.formUnion(lost) }
-        return lost
     }
 
     private func isResultDue(_ key: String) -> Bool {

@@ -135,8 +135,6 @@ struct Observer: Sendable {
 
     // MARK: The ledger
 
-    func install() async throws { try await pool.script(EmbeddedText.audit_sql) }
-
     func epoch() async throws -> Double {
         try await ask("select extract(epoch from clock_timestamp())::float8").single().get(0)
     }
@@ -163,10 +161,7 @@ struct Observer: Sendable {
 
     /// The fleet's records of a database that went back in time, in seconds since 1970.
     func alarms() async throws -> [(noticed: Double, lostSince: Double)] {
-        guard try await insist("select to_regclass('gaia.timeline') is not null").single().get(0, as: Bool.self) else {
-            return []
-        }
-        return try await insist(
+        try await insist(
             """
             select extract(epoch from noticed_at)::float8, extract(epoch from lost_since)::float8
             from gaia.timeline where lost_since is not null order by noticed_at

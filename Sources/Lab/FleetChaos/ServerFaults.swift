@@ -261,13 +261,9 @@ extension Injector {
                 for _ in 0..<16 {
                     group.addTask { [configuration] in
                         let hog = PostgresDedicated(configuration: configuration, logger: logger)
-                        do {
-                            _ = try await hog.connect()
-                            return hog
-                        } catch {
-                            await hog.close()
-                            return nil
-                        }
+                        if (try? await hog.connect()) != nil { return hog }
+                        await hog.close()
+                        return nil
                     }
                 }
                 return await group.reduce(into: []) { $0.append($1) }
