@@ -212,11 +212,8 @@ struct Observer: Sendable {
 
     /// The worker's name by its id in `gaia.worker`.
     func workerNames() async throws -> [Int64: String] {
-        var names: [Int64: String] = [:]
-        for row in try await insist("select worker, name from chaos.worker_name") {
-            names[try row.get(0)] = try row.get(1)
-        }
-        return names
+        let rows = try await insist("select worker, name from chaos.worker_name")
+        return Dictionary(uniqueKeysWithValues: try rows.map { (try $0.get(0), try $0.get(1)) })
     }
 
     func staleWrites() async throws -> [StaleWrite] {
