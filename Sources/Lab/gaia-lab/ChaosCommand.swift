@@ -152,7 +152,7 @@ struct ChaosCommand: AsyncParsableCommand {
                 "seed \(options.seed): \(Terminal.grouped(options.jobs)) jobs, \(options.workers) workers, "
                     + "\(options.dispatchers) dispatchers, \(options.nodes) broker node(s), "
                     + "\(ChaosPlan(options).injections.count) faults")
-                let result = try await ChaosRun.perform(options, keep: keep)
+            let result = try await ChaosRun.perform(options, keep: keep)
             Terminal.print(result.text(verbose: verbose))
             if let failure = result.failure { throw failure }
             if !result.violations.isEmpty { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }

@@ -44,7 +44,7 @@ extension ChaosCommand {
             Terminal.error(
                 "seed \(fleet.seed): \(length.text), \(rate) jobs/s, \(fleet.workers) workers, "
                     + "\(fleet.dispatchers) dispatchers")
-                let result = try await ChaosRun.perform(options, keep: false)
+            let result = try await ChaosRun.perform(options, keep: false)
             Terminal.print(result.text(verbose: false) + "\n\n" + result.footprint.text)
             if let json {
                 try JSONEncoder().encode(result.footprint).write(to: URL(fileURLWithPath: json))

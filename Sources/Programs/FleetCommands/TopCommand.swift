@@ -27,11 +27,11 @@ struct TopCommand: AsyncParsableCommand {
     func run() async throws {
         let loaded = try settings.load()
         let amqp = try loaded.amqp("gaia top")
-            let watch = StatusWatch(
+        let watch = StatusWatch(
             amqp: amqp, database: try loaded.database("gaia top"),
             management: try loaded.management(fallback: amqp), known: loaded.features.subsystems,
-                parts: try loaded.statusParts(), interval: interval)
-            let run = TopRun(watch)
+            parts: try loaded.statusParts(), interval: interval)
+        let run = TopRun(watch)
         var status: Int32 = 0
         if once {
             let columns = ProcessInfo.processInfo.environment["COLUMNS"].flatMap(Int.init) ?? 100
@@ -43,7 +43,7 @@ struct TopCommand: AsyncParsableCommand {
                 throw ProcessFailure(.usage, "\(error)")
             }
         }
-            // Exit at once: the watch may still wait for a server that hangs, and it has nothing to clean up.
+        // Exit at once: the watch may still wait for a server that hangs, and it has nothing to clean up.
         _exit(status)
     }
 }

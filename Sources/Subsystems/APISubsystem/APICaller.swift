@@ -37,7 +37,7 @@ struct APICaller: Sendable {
         var failure: (any Error)?
         defer {
             metrics.ended(with: failure, after: ContinuousClock.now - begin)
-        metrics.note(curl.statistics, gate.load, of: settings.connections, breakers.counts())
+            metrics.note(curl.statistics, gate.load, of: settings.connections, breakers.counts())
         }
         do { return try await answered(parameters, key: key, context) } catch {
             failure = error
