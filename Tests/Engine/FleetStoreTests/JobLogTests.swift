@@ -90,6 +90,7 @@ struct JobLogTests {
                 insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, output)
                 select 'test', n, 'test.do.v1', 'succeeded', 1, '{}', 'x', now() - interval '30 days', 'null'
                 from generate_series(1, 300) n;
+                update gaia.job set kept_from = finished_at;
                 insert into gaia.job_log select subsystem, key, 9000, 1, 9000, now(), 1, 'info', 'last' from gaia.job
                 """)
             let range = try #require(try await ledger.store.retentionRanges().first)

@@ -17,7 +17,7 @@ language sql stable as $$
     select * from gaia.backlog_clock where subsystem between the_subsystem and the_subsystem order by subsystem desc limit 1
 $$;
 
--- Returns the next ready jobs of one subject, priority and type (a lane), starting where `turn` reaches `head`.
+-- Returns the ready jobs of a lane (one subject, priority and type) in the order of their `turn`. It skips any `turn` below `head`.
 create or replace function gaia.lane_jobs(
     the_subsystem text, the_subject text, the_priority smallint, the_type text, head bigint, at_most bigint)
 returns table (key text, turn bigint, since timestamptz, ready_at timestamptz)
@@ -42,8 +42,9 @@ begin
     return clock;
 end $$;
 
--- Whether this worker and epoch may claim a job. A job that is in the backlog or has a group must have been picked by them, or by anyone if
--- `the_worker` is null. The function is volatile, so that it sees changes that were committed while the caller waited for the job's lock.
+-- Whether this worker and epoch may claim a job. If the job is in the backlog or has a group, they must have picked it.
+-- If `the_worker` is null, any worker's pick counts.
+-- The function is volatile, so that it sees changes that were committed while the caller waited for the job's lock.
 create or replace function gaia.backlog_allows(the_subsystem text, the_key text, the_group text, the_worker bigint, the_epoch integer)
 returns boolean
 language plpgsql as $$
@@ -77,7 +78,8 @@ begin
     if coalesce(keys, '{}') = '{}' then
         return;
     end if;
-    -- Above 'read committed', `clock` can be outdated, and no pick would find the lanes we create. Locking the row then raises an error.
+    -- At a stricter isolation level than 'read committed', `clock` can have an old `generation`, and no pick would find the lanes that we
+    -- create with it. So we lock the clock's row: PostgreSQL raises an error if that row has changed since our snapshot.
     if current_setting('transaction_isolation') <> 'read committed' then
         perform from gaia.backlog_clock where subsystem = clock.subsystem for share;
     end if;
@@ -168,7 +170,8 @@ end $$;
 -- Ends deliveries from the backlog. Each row is deleted, put back or kept, depending on its job's state. A repeated call is harmless.
 -- - taken_ats: identifies each delivery; we skip a row whose `taken_at` differs. Pass null for a row that no worker has taken, to remove
 --   it if its job has ended.
--- - is_published: whether the results are published. If not, the leader publishes them, and we leave locked jobs to gaia.sweep_backlog.
+-- - is_published: whether the caller has published the results. If false, we tell the leader to publish them. We then also skip jobs that
+--   another transaction has locked; gaia.sweep_backlog settles them later.
 -- - pause: how long a job that we put back must wait before a worker can take it again.
 create or replace function gaia.settle(
     the_subsystem text, keys text[], taken_ats timestamptz[], is_published boolean, pause interval default null) returns void
@@ -204,7 +207,7 @@ begin
             limit 1
         ) job on true
         where case when is_published or job.state is null then true
-            -- Lock the job, and skip it if a worker has claimed it since this statement began: its token has then changed.
+            -- We must lock the job to have its result published. Skip it if its token has changed: a worker has claimed it meanwhile.
             else exists (
                 select from gaia.job locked
                 where subsystem = the_subsystem and key = given.key and token = job.token for no key update skip locked) end
@@ -219,7 +222,7 @@ begin
         from seen
         where backlog.ctid = row_id and becomes <> 'deleted'
           and (becomes <> seen.state or becomes = 'taken' and (seen.worker, seen.epoch) <> (owner, owner_epoch)
-            -- If a debounced job ended while waiting, clear `is_replaceable`. If it were replaced later, nothing would remove its row.
+            -- A debounced job that ended while it waited must lose `is_replaceable`. If it became 'replaced', nothing would remove its row.
             or finished_at is not null and is_replaceable)
     )
     select array_agg(key) filter (where becomes = 'ready' and state = 'taken') as ready,
@@ -296,12 +299,12 @@ begin
             offset 0
         ) lane
         cross join lateral (
-            -- A pick may have counted a job as running after it had ended. The seconds are then negative, which refunds that time.
+            -- A pick counts a job as running until it is settled, so it may have charged too much. Negative seconds then refund that time.
             select coalesce(date_part('epoch', sum(ended - greatest(started, lane.charged_at))), 0) as seconds
             from unnest(used.priorities, used.starts, used.ends) as delivery (priority, started, ended)
             where delivery.priority = lane.priority
         ) uncharged
-        -- To save writes, skip a lane that has no ready jobs and has used less than 0.1 s. With many subjects, most lanes are empty by now.
+        -- To save writes, skip an empty lane whose `pass` would change by less than 0.1 s. With many subjects, most lanes are empty by now.
         where head is not null or opens_at = 'infinity' or abs(seconds) >= 0.1 * weight
     )
     update gaia.lane set pass = charged.pass, opens_at = nullif(opens_at, 'infinity') from charged where lane.ctid = row_id;

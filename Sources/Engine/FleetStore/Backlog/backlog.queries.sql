@@ -41,14 +41,14 @@ select subsystem, key, refusal from arrived where refusal is not null;
 
 -- name: admitStored
 -- Puts the jobs that `SQL.storeJobs` has just stored in this transaction into the backlog, in order of arrival. Delayed jobs are scheduled
--- instead. If a message repeats a job with another reply address, we save that address in gaia.waiter, so that it gets the result too.
+-- instead. If a message repeats a job but has another reply address, we save that address in gaia.waiter and send the result there too.
 -- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
 with stored as materialized (
     select given.*, job.finished_at, job.not_before, (given.reply_to, coalesce(given.correlation_id, given.key))
         is distinct from (job.reply_to, coalesce(job.correlation_id, given.key)) as is_repeat
     from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as given (subsystem, key, reply_to, correlation_id, number)
     cross join lateral (
-        -- Only the rows that this transaction has written.
+        -- The test of `xmin` keeps only the jobs that `SQL.storeJobs` has inserted or updated in this transaction.
         select reply_to, correlation_id, finished_at, not_before from gaia.job
         where subsystem = given.subsystem and key = given.key and xmin = pg_current_xact_id_if_assigned()::xid limit 1
     ) job
@@ -70,7 +70,7 @@ with stored as materialized (
     select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number)) from stored
     having bool_or(not_before > now())
 ), erased as (
-    -- A job about an erased person ends as soon as it is stored, so we have its result published now.
+    -- A job about an erased person ends as soon as it is stored. No worker will run it, so we tell the leader to publish its result.
     select gaia.publish_now(subsystem, key) from stored where finished_at is not null
 )
 select cardinality(gaia.admit(subsystem, keys)) as admitted

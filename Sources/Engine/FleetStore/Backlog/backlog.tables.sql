@@ -3,8 +3,8 @@
 -- For example, one customer sends 10,000 jobs and another sends one. Each customer gets a queue of its own, called a lane. The lanes share
 -- the workers' free slots, so the single job starts next.
 --
--- We put the subsystem first in an index only if a statement needs that. Otherwise PostgreSQL could choose that index while the table is
--- empty, and later read all rows of a subsystem to find one.
+-- An index here starts with `subsystem` only if a statement needs that. While the table is empty, PostgreSQL can choose such an index to
+-- look up a single job. It would keep that plan as the table grows, and read all rows of the subsystem for each lookup.
 
 create sequence gaia.backlog_position;
 
@@ -25,20 +25,21 @@ create table gaia.backlog (
     state text not null check (state in ('new', 'behind', 'ready', 'taken', 'away', 'limited', 'blocked', 'replaced')),
     -- The order of arrival.
     position bigint not null,
-    -- Sorts the jobs of a subject; usually equal to `position`. A debounced job inherits `turn` and `since` from the first job it replaces.
+    -- `turn` sorts a subject's jobs, and usually equals `position`. `since` is when the job began to wait here. A debounced job inherits
+    -- both from the first job that it replaces.
     turn bigint not null,
     since timestamptz not null default now(),
-    -- When the job last became 'ready', or when its message was published.
+    -- When the job last became 'ready'. For a new job that was ready as soon as it arrived, this is when its message was published.
     ready_at timestamptz not null default now(),
     -- True for a debounced job that no worker has taken yet. A later job of its group can still replace it.
     is_replaceable boolean not null default false,
     -- For a 'replaced' job: the key of the job that ran in its place. It is set once that job has succeeded.
     replaced_by text,
     not_before timestamptz,
-    -- The limit that last stopped the job's handler, and how many units the handler asked for.
+    -- `limit_name` is the limit that the job's handler last found used up. `units` is how many units the handler asked it for.
     limit_name text,
     units double precision,
-    -- The worker that has taken the job, and the id of its request for jobs. `taken_at` identifies this delivery.
+    -- Set only while 'taken': the worker, its epoch, and the id of its request for jobs. `taken_at` tells this delivery from later ones.
     worker bigint,
     epoch integer,
     request text,
@@ -82,7 +83,7 @@ create table gaia.lane (
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 create index lane_open on gaia.lane (subsystem, type, generation desc, priority desc, pass, head)
     where head is not null and opens_at is null;
--- Only gaia.choose_oldest_jobs should use this index. So it says `head > 0`, which means the same as `head is not null` in lane_open.
+-- `head > 0` selects the same rows as `head is not null`. Only gaia.choose_oldest_jobs asks that way, so no other query uses this index.
 create index lane_oldest on gaia.lane (subsystem, type, generation, priority desc, head) where head > 0 and opens_at is null;
 create index lane_closed on gaia.lane (subsystem, opens_at) where opens_at is not null;
 create index lane_empty on gaia.lane (subsystem, generation, charged_at) where head is null;
@@ -104,7 +105,7 @@ create table gaia.limit_wait (
     name text not null,
     -- When gaia.pick next checks whether the limit lets more jobs start.
     opens_at timestamptz not null,
-    -- The jobs that we have already made ready use up the limit's rate until this time.
+    -- We make waiting jobs ready only as fast as the limit's rate allows. The jobs released so far use up that rate until this time.
     paid_until timestamptz not null,
     -- Subjects take turns at the limit. This is the subject whose job was made ready last.
     last_subject text not null default '',
@@ -119,14 +120,14 @@ create table gaia.backlog_clock (
     -- The minimum for gaia.lane.pass, a subject's used slot time. We raise lower values to it, so an idle subject cannot save up time.
     pass double precision not null default 0,
     picked_at timestamptz,
-    -- These let index scans skip old row versions. All lanes have this `generation`, and no taken job has a `take_number` below
-    -- `oldest_take`. After `picks_left` more picks, gaia.skip_old_versions raises both.
+    -- These three let index scans skip old row versions. `generation` is that of all current lanes. No taken job has a `take_number` below
+    -- `oldest_take`. After `picks_left` more picks, gaia.skip_old_versions raises `generation` and `oldest_take`.
     generation bigint not null default 0,
     oldest_take bigint not null default 0,
     picks_left integer not null default 0,
     -- The highest fencing token of any job that has left its group. Later claims of jobs in groups get higher tokens.
     token bigint not null default 0,
-    -- gaia.sweep_backlog keeps a hash of the limits here, to notice changes, and the position of the last blocked job that it checked.
+    -- For gaia.sweep_backlog. `limits_hash` shows it whether a limit has changed. `swept_position` is the last blocked job that it checked.
     limits_hash text,
     swept_position bigint not null default 0,
     -- The last group that gaia.break_group_cycles has checked, and when it checks the next ones.

@@ -1,7 +1,7 @@
 -- Tells an autoscaler how many jobs could start if there were more workers. See docs/scaling.md.
 --
--- Waiting jobs become 'ready' only when a worker picks, and there may be no worker. So we also count the jobs whose wait is over. These
--- functions do not lock the backlog. Each of their scans follows an index and has a limit.
+-- A job whose wait is over becomes 'ready' only at the next pick, and there may be no worker to pick. So we count such jobs as well as the
+-- ready ones. These functions do not lock the backlog. Each of their scans follows an index and has a limit.
 
 -- The next four functions each read a limited number of rows in index order. operating.queries.sql uses them too.
 
@@ -129,7 +129,8 @@ language plpgsql as $$
 declare
     has_limits constant boolean := gaia.has_limits(target.name);
     room constant integer := least(count_max, gaia.start_room(target.name, null, null, has_limits));
-    -- We cannot see the types of queued messages, so we add up what the limits of all types allow. Null if the subsystem takes any type.
+    -- We cannot see the types of the messages in the broker. So we cap their count at the sum of what each type's limit allows. Null, for
+    -- no cap, if the subsystem has no registered types.
     types_room constant bigint := (
         select sum(gaia.start_room(target.name, name, null, has_limits)) from gaia.job_type where split_part(name, '.', 1) = target.name);
     held record;
@@ -139,7 +140,7 @@ declare
     stored_jobs bigint := 0;
     stored_since timestamptz;
 begin
-    -- A worker's count for one subsystem includes slots that are only reserved for a pick. So we cap it at the worker's own `busy` count.
+    -- A worker's report on a subsystem also counts slots as busy that are only reserved for a pick. So we cap it at `worker.busy`.
     select coalesce(sum(least(coalesce((report -> 'busy')::bigint, 0), worker.busy)), 0) as busy,
         coalesce(sum((report -> 'waiting')::bigint), 0) as waiting, now() - gaia.from_ms(max((report -> 'waited_ms')::bigint)) as since,
         min(case when report is null then '-infinity' else renewed_at end) as reported_at
@@ -158,7 +159,8 @@ begin
         messages := messages + unreported;
         update gaia.queue_wait set fell_at = seen.fell_at where subsystem = target.name returning since into queued_since;
     elsif messages > 0 then
-        -- The broker does not tell us how old messages are. Consumers hold the oldest ones; without consumers, we keep our last estimate.
+        -- The broker does not tell us how old its messages are. Workers hold the oldest ones, so we use the age that they report. If the
+        -- queue has no consumers, we keep our last estimate.
         queued_since := least(now(), held.since, case consumers when 0 then seen.since end);
         insert into gaia.queue_wait values (target.name, queued_since, messages, held.busy + held.waiting)
         on conflict (subsystem) do update set since = excluded.since, messages = excluded.messages, held = excluded.held, fell_at = null;

@@ -67,7 +67,7 @@ begin
             from unnest(batch.keys) as given (key), gaia.job_by_key(batch.subsystem, given.key) job) placed
         on conflict on constraint backlog_pkey do update
         set state = 'new', position = excluded.position, not_before = null, is_replaceable = false, replaced_by = null,
-            -- A debounced job that has replaced others keeps its `turn`, because we use that value to find the replaced jobs.
+            -- A debounced job shares its `turn` with the jobs that it has replaced, and we find them by it. So such a job keeps its `turn`.
             turn = case when backlog.state = 'replaced' or backlog.turn = backlog.position then excluded.position else backlog.turn end
         where backlog.state <> 'taken';
         -- Put the job at the front of each group back in line, unless it has begun, so that a retried job can go before it.
@@ -98,8 +98,8 @@ begin
     return keys;
 end $$;
 
--- Lets the group of a discarded job go on without it. The job keeps its state, and never blocks its group again. Returns false if it
--- blocks no group.
+-- Lets a group go on without the failed job that blocks it. That job keeps its state, and never blocks its group again. Returns false if
+-- the job was not blocking a group.
 create or replace function gaia.skip_blocked(the_subsystem text, the_key text) returns boolean
 language plpgsql as $$
 begin
@@ -130,7 +130,8 @@ begin
         window same as (partition by group_name, type, subject)
     )
     update gaia.backlog
-    -- The latest job can be 'ready' already if an earlier one commits late. Its `turn` changes, so we set it 'away' to queue it again.
+    -- If an earlier job commits late, the latest job can be 'ready' already. It now gets a lower `turn`, which its lane's `head` may have
+    -- passed. So we set it 'away': gaia.wake_backlog then makes it ready again and moves `head` back.
     set state = case when not is_latest then 'replaced' when state = 'ready' then 'away' else state end,
         is_replaceable = is_latest, turn = waiting.turn, since = waiting.since,
         not_before = case when is_latest then (
@@ -185,8 +186,8 @@ language sql stable as $$
 $$;
 
 -- Breaks deadlocks in groups. The first job of a group can wait, through other jobs, for a later job of that group, so neither can start.
--- No single enqueue can see such a cycle. So the leader checks a few groups in each round, using at most 2 % of its time, and discards the
--- first job if it finds a cycle. That job then blocks its group like any failed job, and an alarm reports it.
+-- No single enqueue can see such a cycle, so the leader checks a few groups in each round, using at most 2 % of its time. If it finds a
+-- cycle, it discards the group's first job. That job then blocks its group like any failed job, and an alarm reports it.
 create or replace function gaia.break_group_cycles(the_subsystem text) returns void
 language plpgsql as $$
 declare

@@ -116,7 +116,7 @@ declare
     soon constant timestamptz := clock_timestamp() + interval '100 milliseconds';
     ready text[];
 begin
-    -- If a job's deadline started with the attempt that has just ended, clear it. It starts again with the next claim.
+    -- A job's deadline starts at its first claim. If that attempt has just hit a limit, we clear the deadline, so the wait does not count.
     update gaia.job set deadline_at = null where ctid = any (places) and deadline_at = claimed_at + deadline;
     perform gaia.settle(the_subsystem, array_agg(entry.key), array_agg(entry.taken_at), false)
     from unnest(admitted) as given (key), gaia.backlog_by_key(the_subsystem, given.key) entry where entry.state = 'taken';
@@ -128,8 +128,8 @@ begin
     insert into gaia.limit_wait as wait (subsystem, name, opens_at, paid_until)
     select the_subsystem, name, retry_at, retry_at
     from (
-        -- The worker's pause can be outdated, if an operator has just opened or raised the limit. Nothing would end that pause early, so we
-        -- cap it at ten seconds more than the limit requires now.
+        -- An operator may have opened or raised the limit since the worker computed its pause. Nothing would end that pause early. So we
+        -- wait at most ten seconds longer than the limit requires now.
         select wanted.name, greatest(soon, now() + least(wanted.pause, '1 day', interval '10 seconds' + greatest(
             rule.closed_until - now(),
             least(coalesce((wanted.units + in_advance.units) / rule.rate, 0), 86400) * interval '1 second'))) as retry_at
@@ -141,8 +141,8 @@ begin
             from gaia.limit_bucket where name = wanted.name
         ) in_advance
     ) timed
-    -- Other jobs already wait for this limit. If it has a row in gaia.limit_rule, check soon: gaia.release_limited computes the real wait.
-    -- Without a rule, we can only rely on the pause that the handler asked for.
+    -- On a conflict, other jobs already wait for this limit. If the limit has a rule, we check it soon, and gaia.release_limited computes
+    -- the real wait from that rule. If it has none, we use the pause that the handler asked for.
     on conflict on constraint limit_wait_pkey do update
     set opens_at = greatest(
         wait.paid_until, case when (select name from gaia.limit_of(wait.name)) is null then excluded.opens_at else soon end);
@@ -215,7 +215,7 @@ begin
     end if;
     select * into rule from gaia.limit_of(wait.name);
     if rule.concurrency is not null then
-        -- Subtract the jobs that we made ready earlier. Count each state separately, since `state in (…)` would read all waiting jobs too.
+        -- Jobs that we released earlier will need permits too, so subtract them. One count per state: `state in (…)` would read all rows.
         room := least(room, rule.concurrency - (
             select sum(counted.jobs) from (values ('ready'), ('taken')) as released (state), lateral (
                 select count(*) as jobs from gaia.backlog
@@ -226,12 +226,12 @@ begin
         wait.opens_at := coalesce(rule.closed_until, moment + interval '1 second');
     else
         if rule.rate is not null then
-            -- Handlers spend the real units later. Here we only pace the jobs, with our own token bucket that is empty at `paid_until`.
-            -- We always release one job without credit, so our bucket holds one unit less than the burst.
+            -- Handlers spend the real units later. To release jobs at the limit's rate, we keep our own token bucket. It is empty at
+            -- `paid_until`. `credit` is its level. We always release one job more than the credit covers, so its size is the burst minus 1.
             credit := gaia.bucket_units(0, wait.paid_until, rule.rate, rule.burst - 1, moment);
             room := least(room, floor(credit) + 1);
         end if;
-        -- A job can ask for a huge number of units and never spend them. We cap them, so that it delays others by about a minute at most.
+        -- A job can ask for a huge number of units and never spend them. So we count at most the burst plus a minute's units for each job.
         select * into keys, total_units, wait.last_subject
         from gaia.next_limited(wait, top_priority, paused, room, credit, rule.burst + 60 * rule.rate);
         update gaia.backlog set state = 'ready', ready_at = now() where key = any (keys) and subsystem = wait.subsystem;

@@ -33,7 +33,7 @@ select name, mode, is_remote, chooser, ready.startable,
     (select count(*) from gaia.blocked_jobs(name, $1)) as blocked_groups, (select key from gaia.blocked_jobs(name, 1)) as blocking_key,
     (select count(*) from gaia.worker
         where state <> 'gone' and lease_until > now() and worker.mode <> 'intake' and subsystem.name = any (subsystems)) as workers,
-    -- List the types that no worker runs. Their workers may still be starting, so we list a type only after a job has waited for 10 s.
+    -- List the types that have ready jobs but no worker. A worker may still be starting, so a job of the type must have waited for 10 s.
     array(
         select type from gaia.open_types(name) as open (type)
         where not exists (select from gaia.pause where scope in ('*', name, type)) and not gaia.is_served(type) and exists (

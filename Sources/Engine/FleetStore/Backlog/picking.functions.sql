@@ -7,7 +7,7 @@
 --
 -- To pick n jobs, we read a little more than n lanes (per-subject queues) from an index. So the cost does not grow with the backlog.
 
--- Returns the ms until a pick can find a job. Returns null if no job is ready and none waits for a known time.
+-- Returns the ms until a pick can find a job, or null if no time is known. If `counts_ready` is false, it ignores jobs that are ready now.
 create or replace function gaia.backlog_wait_ms(the_subsystem text, counts_ready boolean default true) returns bigint
 language plpgsql stable as $$
 begin
@@ -112,7 +112,8 @@ declare
         order by (lane).priority desc, (lane).head limit wanted + 1);
 begin
     with ready as materialized (
-        -- We read only the oldest lanes. Others may have jobs that arrived just after the last lane's first job, so we choose none later.
+        -- We read only the `wanted + 1` oldest lanes. A job that arrived after the first job of the last of them could overtake a job in a
+        -- lane that we have not read. So we do not choose such a job in this call.
         select lane.subject, lane.type, key, turn, row_number() over (order by turn) <= wanted
             and (turn <= best[wanted + 1].head or best[wanted + 1].priority is distinct from lane.priority) as is_chosen
         from unnest(best) lane
@@ -140,7 +141,8 @@ create or replace function gaia.choose_jobs(
 language plpgsql as $$
 declare
     moment constant timestamptz := clock_timestamp();
-    -- The index sorts lanes by used slot time, but that omits the latest time of running jobs. So we read 16 extra lanes to find the best.
+    -- The index sorts lanes by their stored `pass`, which lacks the latest time of running jobs. So the best lanes can be a little further
+    -- down, and we read 16 extra.
     lanes_max constant integer := wanted + 16;
     best gaia.lane[];
     turns bigint[];
@@ -164,7 +166,7 @@ begin
     end if;
 
     with candidate as materialized (
-        -- 1. Find the top-priority lanes with the least used slot time (`pass`). If there is only one, update its time only once a second.
+        -- 1. Find the top-priority lanes with the least used slot time (`pass`). A lane without competitors is measured only once a second.
         select *, count(*) over () > 1 or charged_at not between moment - interval '1 second' and moment as is_measured,
             coalesce((select weight from gaia.subject_weight where subject = lowest.subject and subsystem = clock.subsystem), 1) as weight
         from (
@@ -196,8 +198,8 @@ begin
         ) used
         left join lateral (select * from gaia.limit_room(clock.subsystem, null, subject) where has_limits) allowed on true
     ), bid as (
-        -- 3. Let each lane bid for slots. A bid's price is the subject's used slot time, plus a second for each job that it would already
-        -- be running, divided by its weight. The nth best lane cannot win more than 1/n of the slots, so it bids for no more.
+        -- 3. Each lane bids once for each slot that it could fill. The price is the subject's `pass` plus 1 s / weight for each job that
+        -- the subject would already be running. The nth best lane cannot win more than 1/n of the slots, so it bids for no more.
         select *, pass + (running + nth - 1) / weight as price
         from (
             select ranked.*, row_number() over (partition by subject order by round, head) as nth
@@ -261,8 +263,8 @@ end $$;
 
 -- Lets the function in gaia.subsystem.chooser choose one job for a worker. `lowest_pass` is null if it has chosen none.
 --
--- The function gets the worker's id and `has_limits`, and returns the key of a ready job, or null. It must respect the limits of subjects,
--- and decides itself what priorities mean. It can choose from the middle of a lane, so its feature must call gaia.advance_lane.
+-- The chooser gets the worker's id and `has_limits`, and returns the key of a ready job, or null. It must respect the limits of subjects,
+-- and decides itself what priorities mean. We do not move the lane's `head` here, so the chooser's feature must call gaia.advance_lane.
 create or replace function gaia.ask_chooser(
     clock gaia.backlog_clock, chooser text, the_worker bigint, has_limits boolean, out keys text[], out lowest_pass double precision)
 language plpgsql as $$
@@ -312,8 +314,8 @@ begin
 end $$;
 
 -- Gives workers the next jobs of a subsystem. The arrays have one element for each request, so workers that run the same types can share a
--- call. A request gets no jobs if it has some already, or if its worker's epoch has ended. Afterwards, each worker reads its jobs from
--- gaia.backlog by worker and request. If the subsystem has a chooser, pass only one request, because each worker can get other jobs.
+-- call. We skip a request whose epoch has ended, or that is a repeat and already has jobs. Afterwards, each worker reads its jobs from
+-- gaia.backlog by worker and request. If the subsystem has a chooser, pass only one request, because it chooses for one worker.
 -- - types: the job types to pick, or null for all.
 -- - wait_ms: how long to wait before the next pick, unless a notification on 'gaia_backlog' comes first. Null: just wait for one.
 create or replace function gaia.pick(
@@ -374,8 +376,9 @@ begin
             chosen := gaia.choose_oldest_jobs(clock, open.types, room - taken, priority_min, priority_max);
         end if;
         exit when chosen.lowest_pass is null;
-        -- New subjects start with `clock.pass` as their used slot time. Keep it 0.1 s below the lowest subject's, since gaia.charge can
-        -- refund time. Also raise it a little for each job. Otherwise a stream of new subjects could keep the old ones waiting for ever.
+        -- New subjects start with `clock.pass` as their used slot time. We keep it 0.1 s below the lowest subject's `pass`, because
+        -- gaia.charge can still lower that `pass`. We also raise `clock.pass` a little for each job. Otherwise a stream of new subjects
+        -- would always have the lowest value, and the old subjects would wait for ever.
         clock.pass := greatest(clock.pass + cardinality(chosen.keys) * 0.0001, chosen.lowest_pass - 0.1);
         perform gaia.take(the_subsystem, chosen.keys, slots.workers[taken + 1:], slots.epochs[taken + 1:], slots.requests[taken + 1:]);
         if has_limits then

@@ -35,7 +35,7 @@ begin
     with judged as materialized (
         select given.key, job.not_before, job.worker, job.epoch, case
             when is_admitted then 'done'
-            -- If a retried job has ended already, a worker took it from the backlog without us. That worker also publishes the result.
+            -- The job has ended. If this row was for a retry, a worker has taken the job from the backlog, and publishes the result.
             when job.finished_at is not null then case when reason = 'retry' then 'done' else 'answer' end
             when job.state <> 'running' then case when job.not_before > now() then reason end
             when reason <> 'recheck' and gaia.is_in_backlog(the_subsystem, given.key) then 'done'

@@ -21,6 +21,6 @@ where answer.reason = 'answer' and entry.taken_at is null and exists (
 limit $1;
 
 -- name: settleEnded
--- Removes ended jobs that no worker has taken from the backlog. A failed job that must block its group keeps its row.
+-- Removes jobs from the backlog that have ended while no worker had them. A failed job that must block its group keeps its row.
 -- $1 term, $2 subsystem, $3 keys
 select gaia.settle($2, $3, null, true)::text from gaia.leader where term = $1;

@@ -143,11 +143,13 @@ language sql stable as $$
         when job.state = 'succeeded' then 'passed'
         when job.state = 'cancelled' then 'unknown'
         when job.finished_at is not null then 'failed'
-        -- If no retried job has passed yet, one failed attempt shows that the cause is not fixed. Later it can be just bad luck.
+        -- An attempt has failed. If no retried job has passed yet, we conclude that the cause is not fixed. Otherwise it can be bad luck,
+        -- so we wait for the job's next attempt, unless the action continues after failures anyway.
         when job.state = 'retrying' and (bulk.passed = 0 or bulk.continues) then 'failed'
         -- The job's group is blocked, perhaps by a failed job that we retry only in a later batch. So this batch must not wait for it.
         when job.state = 'queued' and job.group_name is not null and gaia.progress_of(job.subsystem, job.key) = 'stopped' then 'unknown'
-        -- A job that waits in a step or for other jobs can do so for days. If the wait is longer than a minute, it counts as passed.
+        -- A job can wait for days in a step or for other jobs, and must not hold up the next batch. So we rate a waiting job as 'passed'
+        -- a minute after its retry, or at once if it will sleep for more than a minute.
         when job.state = 'scheduled' and (
             select wait = 'sleeping' and job.not_before > now() + '1 minute'
                 or wait is not null and job.retried_at < now() - interval '1 minute'
@@ -184,7 +186,7 @@ begin
     end if;
     previous := bulk;
     -- After a failover or a restore, a job that looks discarded may already have run again. So we stop a retry that was created earlier.
-    -- We pass the largest possible token to ask whether there was a failover or a restore that the leader has not noticed yet.
+    -- The leader may not have noticed such an event yet. Only then is gaia.may_have_ended true for the largest possible token.
     if bulk.verb = 'retry' and (gaia.may_have_ended(~(1::bigint << 63))
         or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > bulk.created_at)) then
         update gaia.bulk_action set state = 'stopped', changed_at = now() where id = bulk.id;
@@ -268,7 +270,8 @@ exception when lock_not_available then
     return false;
 end $$;
 
--- Ends actions that have waited too long for an operator, and deletes some gaia.bulk_job rows of an ended action. True: call again.
+-- Ends actions that have waited too long for an operator, and deletes a batch of the gaia.bulk_job rows of one ended action.
+-- Returns true if there may be more to delete.
 create or replace function gaia.bulk_tidy(the_term bigint) returns boolean
 language plpgsql as $$
 declare

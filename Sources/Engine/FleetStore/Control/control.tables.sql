@@ -56,7 +56,8 @@ create table gaia.request (
     claimed_at timestamptz not null,
     sent_at timestamptz not null,
     begun_at timestamptz not null default now(),
-    -- If true, this request also overrules other senders: we refuse their older, conflicting requests that arrive after it.
+    -- We refuse a conflicting request that was sent before this one but arrives after it. If true, that applies to all senders.
+    -- If false, it applies only to this request's sender.
     binds_others boolean not null default true,
     -- The answer as JSON. Null while a change that takes several transactions is in progress, or if it was interrupted.
     answer text,
@@ -80,14 +81,15 @@ create table gaia.bulk_action (
     actor text not null,
     -- 'ready': the jobs are counted, and an operator can start the action. 'failed': a retried job has failed again.
     state text not null default 'counting' check (state in ('counting', 'ready', 'abandoned', 'running', 'failed', 'done', 'stopped')),
-    -- A cancel can only count jobs in the ledger. So `ReadDuty` first moves messages sent before `cutoff` there from the `unread` queues.
-    -- Each is named after its subsystem, or 'ordered' for jobs with a group. `reading` tells the operator what the move is waiting for.
+    -- A cancel can count only jobs that are in the ledger. So `ReadDuty` first moves the messages sent before `cutoff` into the ledger.
+    -- `unread`: the queues still to read, each a subsystem or 'ordered' (jobs with a group). `reading`: why we wait, for the operator.
     unread text[] not null default '{}',
     reading text,
     -- The action counts only jobs created before this time. We move it to the present when the last queue in `unread` has been read.
     cutoff timestamptz not null default now(),
     search_cursor text not null default '',
-    -- The result of the count: the jobs to act on, with their types and states. `left_alone` counts the excluded jobs by reason.
+    -- The result of the count. `jobs`: how many jobs to act on. `types`: their types. `states`: how many of them are in each state.
+    -- `left_alone`: how many matching jobs we exclude, for each reason.
     jobs bigint not null default 0,
     types text[] not null default '{}',
     states jsonb not null default '{}',
@@ -107,7 +109,8 @@ create table gaia.bulk_action (
     skipped bigint not null default 0,
     -- If true, a bulk retry continues even when retried jobs fail again.
     continues boolean not null default false,
-    -- A retry runs its jobs in growing batches, called waves. These columns sum up the results. `failed_job` is SUBSYSTEM/KEY.
+    -- A retry runs its jobs in growing batches, and `waves` counts these batches. `passed` and `failures` count the retried jobs that
+    -- gaia.wave_verdict has rated as 'passed' and as 'failed'. `failed_job` names one of the latest failures, as SUBSYSTEM/KEY.
     passed bigint not null default 0,
     failures bigint not null default 0,
     failed_job text,
@@ -123,7 +126,7 @@ create index bulk_action_open on gaia.bulk_action (state) where has_rows;
 create index bulk_action_age on gaia.bulk_action (created_at);
 
 -- One line in the preview of a retry: see plans.functions.sql. `action` is 'run', 'repeat', 'keep' or 'leave'.
--- If `step` is null, the line is about the job itself.
+-- If `step` is null, the line is about the job itself. `other` names the step, job or run that `reason` refers to.
 create type gaia.retry_line as (job text, step text, action text, reason text, other text);
 
 -- The jobs that a bulk action has counted and must still act on. It takes them in the order of `place`.

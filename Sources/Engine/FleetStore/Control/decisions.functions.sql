@@ -4,7 +4,7 @@
 --   select gaia.cancel('api', 'order-17', 'the customer left');
 -- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it waits in a step and runs once more to undo its steps),
 -- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
--- `is_decision` is false if nobody asked to cancel this very job, but its run, its caller or an upstream job was cancelled.
+-- Pass false for `is_decision` if the job is cancelled only because its run, its caller or an upstream job was cancelled.
 create or replace function gaia.cancel(
     the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true) returns text
 language plpgsql as $$
@@ -21,7 +21,7 @@ begin
     if locked.finished_at is not null then
         return 'finished';
     end if;
-    -- A job that waits in a step does not end at once if it must undo its steps first.
+    -- If the job waits in a step, we do not end it yet. gaia.begin_undo lets it run once more, so that it can undo its steps.
     if locked.waited_token = locked.token and locked.state <> 'running' and not locked.is_undoing then
         locked.is_undoing := gaia.begin_undo(locked, the_reason);
     end if;
@@ -55,7 +55,7 @@ exception when lock_not_available then
 end $$;
 
 -- Applies an operator's decision to an indeterminate step of a locked job: a step that has begun and has no result.
--- If `the_step` is null, the decision is about the whole job. Then we only check that it is not 'succeeded' while a step is indeterminate.
+-- If `the_step` is null, the decision is about the whole job. We then change nothing, but refuse 'succeeded' if a step is indeterminate.
 create or replace function gaia.resolve_step(job gaia.job, the_step text, decision text, the_output text) returns void
 language plpgsql as $$
 declare

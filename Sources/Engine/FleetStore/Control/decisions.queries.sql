@@ -21,7 +21,7 @@ where (job.state = 'running' or job.state = 'cancelled' and job.erased) and job.
 -- name: cancelWaiting
 -- Cancels paused or delayed jobs that have an open request to cancel them. Such a request came before the job was stored, or while an
 -- attempt was ending. Normally the next claim applies the request, but no worker claims a job that is paused or not due.
--- $1 term, $2 the age of the oldest request in ms, $3 at most
+-- $1 term, $2 ignore requests older than this many ms, $3 at most
 with waiting as materialized (
     select cancellation.subsystem, cancellation.key, cancellation.reason, locked.state
     from gaia.cancellation, lateral (
@@ -59,7 +59,7 @@ select case when $5::int8 <> (select token from gaia.job where subsystem = $1 an
 
 -- name: retryPlan
 -- Previews the retry of a job or a run. Returns one row for each action and reason, with a count and up to 3 examples.
--- $1 subsystem, $2 key and $3 a new payload, or nulls; $4 a run or null; $5 what to repeat
+-- $1 subsystem, $2 key, $3 a new payload (all null for a run); $4 a run, or null for a job; $5 the job's steps or the run's jobs to repeat
 select action, reason, step is not null as is_step, count(*) as count, min(other) as other,
     (array_agg(
         case when job = $1::text || '/' || $2::text then coalesce(step, job) else concat_ws(' of ', step, job) end

@@ -15,9 +15,10 @@ select (select count(*) from resumed) as resumed, pg_notify('gaia_control', ''):
 select scope, reason, since from gaia.pause order by scope;
 
 -- name: pauseSearched
--- Returns those of the given subsystems that are paused and may have a cancelled job in their queue. We assume so if a job was cancelled
--- during the pause, or is cancelled but not in the ledger yet. A run that was cancelled during the pause can have jobs in any queue.
--- $1 subsystems, $2 the age of the oldest request in ms
+-- Returns the given subsystems that are paused, but whose queue workers must still read because a cancelled job may be in it.
+-- We assume so if a job of the subsystem was cancelled during the pause, or is cancelled but not in the ledger yet. We also assume so if
+-- any run was cancelled during the pause, because its jobs can be in any queue.
+-- $1 subsystems, $2 ignore cancellations older than this many ms
 select distinct given.name
 from unnest($1::text[]) as given (name) join gaia.pause on pause.scope in ('*', given.name)
 where exists (

@@ -48,8 +48,8 @@ begin
     loop
         line := (judged.job, null, case when judged.reason is null then 'run' else 'leave' end, judged.reason, judged.other);
         if judged.is_named and judged.reason is null then
-            -- Retrying a job by name overrides the safeguards that would otherwise skip it, and `reason` says which one. If work could then
-            -- be done twice, the action is 'repeat', and the operator must confirm it.
+            -- The operator named this job, so we retry it even if a bulk retry would skip it. `reason` then says what the objection is.
+            -- If work could be done twice, the action is 'repeat', and the operator must confirm it.
             line.reason := case
                 when stored.state = 'indeterminate' then stored.state
                 when gaia.may_have_run(stored) then 'may-have-run'

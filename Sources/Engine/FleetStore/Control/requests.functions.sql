@@ -28,7 +28,7 @@ begin
     if coalesce(the_parent, the_scope) is not null then
         perform pg_advisory_xact_lock(1195460937, hashtext(coalesce(the_parent, the_scope)::text));
     end if;
-    -- The sender's clock may be ahead. We cap `sent` at the present, or later requests from others would look older and be refused.
+    -- The sender's clock may be ahead, so we cap `sent` at the present. Otherwise we would refuse others' later requests as older.
     -- If the request was interrupted and now begins again, it keeps the time that we stored the first time.
     sent := least(
         claimed, date_trunc('milliseconds', clock_timestamp()),

@@ -13,7 +13,7 @@ select gaia.begin_request($1, $2, sha256($3), to_timestamp($4::int8 / 1000.0), s
 update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender($1) and id = $2;
 
 -- name: requestEnd
--- Stores a request's answer. If the request changed something or came from an operator, we complete its audit row. If not, we delete it.
+-- Stores a request's answer, and the outcome in its audit row. We delete the audit row if nothing changed and no operator sent the request.
 -- $1 principal, $2 id, $3 answer, $4 whether it changed something or came from an operator, $5 the audit row's id or null, $6 outcome
 with shown as (
     update gaia.operator_action set outcome = $6 where id = $5 and $4

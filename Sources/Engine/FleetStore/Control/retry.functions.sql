@@ -8,7 +8,8 @@
 create or replace function gaia.revision_suffix(revisions jsonb, name text) returns text
 language sql immutable as $$ select coalesce('~' || (revisions ->> name), '') $$;
 
--- Gives each named step a new revision, the suffix of its idempotency key. It is random, as 'order~2' could be another job's key.
+-- Gives each named step a new revision: the suffix of its idempotency key. With a counter, we could get 'order~2', which might be
+-- another job's key. So we use a random number.
 create or replace function gaia.with_revision(revisions jsonb, names text[]) returns jsonb
 language sql as $$
     select coalesce(revisions, '{}') || coalesce(jsonb_object_agg(name, 100000000 + floor(random() * 900000000)::integer), '{}')
@@ -116,8 +117,8 @@ begin
     end loop;
 end $$;
 
--- Finds failed jobs whose on_failure job, such as a refund, has begun. Only an explicit request may retry those. `other` is the
--- on_failure job. The result covers all of `jobs`, and can include other jobs of their workflows. We ignore the on_failure jobs that
+-- Finds failed jobs whose on_failure job, such as a refund, has begun. A retry of a run or a filter skips such jobs. `other` is the
+-- on_failure job. We check all of `jobs`, and can also return other jobs of their workflows. We ignore the on_failure jobs that
 -- are listed in `repeat`. All jobs are written as SUBSYSTEM/KEY.
 create or replace function gaia.compensated(jobs text[], repeat text[]) returns table (job text, other text)
 language sql stable as $$
@@ -148,7 +149,9 @@ language sql stable as $$
       and (upstream.state = 'cancelled' or gaia.is_given_up(upstream)) and (dependency.plan_token <= upstream.waited_token) is not true
 $$;
 
--- Returns why a retry cannot start from this job, or null. We run the checks of gaia.own_objection, and also refuse a job nobody needs.
+-- Returns why a job that was selected for a retry cannot run again, or null. We add two reasons to those of gaia.own_objection:
+-- - 'not-needed': the job runs only after a failure, and was skipped because nothing failed.
+-- - 'caught': the job is a child whose result no caller needs any more. We allow the retry if the operator named this job.
 create or replace function gaia.first_objection(
     job gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
 language plpgsql stable as $$
@@ -234,7 +237,7 @@ begin
     loop
         if past.name <> all (repeat) and (gaia.is_caught(past, locked.steps) or past.state = 'cancelled' and locked.state <> 'cancelled')
         then
-            -- A failure counts as caught by the handler if the job has more than `steps_before` steps. We may delete steps, so store 0.
+            -- We keep this step. If its failure was caught, we store 0, so that gaia.is_caught stays true when we delete other steps.
             update gaia.step set steps_before = 0
             where key = past.key and subsystem = past.subsystem and name = past.name and gaia.is_caught(past, locked.steps);
         elsif past.kind in ('call', 'sleep') and past.state in ('waiting', 'again', 'failed', 'cancelled') then
@@ -246,7 +249,7 @@ begin
             delete from gaia.step where key = past.key and subsystem = past.subsystem and name = past.name;
             -- Delete the signal that the step had read. Otherwise the step would read it again, and nobody could replace a bad signal.
             delete from gaia.signal where past.kind = 'signal' and key = past.key and subsystem = past.subsystem and read_by = past.name;
-            -- Give the step a new idempotency key, unless it was interrupted. Then the service it called must still recognise the repeat.
+            -- Give the step a new idempotency key. An interrupted step keeps its key, so that the service it called recognises the repeat.
             if past.kind in ('step', 'call') and past.state <> 'started' then
                 revised := revised || past.name;
             end if;
@@ -483,8 +486,8 @@ begin
 
     delete from gaia.run_cancellation where hash = gaia.text_hash(the_run);
     was_cancelled := found;
-    -- Cancelling the run has left a request for each job that was running. If such a job has become indeterminate, its request would
-    -- cancel it when an operator lets it go on.
+    -- Cancelling the run added a row to gaia.cancellation for each running job. We delete these rows, unless the job is undoing its steps.
+    -- Otherwise a job that has become indeterminate would be cancelled as soon as an operator resolves its step.
     delete from gaia.cancellation where ctid = any (array(
         select (select ctid from gaia.cancellation where subsystem = job.subsystem and key = job.key and not is_decision)
         from gaia.job where was_cancelled and run = the_run and not is_undoing));

@@ -20,7 +20,7 @@ language sql stable as $$ select * from gaia.job where subsystem = the_subsystem
 create or replace function gaia.job_named(name text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job_by_key(split_part(name, '/', 1), substr(name, strpos(name, '/') + 1)) $$;
 
--- Returns the ctids of locked jobs, so that an update or a delete can address their rows directly.
+-- Returns the ctids of the given jobs, so that an update or a delete can address their rows directly. The caller must have locked the jobs.
 create or replace function gaia.places_of_jobs(the_subsystem text, keys text[]) returns tid[]
 language plpgsql stable as $$
 begin

@@ -71,8 +71,8 @@ declare
         from pg_views where schemaname in (select namespace from gaia.migration));
 begin
     begin
-        -- First take a weak lock that blocks only vacuum and other migrations, and wait long for it. PostgreSQL cancels an autovacuum only
-        -- for a request that has waited for deadlock_timeout, and the 200 ms waits below are too short for that.
+        -- A running autovacuum would block us. PostgreSQL cancels it only for a lock request that has waited for deadlock_timeout, which is
+        -- longer than the 200 ms below. So we first wait up to 60 s for a weak lock, which blocks only vacuum and other migrations.
         perform set_config('lock_timeout', '60s', true);
         execute format('lock table %s in share update exclusive mode', tables);
         for round in 1..300 loop

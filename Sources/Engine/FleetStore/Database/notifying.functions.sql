@@ -8,7 +8,7 @@
 --   the others    do not notify
 --
 -- The triggers run only at the commit, so a transaction that stays open or rolls back does not suppress other notifications. They keep no
--- session state, so they work behind a pooler. If the second commit fails, the listener's regular poll finds the work of the others.
+-- session state, so they work behind a pooler. If the commit that would send 'more' fails, the listener's regular poll finds the work.
 
 -- Notifies the channel that the trigger's argument names, unless two other commits are doing so. Keep this short: PostgreSQL prepares
 -- each expression again in each transaction. The bytes of the lock classes spell "GAN1" and "GAN2".
@@ -27,7 +27,7 @@ begin
     return null;
 end $$;
 
--- PostgreSQL cannot replace a deferred trigger.
+-- `create or replace` does not work for deferred triggers, so we drop each one first.
 drop trigger if exists notify on gaia.scheduled_job;
 create constraint trigger notify after insert or update of due_at on gaia.scheduled_job initially deferred
 -- A job with a delay of less than a second notifies too, because the leader's next poll would be too late for it.

@@ -1,11 +1,11 @@
 -- Statements that any transaction can use.
 
 -- name: impatient
--- The rest of this transaction waits only a moment for a lock.
+-- For the rest of this transaction, a statement fails if it must wait more than 10 ms for a lock.
 select set_config('lock_timeout', '10ms', true);
 
 -- name: patientCommit
--- Raises the lock timeout again before a commit. A commit with NOTIFY must wait for other such commits, which takes longer than 10 ms.
+-- Run this before the commit if you used `SQL.impatient`. A commit with NOTIFY waits for other such commits, which can take over 10 ms.
 select set_config('lock_timeout', '1s', true);
 
 -- name: commitLazily
@@ -13,7 +13,7 @@ select set_config('lock_timeout', '1s', true);
 select set_config('synchronous_commit', 'off', true);
 
 -- name: writable
--- Whether the database accepts writes. We also return true for a role without write privileges, so that it gets a clearer error later.
+-- Whether the database accepts writes. For a role that cannot write anyway we return true, so it later gets a clear permission error.
 select current_setting('transaction_read_only') = 'off'
     or not coalesce(has_table_privilege(to_regclass('gaia.worker'), 'insert'), false) as writable;
 

@@ -23,7 +23,7 @@ language sql stable as $$ select sha256(convert_to(value, 'UTF8')) $$;
 create or replace function gaia.result_error(errors jsonb) returns jsonb
 language sql immutable as $$ select (errors -> -1) - array['at', 'lost'] $$;
 
--- Builds a command that you can paste into a shell: replaces each %s with the next word, quoted if needed. Swift has `ShellCommand`.
+-- Builds a command to paste into a shell: replaces each %s with the next word, quoted if needed. `ShellCommand` does the same in Swift.
 create or replace function gaia.shell_command(template text, variadic words text[]) returns text
 language sql immutable as $$
     select string_agg(case

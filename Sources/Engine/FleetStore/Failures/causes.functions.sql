@@ -30,7 +30,7 @@ end $$;
 create or replace function gaia.message_pattern(message text) returns text
 language plpgsql immutable as $$
 declare
-    -- Matches labels such as `error:`. We usually remove quoted text as a value, but after such a label it is the reason for the failure.
+    -- Matches labels such as `error:`. Quoted text is usually a value that we remove. After such a label it is the reason, so we keep it.
     label constant text := '(?:[{,(]\s*\w*(?:errors?|err|messages?|msg|reason|details?|title|description|code|type|status|cause)\s*[:=]'
         '|(?:error|exception|failure|\mmessage|\mreason)[:=(]|\mfailed\(|\m(?:said|says|answered|replied|responded with):?|^'
         '|\m[1-5][0-9][0-9]:)\s*\[?\s*$';
@@ -134,7 +134,7 @@ begin
         select coalesce(job.errors -> -1 ->> 'message', unassigned.message) as message, array_agg(unassigned.place) as places
         from (
             select ctid as place, * from gaia.discarded_job failure
-            -- Skip rows that changed after this statement began. If a person was just erased, we would still see the job's old message.
+            -- Skip rows that changed after this statement began. An erasure may have changed them, and we would still read the old message.
             where fingerprint = cause
               and xmin = (select xmin from gaia.discarded_job where subsystem = failure.subsystem and key = failure.key)
             order by at limit jobs_max for update skip locked

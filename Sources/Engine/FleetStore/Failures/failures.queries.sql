@@ -26,8 +26,8 @@ with seen as materialized (
         or case when job.erased and job.state in ('succeeded', 'cancelled') then gaia.repeats_erased(job.type, job.payload, $4[1]) end end
     for no key update
 ), scheduled as (
-    -- A message can arrive before its job is due, if the database's clock was set back. We shift the job's due time slightly. The leader
-    -- then keeps the scheduled row instead of deleting it, and publishes the job again.
+    -- If the database's clock was set back, a message can arrive before its job is due, so we must publish the job again later. The leader
+    -- may be about to delete the scheduled row, but keeps a row whose due time has changed. So we shift that time slightly.
     update gaia.scheduled_job set due_at = scheduled_job.due_at + interval '1 microsecond'
     from seen
     where seen.verdict = 'waiting' and scheduled_job.subsystem = seen.subsystem and scheduled_job.key = seen.key
@@ -38,7 +38,7 @@ with seen as materialized (
     returning job.attempt
 ), ended as materialized (
     select 'discarded' as state, now() as finished_at, jsonb_build_array(error) as errors,
-        -- If the job has a backlog row that no worker has taken, no worker will remove that row. The leader does so when it publishes.
+        -- The worker that takes a backlog row removes it. If none has taken this job's row, the leader must publish the result and do so.
         gaia.end_job(
             $1, $2, 'discarded', error, publishes => exists (select from gaia.backlog_by_key($1, $2) where taken_at is null))::text
     from sealed, lateral (select $8::jsonb || jsonb_build_object('attempt', attempt, 'at', gaia.time_text(now()))) refusal (error)
@@ -58,7 +58,7 @@ where seen.verdict = 'ours';
 
 -- name: deadLetterNote
 -- Records that the messages of these jobs were dead-lettered, or that an operator has deleted them. We skip jobs that are stored in
--- gaia.job. A message that the broker itself dead-lettered has no row here until it is deleted.
+-- gaia.job. If the broker dead-lettered a message by itself, nobody has recorded that, so deleting the message adds its row.
 -- $1 subsystems, $2 keys, $3 whether they were deleted
 insert into gaia.dead_letter (subsystem, key, dropped_at)
 select distinct subsystem, key, case when $3::bool then now() end from unnest($1::text[], $2::text[]) as given (subsystem, key)
@@ -80,7 +80,7 @@ with pending as materialized (
 select largest.name
 from unnest($1::text[]) given (parent), lateral (
     select name from (
-        -- Pending changes can move a name down the list. So read one more stored count for each name that has such changes.
+        -- Pending changes can push a name out of the top, and another takes its place. So read one extra row for each name with changes.
         (select name, jobs from gaia.cause_count where parent = given.parent and minute = 'infinity' order by jobs desc, name
             limit $2::int8 + $3::int8 + (select count(*) from pending where parent = given.parent))
         union

@@ -8,7 +8,8 @@ create table gaia.discarded_job (
     subsystem text not null,
     key text not null,
     type text not null,
-    -- `cause` names the job's type, error code and host. `fingerprint` is the same, until the leader adds a suffix for the error message.
+    -- `cause` is a hash of the job's type, error code and host. `fingerprint` starts out equal to `cause`. The leader later appends a hash
+    -- of the error message's pattern, and `fingerprint` then names the job's subgroup.
     fingerprint text not null,
     cause text not null generated always as (left(fingerprint, 12)) stored,
     kind text not null,
@@ -30,7 +31,8 @@ create index discarded_job_unassigned on gaia.discarded_job (at) where fingerpri
 
 -- Counts the discarded jobs of each cause and each subgroup, in total and by minute. Only the leader writes this table.
 create table gaia.cause_count (
-    -- For a subgroup, the name of its cause. For a cause, the job type. Each cause's total has a second row with '', to rank all causes.
+    -- `name` is a cause or a subgroup. `parent` is the cause's job type, or the subgroup's cause. Each cause's total is stored a second
+    -- time with the parent '', so that we can rank the causes of all types together.
     parent text not null,
     name text not null,
     -- When the jobs were discarded, rounded down to the minute. 'infinity' marks the total.
@@ -54,13 +56,13 @@ create table gaia.cause_change (
 -- The indeterminate jobs, so that alarms find them without a scan of all jobs.
 create table gaia.indeterminate_job (subsystem text not null, key text not null, primary key (subsystem, key));
 
--- Records jobs whose messages were moved to the dead letter queue gaia.dead. They are not in gaia.job, so jobs that depend on them would
--- otherwise assume that they are still queued. If gaia.job does have a job with the key, we ignore the row here.
+-- Records jobs whose messages were moved to the dead letter queue gaia.dead. Such a job is not in gaia.job, so without this row the jobs
+-- that depend on it would wait as if it were still queued. If gaia.job does have a job with the key, we ignore the row here.
 create table gaia.dead_letter (
     subsystem text not null,
     key text not null,
     at timestamptz not null default now(),
-    -- When an operator deleted the message. Jobs that depend on it at that time stop waiting. Later ones wait for a new job with this key.
+    -- When an operator deleted the message. Jobs that depend on this job by then stop waiting. Later ones wait for a new job with this key.
     dropped_at timestamptz,
     primary key (subsystem, key)
 );

@@ -3,7 +3,7 @@
 --   successes, waits and run times ── added up by each process ── SQL.addHistory ──┐
 --   all other outcomes ── a trigger, in the transaction that writes them ──────────┴─▶ gaia.history_entry ── leader ─▶ gaia.history
 --
--- So a job that succeeds writes nothing for its history, and a process that is killed loses no failure.
+-- So a success costs no extra write, and a process that is killed loses only counts of successes and times, never a failure.
 
 -- Adds two histograms. Each array element packs a bucket's number and its count as count * 256 + bucket.
 create or replace function gaia.add_buckets(these bigint[], those bigint[]) returns bigint[]

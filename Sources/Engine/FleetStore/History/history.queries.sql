@@ -56,7 +56,7 @@ select count(*) from taken;
 
 -- name: retainHistory
 -- Deletes old history. We keep the rows for minutes, hours and days about twice as long as the longest chart that uses them.
--- $1 term, $2 maximum number of rows to delete for each of the three
+-- $1 term, $2 maximum number of rows to delete for each step size (minute, hour, day)
 with now_leading as (
     select from gaia.leader where term = $1
 ), gone as (

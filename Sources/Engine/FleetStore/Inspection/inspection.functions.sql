@@ -1,6 +1,6 @@
 -- What a job waits for, as people see it, and how many jobs wait.
 
--- Says what a job waits for: 'waiting' or 'blocked' for other jobs; 'sleeping', 'awaiting-signal' or 'awaiting-call' for a step; else null.
+-- Says how a job waits. For upstream jobs: 'waiting' or 'blocked'. In a step: 'sleeping', 'awaiting-signal' or 'awaiting-call'. Else null.
 create or replace function gaia.wait_of(the_subsystem text, the_key text, waits_for text) returns text
 language sql stable as $$
     select case waits_for

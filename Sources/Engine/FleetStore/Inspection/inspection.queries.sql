@@ -17,7 +17,7 @@ order by subsystem
 limit 20;
 
 -- name: stepSummary
--- Lists a job's steps: those that need an operator or that the job waits for, and then the latest others, as far as $3 allows.
+-- Lists up to $3 steps of a job. We prefer steps that started and have no result, then those that the job waits for, then the latest.
 -- $1 subsystem, $2 key, $3 maximum number of steps, $4 the size in bytes above which a result is cut to 200 characters
 select number, name, kind, state, is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until, finished_at,
     case when octet_length(output) <= $4::int8 then output else left(output, 200) end as value, octet_length(output) as bytes, total,
@@ -128,7 +128,7 @@ select id, name, host, process_id, version, state, subsystems, unserved::text as
     gaia.to_ms(lease_until - now()) as lease_ms, gaia.to_ms(lease_until - renewed_at) as lease_whole_ms,
     extract(epoch from started_at)::float8 as started, extract(epoch from renewed_at)::float8 as reported,
     extract(epoch from now())::float8 as now, load::text as load, not_stopping,
-    -- Only for workers that were lost. A worker that has drained ends its own lease, so its `lease_until` equals its `gone_at`.
+    -- How long ago the worker was lost. Null if it is alive or has drained: a drain ends the lease, so `lease_until` equals `gone_at`.
     case when state = 'gone' and lease_until <> gone_at then extract(epoch from now() - gone_at)::float8 end as lost_seconds
 from gaia.worker
 where state <> 'gone' or gone_at > now() - interval '1 hour'

@@ -12,10 +12,10 @@ select set_config('lock_timeout', '1s', true), set_config('statement_timeout', '
 select pg_advisory_xact_lock(1195460943, ($1::int8 % 2147483647)::int4)::text;
 
 -- name: logWrite
--- Stores new log lines of the jobs that this worker and epoch still own. A long log keeps only its first and last lines, so we delete the
--- middle of each attempt. When a new attempt begins to log, we treat all earlier attempts as one log and delete its middle too.
+-- Stores new log lines of the jobs that this worker and epoch still own. To bound a log, we keep only the first and last lines of the
+-- current attempt. When a new attempt begins to log, we treat all earlier attempts as one log, and keep only its first and last lines.
 -- $1 worker, $2 epoch; for each job: $3 subsystem, $4 key, $5 token, $6 lines as JSON, $7 highest line number, $8 whether the numbers count
--- from the last stored line; how many first and last lines to keep: $9 and $10 of this attempt, $11 and $12 of all earlier attempts
+-- from the last stored line; lines to keep of this attempt: the first $9 and last $10; of all earlier attempts: the first $11 and last $12
 with claims as materialized (
     -- `stored` is the last line that this claim has stored, and `earlier` the number of lines of all earlier claims.
     select given.subsystem, given.key, given.token, given.lines, job.attempt, own.stored, own.shift,

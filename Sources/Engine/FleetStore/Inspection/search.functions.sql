@@ -6,8 +6,8 @@
 -- We do not index a job's type or state, because each attempt would then have to update the indexes. Instead, a search reads the first of
 -- these sources that applies:
 -- 1. If few jobs have the wanted run, key, cause, state or subject, we read all of those at once.
--- 2. Otherwise we read jobs in order and in batches, until the time limit. We read only the jobs of the wanted subjects if there are few
---    such subjects, or else only discarded jobs if the filter asks for them, or else all jobs.
+-- 2. Otherwise we read jobs in order and in batches, until the time limit. If the filter matches few subjects, we read only their jobs.
+--    If not, and it asks for discarded jobs or a cause, we read only discarded jobs. In all other cases we read all jobs.
 
 -- The subsystems that have jobs, with one index lookup for each. With it, a search by key alone can use the primary key.
 create or replace recursive view gaia.job_subsystem (name) as
@@ -20,8 +20,8 @@ create or replace recursive view gaia.job_subsystem (name) as
 create or replace function gaia.names_job(names text[], type text, subsystem text) returns boolean
 language sql immutable as $$ select '*' = any (names) or type = any (names) or subsystem = any (names) $$;
 
--- Returns the type and subject of the job whose result a step has copied; they decide who can read the copy. If that job was deleted, or a
--- newer job has its key, we return the name of the subsystem as the type.
+-- Returns the type and subject of the job whose result a step has copied. These two decide who can read the copy. If that job was deleted,
+-- or a newer job has its key, we no longer know its type, and return the name of the subsystem instead.
 create or replace function gaia.source_of(the_subsystem text, the_key text, copied_at timestamptz, out type text, out subject text)
 language plpgsql stable as $$
 begin
@@ -36,8 +36,8 @@ language sql stable as $$
     select type from gaia.source_of(the_subsystem, the_key, copied_at) where not gaia.names_job(readable, type, the_subsystem)
 $$;
 
--- Returns an upper bound for a range scan over all keys with the prefix `start`. We try the characters that sort last in byte order, in ICU
--- and in glibc. Returns null if the collation does not keep such keys together: in Czech, for example, "ch" sorts after "d".
+-- Returns an upper bound for a range scan over all keys with the prefix `start`. The highest character depends on the collation, so we try
+-- those of byte order, ICU and glibc. Null if none works: in Czech, for example, "ch" sorts after "d", apart from other keys with "c".
 create or replace function gaia.end_of_keys(start text) returns text
 language sql stable as $$
     select start || last from unnest(array[repeat(chr(1114111), 64), chr(65535), repeat(chr(40869), 67)]) last
@@ -75,8 +75,8 @@ language sql stable as $$
     having bool_and(last is not null)
 $$;
 
--- Returns the first matching jobs after the cursor (after_time, after_hash), or one row without a job if none match. We stop at `enough`
--- matches or at `time_limit`. Each row also has the match count, and a cursor for how far we read (`read_time` is null at the end).
+-- Returns up to `at_most` matching jobs after the cursor (after_time, after_hash), or one row without a job if none match. We read on until
+-- we have counted `enough` matches or reach `time_limit`. Each row has that count, and a cursor for how far we read (no `read_time`: done).
 create or replace function gaia.search_jobs(
     filter jsonb, is_ascending boolean, after_time bigint, after_hash bigint, at_most integer, enough bigint, time_limit interval
 ) returns table (

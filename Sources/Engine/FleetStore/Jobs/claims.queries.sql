@@ -36,7 +36,7 @@ with arrived as (
     where verdict in ('running', 'waiting')
     order by subsystem, key
     on conflict (subsystem, key) do update
-    -- The job already has a scheduled row. We always change its time, because `SQL.staged` may be about to delete it otherwise.
+    -- The job already has a scheduled row, which `SQL.staged` may be about to delete. We always change due_at, which prevents that.
     -- - If the job runs, it no longer needs a row for a retry or a delay. We turn the row into a 'recheck' of the running job.
     -- - If the job waits, the leader may have published it just before the database's clock went back. Only this row can then deliver the
     --   job again, so we keep it, and move it by a microsecond.
@@ -90,7 +90,7 @@ from unnest($3::text[], $4::text[]) as given (subsystem, key), gaia.job_by_key(g
 where job.state = 'running' and job.worker = $1 and job.epoch = $2;
 
 -- name: disown
--- Takes back the claims of a worker that lost its connection and returned the jobs' messages, not knowing whether its claims had succeeded.
+-- A worker lost its connection while it claimed jobs, and returned their messages to the broker. We take back any claims that succeeded.
 -- If a job has a 'recheck' row in gaia.scheduled_job, we make that row due, so that the leader publishes the job again.
 -- $1 subsystems, $2 keys, $3 tokens from `SQL.owned`
 with freed as materialized (

@@ -23,7 +23,7 @@ declare
         group_failure, debounce, debounce_max, run, expires_at);
     refusal record;
 begin
-    -- We check this last, so that a malformed type gets a more precise error first. Raising the error also rolls back the new job.
+    -- We check only now that the type is known, so that a malformed type gets its more precise error. Raising rolls back the new job.
     if answer = 'scheduled' and not gaia.takes(type) then
         select * into refusal from gaia.type_refusal(type);
         raise exception '%', refusal.cause using errcode = 'invalid_parameter_value', hint = refusal.hint;
@@ -140,7 +140,7 @@ begin
         exit when found;
     end loop;
     if made then
-        -- Only a new job needs the mode fair: a repeat is a duplicate in any mode. For an unknown type, gaia.enqueue raises the error.
+        -- A new job with a priority or a group needs the mode 'fair'. If its type is unknown, we let gaia.enqueue report that instead.
         if (priority <> 0 or group_name is not null) and not gaia.is_fair(the_subsystem) and gaia.takes(type) then
             raise exception 'a job with a % needs the mode fair; to switch: %',
                 case when group_name is null then 'priority' else 'group' end,
@@ -168,7 +168,7 @@ begin
         is_same := false;
     end;
     if is_same then
-        -- The repeat needs its own reply if the job has already ended, or if the job's result goes elsewhere.
+        -- If the stored job has ended or has another reply address, this caller would get no result. So we add the caller as a waiter.
         if reply_to <> '' and (existing.finished_at is not null
             or (reply_to, coalesce(correlation_id, key)) is distinct from (existing.reply_to, coalesce(existing.correlation_id, key)))
         then

@@ -30,7 +30,7 @@ with wanted as (
     returning subsystem, key, not_before
 ), listed as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    -- Jobs with the same delay get times a microsecond apart, so that the leader stages them in the order of the request.
+    -- We set the due times a microsecond apart, so that the leader publishes jobs with the same delay in the given order.
     select subsystem, key,
         coalesce(
             nullif(not_before, now()) + (number - 1) * interval '1 microsecond',
@@ -38,7 +38,7 @@ with wanted as (
         -- A job for an erased person ends as soon as it is stored, and has no not_before. The leader then publishes its result.
         case when not_before is null then 'answer' else 'scheduled' end
     from (
-        -- Finds each added job's position in the request. We group instead of joining, because a join could take quadratic time.
+        -- Finds each new job's position in the input arrays. We group instead of joining, because a join could take quadratic time.
         select subsystem, key, max(not_before) as not_before, max(number) as number
         from (select *, null::int8 as number from made union all select subsystem, key, null, number from wanted) both_lists
         group by subsystem, key having count(*) = 2

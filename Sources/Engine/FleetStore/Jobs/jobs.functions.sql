@@ -58,7 +58,7 @@ language sql stable as $$
         else job.finished_at is null and job.not_before <= now() end
 $$;
 
--- Whether a worker has claimed a job since it was stored or retried.
+-- Whether a worker has claimed the job since it was stored. If an operator has retried the job, only claims since that retry count.
 create or replace function gaia.has_begun(job gaia.job) returns boolean
 language sql immutable as $$
     select job.state = 'running' or coalesce(job.claimed_at >= coalesce(job.retried_at, job.claimed_at), false)

@@ -60,7 +60,7 @@ create table gaia.job (
     producer gaia.short_string,
     -- The name of the run that the job belongs to. Jobs that this job enqueues or calls join the same run.
     run text,
-    -- A clean-up job runs even if its run is cancelled. It waits only for other jobs to end or fail, or a clean-up job created it.
+    -- A clean-up job runs even if its run is cancelled. Its `after` has only `always` or `on_failure` entries, or a clean-up job made it.
     is_cleanup boolean not null default false,
 
     created_at timestamptz not null default now(),
@@ -73,18 +73,19 @@ create table gaia.job (
     -- When the leader checks whether to discard the job. Before the first claim this is the job's expiry, and after it the job's deadline.
     -- The leader clears the column after the check.
     expires_at timestamptz,
-    -- The total time that the job can take, and when that time ends. It counts from the first claim, so waiting for that claim does not
-    -- use it up. If you clear deadline_at, the next claim starts the time again.
+    -- deadline: the total time that the job can take, counted from its first claim. deadline_at: when that time ends.
+    -- If you clear deadline_at, the next claim starts the time again.
     deadline interval,
     deadline_at timestamptz,
-    -- When the job began to wait for its first attempt, and when that attempt was claimed. A restart resets both. For a job that
-    -- came as a message, queued_at is the message's publish time, or '-infinity' if that is unknown.
+    -- When the job began to wait for its first attempt. If it came as a message, this is the publish time, or '-infinity' if unknown.
     queued_at timestamptz,
+    -- When the first attempt was claimed. After an operator's retry, the next claim sets this and queued_at anew.
     started_at timestamptz,
+    -- When the job was last claimed.
     claimed_at timestamptz,
-    -- The start of the job's age. The first claim sets it, and each finished step resets it. After a wait it is null until the next claim.
+    -- The job's maximum age counts from here. The first claim and each finished step set it. A wait clears it until the next claim.
     aged_from timestamptz,
-    -- When an operator ran the job again.
+    -- When the job was last restarted after it had ended, as by an operator's retry: see gaia.restart_jobs.
     retried_at timestamptz,
     finished_at timestamptz,
     -- When we last knew that the job had a message: the leader published it, or a worker reported holding it. The leader also sets this
@@ -97,11 +98,11 @@ create table gaia.job (
     -- The progress that the handler last reported.
     progress jsonb,
 
-    -- A summary of the job's rows in gaia.step: the highest number, how many are 'started', and the size of their outputs.
+    -- From gaia.step. steps: the highest step number. steps_started: how many steps are 'started'. step_bytes: the size of all outputs.
     steps integer not null default 0,
     steps_started integer not null default 0,
     step_bytes bigint not null default 0,
-    -- A random suffix for each step that a retry gave a new idempotency key, such as {"label": 518302941}. The name '' means the job.
+    -- When a retry gives a step a new idempotency key, its random suffix is kept here: {"label": 518302941}. The name '' means the job.
     revisions jsonb,
     -- The token of the last attempt that ended because a step had to wait.
     waited_token bigint,
@@ -118,11 +119,11 @@ create table gaia.job (
     -- True if a person's data was erased from the payload. Its hash then no longer identifies a repeat, so we use gaia.repeats_erased.
     erased boolean not null default false,
 
-    -- True once retention has emptied the payload and deleted the output, steps and log. gaia.content_hash then gives payload_hash.
+    -- True once retention has deleted the payload, output, steps and log. payload_hash then holds the old payload's gaia.content_hash.
     details_removed boolean not null default false,
     -- True if the job's retention time is over. We still keep the job until the times of all other jobs in its run are over too.
     outlived boolean not null default false,
-    -- Which of the type's retention times applies next, and when that time begins: see retention.functions.sql.
+    -- kept_as: which of the type's retention times applies next. kept_from: when that time begins. See retention.functions.sql.
     kept_as text collate "C" not null default 'details',
     kept_from timestamptz default now(),
     -- How often retention has kept the job because another job still needed it.
@@ -138,7 +139,7 @@ begin
         alter table gaia.job alter payload set compression lz4, alter output set compression lz4;
     end if;
 end $$;
--- Gives searches their order. The condition is always true: it only keeps statements that do not repeat it from using this index.
+-- Searches list jobs in this order. The condition is always true. It hides the index from all statements that lack the same condition.
 create index job_created on gaia.job (created_at, hashtextextended(key, hashtext(subsystem))) where octet_length(key) >= 0;
 create index job_kept on gaia.job (type collate "C", kept_as, kept_from) where kept_from is not null;
 -- The next two indexes cover only jobs with a subject or a run. An attempt changes none of their columns, so it does not update them.

@@ -1,7 +1,8 @@
 -- How the result of a job is published, and who gets it.
 
 -- name: readBack
--- A worker lost the answer to its commit, and asks which completions were stored. Returns the jobs that keep its claim but no longer run.
+-- A worker lost the answer to its commit, and asks which completions were stored. Returns the jobs that still have the given token, worker
+-- and epoch, but are no longer 'running'.
 -- $1 subsystems, $2 keys, $3 tokens, $4 workers, $5 epochs
 select job.subsystem, job.key, job.state, job.attempt, job.finished_at
 from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[]) as claim (subsystem, key, token, worker, epoch),
@@ -55,8 +56,8 @@ select state from seen;
 delete from gaia.waiter where subsystem = $1 and key = $2 and reply_to = $3 and correlation_id = $4;
 
 -- name: publishResults
--- Asks the leader to publish the results of those given jobs that have ended. A worker calls this if it lost its connection and returned
--- the jobs' messages. The next worker to get a message would publish the result too, but the broker could lose the message first.
+-- A worker has lost its connection, and returned its jobs' messages to the broker. The next worker would publish the results of the jobs
+-- that have ended, but the broker could lose those messages first. So we ask the leader to publish these results.
 -- $1 subsystems, $2 keys
 select gaia.publish_now(returned.subsystem, returned.key)::text
 from (select * from unnest($1::text[], $2::text[]) as given (subsystem, key) order by subsystem, key) returned, lateral (
@@ -80,7 +81,7 @@ with due as materialized (
 select due.subsystem, due.key, due.due_at, job.type, job.state, job.attempt, job.finished_at, job.output,
     gaia.result_error(job.errors)::text as error, job.correlation_id, job.subject, job.traceparent,
     gaia.to_ms(now() - job.finished_at) as age_ms,
-    -- This includes a backlog row in the state 'taken': its worker may be handing it back right now, unaware that the job has ended.
+    -- Even a backlog row that a worker has 'taken' counts: that worker may be handing it back right now, unaware that the job has ended.
     exists (select from gaia.backlog_by_key(due.subsystem, due.key)) as is_in_backlog,
     coalesce(replies.queues, '{}') as reply_queues, coalesce(replies.ids, '{}') as reply_ids
 from due
@@ -96,9 +97,9 @@ cross join lateral (
 order by due.due_at;
 
 -- name: resultsPublished
--- Records what became of the results from `SQL.resultsDue`. A null pause means that the broker has confirmed the result, so we delete its
--- scheduled row and the waiters that got it. Any other result is due again after its pause. If a row's time has changed, its job was
--- retried, and we leave the row alone. We skip locked rows to avoid deadlocks.
+-- The leader has tried to publish the results from `SQL.resultsDue`. If a result's pause ($5) is null, the broker has confirmed it, and we
+-- delete its scheduled row and the waiters that got it. Otherwise the leader tries again after that pause. If a row's due time has changed,
+-- its job was retried, and we leave the row alone. We skip locked rows to avoid deadlocks.
 -- $1 term; $2 subsystems, $3 keys, $4 due times, $5 pauses in ms
 -- One element for each reply: $6 subsystems, $7 keys, $8 reply-to, $9 correlation ids
 with unchanged as materialized (

@@ -1,8 +1,8 @@
 -- How the leader publishes the jobs that are due, and discards those that have expired.
 
 -- name: normalise
--- Stores the canonical payloads of jobs that were enqueued from SQL. A job with an error code is invalid: we discard it, and return it
--- without a payload. A job that has ended meanwhile keeps its state. We skip locked jobs until the leader's next round.
+-- Stores the canonical payloads of jobs that were enqueued from SQL. If the leader passes an error code for a job, the job is invalid: we
+-- discard it unless it has ended meanwhile, and return it without a payload. We skip locked jobs until the leader's next round.
 -- $1 subsystems, $2 keys, $3 normalised payloads, $4 error codes and $5 messages, or null; $6 term
 with normalised as (
     update gaia.job
@@ -81,8 +81,9 @@ from due left join gaia.job_by_key(due.subsystem, due.key) job on true
 order by due.due_at;
 
 -- name: nextDue
--- Returns how long the leader can sleep before it looks for due jobs again, or null if none is scheduled. A due job that it just skipped
--- is locked, and nothing tells us when a lock ends. So the leader sleeps as long as that job has been due, which doubles each pause.
+-- Returns how long the leader can sleep before it looks for due jobs again, or null if none is scheduled. If the leader has just skipped
+-- due jobs, they are locked, and nothing tells us when a lock ends. So it sleeps for as long as the newest of them has been due. That
+-- doubles the pause with each try.
 -- $1 whether the leader has just skipped the jobs that are due
 select gaia.to_ms(least(
     (select min(due_at) - now() from gaia.scheduled_job where reason <> 'answer' and due_at > now() and due_at < 'infinity'),
@@ -92,7 +93,7 @@ select gaia.to_ms(least(
 
 -- name: staged
 -- Makes jobs 'queued' once the broker has confirmed their messages, and deletes their scheduled rows unless the due time has changed.
--- We skip what is locked. A skipped job keeps its state, but a worker can still claim it. A skipped scheduled row is published again.
+-- A locked job keeps its state, but a worker can still claim it. A locked scheduled row stays, so the leader publishes its job again.
 -- $1 term; $2 subsystems, $3 keys, $4 due times
 with published as materialized (
     select * from unnest($2::text[], $3::text[], $4::timestamptz[]) as given (subsystem, key, due_at)

@@ -3,8 +3,8 @@
 -- The handlers of all workers ask for limits through gaia.limit_take and gaia.limit_share. gaia.pick applies limits before a job
 -- starts: see Backlog/limited.functions.sql. All of them find a name's rule with gaia.limit_of, and use the same buckets.
 --
--- A rate is a token bucket. A request can get units that become available only a moment later, and the answer says when. So requests get
--- their units in order, and no worker has to ask again. If a worker dies, only the units that it had requested are lost.
+-- A rate is a token bucket. If it has too few units, a worker can get units in advance, and is told when it can use them. So workers
+-- get their units in the order in which they ask, and none has to ask again. If a worker dies, only the units that it was granted are lost.
 --
 -- A concurrency is a number of permits. Each worker reports how many it uses and wants, and the answer says how many it can use.
 -- A worker's permits end with its epoch.
@@ -56,7 +56,7 @@ begin
         recent = greatest(0, gaia.bucket_recent(bucket.recent, bucket.at, moment) + units - returned);
 end $$;
 
--- How many names of one pattern can have a bucket each. All further names share one bucket, which has the name of the pattern.
+-- A pattern such as smtp.* gives each matching name its own bucket, up to this many. Further names share one, named like the pattern.
 create or replace function gaia.limit_names_max() returns integer language sql immutable as 'select 10000';
 
 -- Locks the bucket of a name, to the end of the transaction. If there is none, it creates a full one.
@@ -79,8 +79,8 @@ begin
     return bucket;
 end $$;
 
--- Grants units of many rate limits to a worker. For each name, the worker gives the units that its first waiting job needs, how long that
--- job can wait, how many extra units it could use, and how many unused units it gives back. The answers:
+-- Grants a worker units of several rate limits. For each name, the worker passes the units that its first waiting job needs (`firsts`), how
+-- long that job can wait (`waits_ms`), how many extra units it could use (`mores`), and how many it gives back (`unused`). The answers:
 -- - 'granted': the worker gets `units`. They become usable at `rate` a second, starting in `ahead_ms` (in the past if that is below 0).
 -- - 'busy': the first job would have to wait for `pause_ms`, which is too long.
 -- - 'closed': the name is closed for `pause_ms`.
@@ -189,7 +189,7 @@ begin
     update gaia.limit_rule set is_concurrency_used = true
     where name = (select name from gaia.limit_rule where name = rule.name and not is_concurrency_used for no key update skip locked);
     select * into previous from gaia.limit_permit where name = the_name and worker = the_worker;
-    -- While we waited for the lock, the worker can have sent a later report, even from its next epoch.
+    -- While we waited for the lock, a newer report of this worker may have been stored, even from its next epoch. Then we ignore ours.
     if (previous.epoch, previous.turn) >= (the_epoch, the_turn) then
         answer := 'late';
         return;
@@ -209,7 +209,8 @@ begin
     from gaia.limit_permit
     where name = the_name and worker <> the_worker and held < least(wanted, fair_share) and told_at > moment - interval '1 second'
       and gaia.epoch_lives(worker, epoch);
-    -- Up to its fair share, the worker yields only to those that have waited longer. Beyond that share, it yields to all that are short.
+    -- The worker gets the larger of two amounts. First: up to its fair share, after we reserve permits for workers that have waited longer.
+    -- Second: all that it wants, after we reserve permits for every worker that is below its fair share.
     permits := greatest(
         0, least(wants, fair_share, rule.concurrency - others.held - lack.of_earlier),
         least(wants, rule.concurrency - others.held - lack.of_all));
@@ -224,7 +225,8 @@ begin
         set epoch = excluded.epoch, turn = excluded.turn, held = excluded.held, wanted = excluded.wanted,
             told_at = excluded.told_at, short_since = excluded.short_since;
     end if;
-    -- Notify the others if permits became free for them, or if this worker now lacks some that they could return.
+    -- Notify the other workers if this one has freed permits that they need. Also notify them if it has just fallen below its fair share,
+    -- so that they give some back.
     if lack.of_all > 0 and holds < previous.held or is_short and previous.short_since is null and others.held > 0 then
         perform pg_notify('gaia_limit', the_name);
     end if;
@@ -317,7 +319,7 @@ begin
                 from gaia.job_type where split_part(name, '.', 1) = part[2])
             then format('no effect so far: there is no type ''%s''; see: gaia types', substr(rule.name, 6)) end;
     end if;
-    -- No warning if the rule was used, or if it matches a name that built-in handlers use. Either name can be a pattern.
+    -- No warning if handlers have used the rule, or if it matches a row of gaia.known_limit. Both can be patterns, so we match both ways.
     if unused = '' or exists (
         select from gaia.known_limit where name = any (gaia.limit_patterns(rule.name)) or rule.name = any (gaia.limit_patterns(name)))
     then
@@ -395,7 +397,7 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
     delete from gaia.limit_rule where limit_rule.name = limit_remove.name;
     if not found then return false; end if;
-    -- Retention deletes the subsystem, type and subject buckets later. If we did, gaia.pick would have to wait for the caller's commit.
+    -- Retention deletes subsystem, type and subject buckets later. If we deleted them here, gaia.pick would wait for the caller's commit.
     delete from gaia.limit_bucket bucket where bucket.rule = limit_remove.name and bucket.name !~ '^(subsystem|type|subject)\.';
     perform nextval('gaia.limit_removal');
     perform pg_notify('gaia_limit', '');

@@ -90,7 +90,7 @@ left join gaia.limit_closed closed on closed.name = listed.name
 order by rule.name is null, listed.name;
 
 -- name: limitOwned
--- The names whose permits an epoch uses or wants, with the number of its last report.
+-- Lists the names whose permits a worker uses or wants in this epoch, each with the number of the worker's last report on it.
 -- $1 worker, $2 epoch
 select name, turn from gaia.limit_permit where worker = $1 and epoch = $2;
 

@@ -7,7 +7,7 @@
 -- precedence over patterns, and a longer pattern over a shorter one.
 create table gaia.limit_rule (
     name text primary key,
-    -- Units per second, and how many units can be saved up.
+    -- `rate` is in units per second. `burst` is how many unused units can be saved up.
     rate double precision,
     burst double precision,
     -- How many jobs can hold a permit at the same time.
@@ -42,7 +42,8 @@ create table gaia.limit_closed (
 create unlogged table gaia.limit_bucket (
     name text primary key,
     rule text not null,
-    -- The bucket's level as of `at`, in seconds of its rate. 2: the next 2 s of units are already granted. -2: 2 s of units are saved.
+    -- The bucket's level at the time `at`, in seconds. 2 means that the units of the next 2 s are already granted. -2 means that the units
+    -- of 2 s are saved up.
     ahead double precision not null,
     at timestamptz not null,
     -- The units that were granted, weighted so that older ones count less. A tenth of this is the recent use per second.
@@ -57,7 +58,7 @@ create table gaia.limit_permit (
     epoch integer not null,
     -- The number of the worker's last report. We ignore a report that arrives with a lower or equal number.
     turn bigint not null,
-    -- How many permits the worker can use, and how many it wants, as of its last report.
+    -- `held` is how many permits the worker uses or may use, and `wanted` how many it asked for. `told_at` is the time of its last report.
     held integer not null,
     wanted integer not null,
     told_at timestamptz not null,

@@ -10,7 +10,7 @@
 -- How many requests can wait for one name.
 create or replace function gaia.lock_waiters_max() returns integer language sql immutable as 'select 10000';
 
--- Whether a lock's holder is alive. A worker is alive until its epoch is ended, so it keeps its locks even if a clock jumps forward.
+-- Whether a lock's holder is alive. For a worker we look at its epoch and not at the time, so it keeps its locks if a clock jumps forward.
 -- Any other holder (`the_worker` is null) is alive until `lease_end`.
 -- Every role can call this, because 'gaia lock list' needs it. It reads gaia.worker with the caller's rights.
 create or replace function gaia.lock_lives(the_worker bigint, the_epoch integer, lease_end timestamptz) returns boolean
@@ -37,7 +37,7 @@ end $$;
 
 -- Gives the lock to the first live request in its queue, or frees it if there is none. We delete the dead requests before that one, so that
 -- no lower token is granted later. The caller must have called lock_name, and locked the name's row in gaia.lock if there is one.
--- Returns the new token. If the calling worker gets the lock, `heir` is its request's number. Any other new holder gets a notification.
+-- Returns the new token. If the calling worker gets the lock, `heir` is the `request` that got it. We notify any other new holder.
 create or replace function gaia.lock_pass(the_name text, after_number bigint, calling_worker bigint, out heir bigint, out token bigint)
 language plpgsql as $$
 declare
@@ -45,8 +45,8 @@ declare
 begin
     select * into head from gaia.lock_waiter
     where name = the_name and number > after_number and gaia.lock_lives(worker, epoch, until) and until > statement_timestamp()
-      -- A request from before a failover may already have had the lock, in a commit that was lost. We skip it, so its sender must ask
-      -- again. Workers are exempt, because they know which of their requests still wait.
+      -- A service's request from before a failover may already have had the lock, in a commit that was lost. We must not grant its token
+      -- twice, so we skip it, and the service must ask again. We keep workers' requests, because a worker knows which ones still wait.
       and (worker is not null or not gaia.may_have_ended(number))
     order by number
     limit 1;
@@ -151,7 +151,7 @@ begin
         else
             answer := 'busy';
             token := null;
-            -- Do not wait again for the rest of the batch.
+            -- We have already waited 200 ms for this name. So that the batch stays fast, we do not wait for any of the remaining names.
             patient := false;
         end if;
         return next;
@@ -353,7 +353,7 @@ begin
 end $$;
 
 -- Frees a worker's locks when its epoch ends. We delete dead holders and requests, and notify the first live request for each freed lock,
--- which then takes the lock itself. We skip rows that another transaction has locked: they still count as dead.
+-- which then takes the lock itself. We skip rows that another transaction has locked. That is safe: whoever reads them sees they are dead.
 create or replace function gaia.lock_sweep() returns trigger
 language plpgsql as $$
 begin
@@ -369,8 +369,8 @@ begin
         order by waiter.number
         limit 1) head
     where not gaia.lock_lives(lock.worker, lock.epoch, lock.expires_at);
-    -- We delete by token as well as by name. A lock may just have gone to a worker that is too new for this statement to see, and that
-    -- therefore looks dead. Such a lock has a new token, so it stays.
+    -- Another transaction may just have given a lock to a worker that registered after this statement began. We cannot see that worker, so
+    -- it looks dead. But its lock has a new token, and we delete by name and token, so that lock stays.
     delete from gaia.lock
     where (name, token) in (select name, token from gaia.lock where not gaia.lock_lives(worker, epoch, expires_at) for update skip locked);
     return null;

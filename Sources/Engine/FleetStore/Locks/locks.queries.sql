@@ -45,7 +45,7 @@ order by lock.name
 limit $2;
 
 -- name: lockOwned
--- The locks that an epoch holds or waits for.
+-- Lists the locks that a worker holds or waits for in this epoch.
 -- $1 worker, $2 epoch
 select name, request, true as is_held from gaia.lock where worker = $1 and epoch = $2
 union all

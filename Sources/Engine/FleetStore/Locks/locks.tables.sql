@@ -10,7 +10,7 @@ create sequence gaia.lock_number as bigint;
 create table gaia.lock (
     name text primary key,
     token bigint not null,
-    -- The job or service, for people to read.
+    -- Names the job or service that holds the lock. It is only shown to people.
     holder text not null,
     worker bigint,
     epoch integer,
@@ -31,7 +31,7 @@ create table gaia.lock_waiter (
     worker bigint,
     epoch integer,
     request bigint,
-    -- For a holder that is not a fleet worker: the length of its lease.
+    -- `lease` is how long the lock will last once it is granted; null for a fleet worker. `until` is when the request stops waiting.
     lease interval,
     until timestamptz not null,
     primary key (name, number)

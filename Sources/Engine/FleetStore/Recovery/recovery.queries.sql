@@ -4,9 +4,9 @@
 -- whose message is older than the marker, and which no worker has claimed or holds, has lost its message.
 
 -- name: queueOpen
--- Prepares a marker, a test message that the leader sends through a queue to find lost messages. Returns its secret, its time, and whether
--- to send it now. If the clock was set back, the queue's stored times are useless: we delete its row, and return nothing.
--- $1 subsystem, $2 how long to wait for the last marker before the next is due, in ms
+-- Prepares a marker, a test message that the leader sends through a queue to find lost messages. Returns the marker's secret and time, and
+-- whether to send it now. If the clock was set back, the times in gaia.queue are useless: we delete the queue's row, and return nothing.
+-- $1 subsystem, $2 ms after which we send a new marker although the last one has not arrived
 with reset as (
     delete from gaia.queue where subsystem = $1 and greatest(marked_at, passed_at) > clock_timestamp()
     returning 1
@@ -28,8 +28,9 @@ update gaia.queue set passed_until = $2, passed_at = now()
 where subsystem = $1 and secret = $3 and $2 <= now() and $2 > coalesce(passed_until, '-infinity');
 
 -- name: queueConfirm
--- Accepts a queue's marker (the leader's test message) once all its workers have reported which messages they hold. If a worker ended
--- before it reported, its messages are back in the queue, so we drop the marker. Returns how many markers were accepted.
+-- A marker (the leader's test message) has come through a queue. Once all workers of that queue have reported which messages they hold, we
+-- advance checked_until to the marker's time. If a worker ended before it reported, its messages are back in the queue, so we drop the
+-- marker instead. Returns for how many queues we advanced checked_until.
 with judged as materialized (
     select queue.subsystem, queue.passed_at, unreported.*
     from gaia.queue, lateral (
@@ -61,7 +62,7 @@ with judged as materialized (
     select subsystem, key, xmin as version, worker, epoch, case
         when state = 'running' and exists (select from gaia.worker where id = job.worker and epoch = job.epoch and state <> 'gone')
         then case when token < (select token_floor from gaia.timeline order by id desc limit 1) then 'recheck' end
-        -- A time more than 15 minutes ahead means that the clock was set back.
+        -- `SQL.messagesSeen` sets this time less than 15 minutes ahead. A later time means that the clock was set back, so we ignore it.
         when message_seen_at is null or message_seen_at > now() + interval '15 minutes' then 'new'
         when message_seen_at < (select checked_until from gaia.queue where subsystem = job.subsystem and checked_until <= now()) then 'lost'
         when message_seen_at <= now() - gaia.from_ms($3) then 'unchecked' end as verdict
@@ -112,8 +113,8 @@ where subsystem <> 'ordered'
 order by subsystem;
 
 -- name: messagesSeen
--- Records that these jobs still have messages, although not in their queue: a worker holds them or has moved them. So the leader does not
--- count them as lost. To save writes, we update only the jobs that are at risk of that. We skip locked jobs.
+-- A worker holds the messages of these jobs, or has moved them out of their queue. We record that, so that the leader does not count them
+-- as lost. If $3 is 0, we save writes: we update only jobs last seen before the latest marker that came through. We skip locked jobs.
 -- $1 subsystems, $2 keys, $3 for how long the messages stay out of the queue, in ms
 update gaia.job set message_seen_at = now() + gaia.from_ms($3)
 from unnest($1::text[], $2::text[]) as given (subsystem, key), lateral (
@@ -125,7 +126,7 @@ where job.subsystem = given.subsystem and job.key = given.key;
 
 -- name: messagesReported
 -- Records that a worker has reported which messages it holds. If it has returned messages to a queue since the leader's marker (a test
--- message) came through, that marker proves nothing, and we drop it. The 2 s allow for the delay in recording the marker's arrival.
+-- message) came through, those are now neither held nor lost, so we drop the marker. The 2 s allow for passed_at being recorded late.
 -- $1 worker, $2 the time from `SQL.server`, $3 ms since it last returned messages, or null
 with voided as (
     update gaia.queue set passed_until = null, marked_at = null
@@ -147,10 +148,10 @@ where id = any (array(
     for no key update));
 
 -- name: resendResults
--- Publishes the last results of a dead worker again, if the broker may have lost its messages. Normally a missing result is repaired when
--- the job's unacknowledged message comes back. Without that message we cannot tell which results are missing, so we send the latest $2
--- of each subsystem. We read gaia.job only if there is such a worker. If one of its jobs is locked, later calls try again, until ten
--- minutes after the worker ended. Returns one row for each result.
+-- If a worker dies before it publishes a result, the broker delivers the job's message again, and the next worker publishes the result. But
+-- if the broker has lost the dead worker's messages, we cannot tell which results are missing. So we publish its latest $2 results of each
+-- subsystem again. We scan gaia.job only if there is such a worker. If one of its jobs is locked, later calls try again, until ten minutes
+-- after the worker ended. Returns one row for each result.
 -- $1 term, $2 the most messages that a worker can have from one queue
 with dead as materialized (
     select id, renewed_at, gone_at from gaia.worker
@@ -210,8 +211,9 @@ from gaia.server;
 select cause, lost_since, noticed_at from gaia.check_timeline();
 
 -- name: rechecked
--- Returns the claims for which a worker must check that it really runs the job. They are claims with a 'recheck' row, which the leader adds
--- after a failover or a restore, and backlog jobs that were taken over 5 s ago, because no message would ever bring those back.
+-- Returns the jobs that the ledger shows as running in this epoch, but that the worker may not really run. The worker must check them:
+-- - jobs with a 'recheck' row, such as the leader adds after a failover or a restore.
+-- - jobs that were taken from the backlog over 5 s ago. They have no message, so the broker would never deliver them again.
 -- $1 worker, $2 epoch
 select job.subsystem, job.key, job.token
 from gaia.scheduled_job recheck, gaia.job_by_key(recheck.subsystem, recheck.key) job
@@ -223,8 +225,9 @@ where entry.worker = $1 and entry.taken_at not between now() - interval '5 secon
   and job.state = 'running' and job.worker = $1 and job.epoch = $2;
 
 -- name: abandon
--- Gives up jobs that the worker has completed, if the database has lost those completions. We assign them to epoch 0, which is never alive.
--- So they are treated like the jobs of a lost worker, but no crash is counted. We skip locked jobs until the worker's next check.
+-- The worker has completed these jobs, but the database has lost the completions and shows them as 'running'. We move them to epoch 0,
+-- which never lives, and have them published again. So they are treated like the jobs of a lost worker, but no crash is counted. We skip
+-- locked jobs until the worker's next check.
 -- $1 subsystems, $2 keys, $3 tokens
 with locked as materialized (
     select claimed.* from unnest($1::text[], $2::text[], $3::int8[]) as given (subsystem, key, token), lateral (

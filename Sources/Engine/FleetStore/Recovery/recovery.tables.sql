@@ -31,12 +31,13 @@ create table gaia.queue (
     secret text not null default gen_random_uuid(),
     -- When the last marker was published.
     marked_at timestamptz,
-    -- When the last marker that came through was sent, and when it arrived. All older messages have left the queue; workers may hold some.
+    -- The send time of the last marker that came through. All older messages have left the queue, but workers may still hold some.
     passed_until timestamptz,
+    -- When that marker came out of the queue.
     passed_at timestamptz,
-    -- A job whose message was last seen before this time has lost it. Copied from `passed_until` once all workers have reported theirs.
+    -- A job whose message was last seen before this time has lost it. Set to passed_until once all workers have reported what they hold.
     checked_until timestamptz,
-    -- When we last found jobs that had lost their message, and how many. The count restarts after an hour without such a job.
+    -- lost_at: when we last found a job that had lost its message. lost_jobs: how many we found, counted anew after an hour without any.
     lost_at timestamptz,
     lost_jobs bigint not null default 0
 );
@@ -49,6 +50,6 @@ create table gaia.queue_wait (
     messages bigint not null,
     -- How many jobs the workers were running or holding at that measurement, according to their reports.
     held bigint not null,
-    -- When the leader first saw that messages had left the queue which no worker had reported yet.
+    -- Messages can leave the queue before any worker reports holding them. This is when the leader first saw such a gap, or null if none.
     fell_at timestamptz
 );

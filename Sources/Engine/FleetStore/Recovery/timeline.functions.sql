@@ -88,7 +88,7 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $$
 $$;
 
 -- Records a restart, crash, failover or restore, if there was one, and returns the new row. The leader calls this before it renews its
--- term. So we know that nothing was lost up to the leader's last renewal.
+-- term. So the last renewal in gaia.leader is from before the event, and only commits after that renewal can be lost.
 create or replace function gaia.check_timeline() returns setof gaia.timeline
 language plpgsql as $$
 declare

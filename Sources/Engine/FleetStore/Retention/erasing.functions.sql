@@ -154,9 +154,9 @@ end $$;
 create or replace trigger cron_people before insert or update of type, subject, payload on gaia.cron
 for each row execute function gaia.screen_schedule();
 
--- Removes erased people from a job that is being written, and fills gaia.job.people from its payload. If the job is for other people too,
--- it goes on. If not, we cancel it unless it has succeeded, so that nobody can retry it. The function runs with its owner's rights, so
--- that it works for every role that can enqueue.
+-- Removes erased people from a job that is being written, and fills gaia.job.people from its payload. A job that is for other people too
+-- can still run. A job that is only for erased people is cancelled, even if it has failed, so that nobody can retry it. Only a succeeded
+-- job keeps its state. The function runs with its owner's rights, so that it works for every role that can enqueue.
 create or replace function gaia.screen_job() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -168,7 +168,7 @@ begin
         return new;
     end if;
     people := gaia.people_in(new.type, new.payload);
-    -- If retention has already emptied the payload, only an erasure would write it again. So we then erase the job completely.
+    -- If retention has emptied the payload earlier, this write can only come from an erasure. So we erase the job completely.
     if new.details_removed or gaia.erased_among(people || new.subject) <> '{}'
         -- If an insert repeats a stored job, leave the new row unchanged, because the claim compares the two. `gaia forget` erases the
         -- stored row separately. We lock that row, so that retention cannot delete it in the meantime.
@@ -252,7 +252,8 @@ begin
         for no key update skip locked
     ) locked;
     with erased as (
-        -- Rewriting the payload fires gaia.screen_job, which erases. Also blank a debounced job's copy of its replacement's output.
+        -- `payload = payload` fires gaia.screen_job, which does the erasing. If a newer debounced job has replaced this one, `output` is a
+        -- copy of that job's output, and we blank it too.
         update gaia.job
         set payload = payload, people = null, output = case when replaced_by is null or output is null then output else 'null' end
         from unnest(subsystems, keys, states) as locked (subsystem, key, state)
@@ -283,8 +284,8 @@ begin
     return coalesce(cardinality(keys), 0);
 end $$;
 
--- Removes a batch of a person's finished jobs from a backlog, and returns how many. Once none is left, we delete their limits and other
--- backlog data. Call it after gaia.erase_jobs, in a separate transaction, because it locks the subsystem's backlog.
+-- Removes a batch of a person's finished jobs from a backlog, and returns how many. Once none is left, we delete the person's limits, lanes
+-- and weight. Call it after gaia.erase_jobs, in a separate transaction, because it locks the subsystem's backlog.
 create or replace function gaia.erase_from_backlog(the_subsystem text, person text, jobs_max integer) returns integer
 language plpgsql as $$
 declare

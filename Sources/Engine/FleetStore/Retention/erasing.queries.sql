@@ -53,7 +53,7 @@ select count(*) from screened where rest is distinct from payload;
 
 -- name: eraseFilters
 -- Clears each bulk action's filter that names a person, as a subject or in a run's name. An action that has counted its jobs can go on
--- without a filter. But if its patch names the person, we end the action, or it would write the id into more payloads.
+-- without a filter. An action's patch can name the person too. Then we clear it and end the action, so the id gets into no more payloads.
 -- $1 id
 update gaia.bulk_action
 set filter = null, search_cursor = '', (state, patch) = (
@@ -66,7 +66,7 @@ set filter = null, search_cursor = '', (state, patch) = (
 where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0 or gaia.patch_names(patch, $1);
 
 -- name: eraseScreen
--- Checks each given job for erased people. If it names any, `rest` is its payload without them, or null if nothing can stay.
+-- Checks each given job for erased people. If the job names any, `rest` is its payload without them, or null if the job is only for them.
 -- $1 types, $2 subjects, $3 payloads
 with screened as materialized (
     select position, payload, gaia.without_erased(type, subject, payload) as rest

@@ -1,11 +1,11 @@
 -- Retention deletes old jobs in two stages: first their details, such as the payload, and later their rows. See docs/scaling.md.
 --
--- The index job_kept sorts the jobs of each type and `kept_as` by `kept_from`, so we never read jobs that are too young. At first,
--- `kept_from` is a job's creation time, because setting it to the job's end would make every completion update the index. So we find a
--- few jobs too early, and call gaia.refile_jobs for them.
+-- The index job_kept sorts the jobs of each type and `kept_as` by `kept_from`, so we can read just the old ones. Retention counts from a
+-- job's end, but `kept_from` starts as its creation time, so that a completion need not update the index. A job that ended late, or has not
+-- ended, therefore looks older than it is. When we meet such a job, gaia.refile_jobs corrects its `kept_from`.
 
 -- Returns which of the type's retention times applies to a job next. 'details' is the time until its payload and output are removed.
--- A cancelled job of a run can be retried with that run, so it keeps its details as long as its row.
+-- 'succeeded' and 'discarded' are the times until its row goes. A cancelled job of a run can be retried, so it keeps its details.
 create or replace function gaia.kept_as(job gaia.job) returns text
 language sql immutable as $$
     select case
@@ -35,7 +35,7 @@ exception when data_exception or program_limit_exceeded then
     return gaia.text_hash(payload);
 end $$;
 
--- Whether the payload `given` matches a stored job's. Retention has kept only that payload's `hash`. For an erased job, we ignore the
+-- Whether the payload `given` matches that of a stored job, of which retention has kept only the `hash`. For an erased job, we ignore the
 -- entries of erased people. The function runs with its owner's rights, so that every role that can enqueue can call it.
 create or replace function gaia.repeats_removed(the_type text, is_erased boolean, hash bytea, given text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
@@ -47,7 +47,7 @@ begin
 end $$;
 
 -- Says whether retention must keep a finished job. `is_needed`: keep all of it. `is_key_needed`: keep its row, but its details can go.
--- Note that a cancelled job of a run can run again. PostgreSQL inlines this function, so keep it one stable SQL statement.
+-- A cancelled job of a run can run again, if that run is retried. PostgreSQL inlines this function: keep it one stable statement.
 create or replace function gaia.need_for(the_subsystem text, the_key text) returns table (is_needed boolean, is_key_needed boolean)
 language sql stable as $$
     select
@@ -59,12 +59,13 @@ language sql stable as $$
             select from gaia.dependencies_on(job.subsystem || '/' || job.key) dependency,
                 gaia.job_by_key(dependency.subsystem, dependency.key) dependent
             where dependent.state not in ('succeeded', 'cancelled') or dependent.state = 'cancelled' and dependent.run is not null
-                -- We mark one dependency of each cycle as 'done'. Skip it, or the jobs of the cycle would keep each other forever.
+                -- Cancelled jobs in a cycle would keep each other forever. gaia.break_cycle marks one dependency 'done', so we ignore that.
                 and (job.state = 'succeeded' or dependency.progress <> 'done' or gaia.is_not_needed(job.state, job.errors))
                 -- A skipped ('not-needed') dependent can run again only if one of its upstream jobs has not succeeded and is retried.
                 and (not gaia.is_not_needed(dependent.state, dependent.errors)
                     or exists (select from gaia.dependencies_of(dependent.subsystem, dependent.key) where progress <> 'done')))
-        -- This job links a later clean-up job to an earlier job that can still run. Without it, the clean-up could start too soon.
+        -- A job upstream of this one can still run, and a clean-up job downstream may be waiting for it. If we deleted this job, we would
+        -- break the chain between the two, and the clean-up could start too soon.
         or exists (
             select from gaia.pending_dependencies_of(job.subsystem || '/' || job.key)
             where progress = 'busy'
@@ -75,16 +76,17 @@ language sql stable as $$
             and (select checked_at < job.finished_at and check_at is not null from gaia.cron_result where run = job.run) is true
         -- A job that called this one is still waiting, and has not copied the result yet.
         or job.is_called and exists (select from gaia.calls_of(job.subsystem, job.key) where state = 'waiting')
-        -- This job ran in place of a debounced job, which has not copied the result yet.
+        -- This job ran in place of a debounced job, and that job has not copied the result yet.
         or job.debounce is not null
             and exists (select from gaia.backlog where subsystem = job.subsystem and replaced_by = job.key offset 0)
-        -- The job was cancelled, but an upstream job has started and not finished. Its next attempt may name this job as its follow-up.
+        -- The job was cancelled while an upstream job is under way. That job's next attempt may name it as `next` in gaia.fan_out.
         or job.state = 'cancelled' and exists (
             select from gaia.dependencies_of(job.subsystem, job.key)
             where not is_call
               and (select finished_at is null and claimed_at is not null from gaia.job_by_key(upstream_subsystem, upstream_key)))
-        -- Only a succeeded job can be kept without its details. So keep any other job whole while a caller has a copy of its personal
-        -- data, or its parent is unfinished or indeterminate. We ignore a failed parent, or parent and child could keep each other forever.
+        -- The reasons for `is_key_needed` below also apply to a job that has not succeeded, but only a succeeded job can be kept without
+        -- its details. So we keep such a job whole if `is_copied`, or if its parent is unfinished or indeterminate. A failed parent does
+        -- not count, or parent and child could keep each other forever.
         or job.state <> 'succeeded' and (is_copied or strpos(job.producer, '/') > 0
             and exists (select from gaia.job_named(job.producer) where finished_at is null or state = 'indeterminate')) is true,
         job.state = 'succeeded' and (
@@ -101,8 +103,8 @@ language sql stable as $$
     ) caller (is_copied)
 $$;
 
--- Moves locked jobs to their exact places in the index job_kept. A job that has not ended, or is indeterminate, leaves the index. The
--- trigger job_changed puts it back when it ends.
+-- Corrects `kept_as` and `kept_from` of locked jobs, so retention counts from their end. A job that has not ended, or is indeterminate,
+-- gets no `kept_from` and so leaves the index job_kept. The trigger job_changed puts it back when it ends.
 create or replace function gaia.refile_jobs(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
 declare
@@ -155,12 +157,12 @@ begin
     update gaia.job
     set details_removed = true, payload = '', output = null, progress = null, steps = 0, steps_started = 0, step_bytes = 0,
         kept_as = 'succeeded', kept_from = finished_at, reviews = 0,
-        -- If a feature such as Memory has blanked the payload, the stored hash no longer matches it. Keep that hash of the original.
+        -- If a feature such as Memory has already blanked the payload, only the stored hash still describes the original. So we keep it.
         payload_hash = case when payload_hash <> gaia.text_hash(payload) then payload_hash else gaia.content_hash(payload) end
     where ctid = any (places);
 end $$;
 
--- Applies retention to these locked jobs, and returns how many it deleted. We remove details after `span`, and rows after `key_span`.
+-- Applies retention to locked jobs, and returns how many it deleted. Details go after `span`, rows after `key_span`. Each job's verdict:
 --   'early'     the job is unfinished or too young, or another retention time applies to it
 --   'needed'    something still needs it, so retention looks again later
 --   'details'   its details are removed
@@ -215,7 +217,7 @@ declare
     jobs_max constant integer := 500;
     -- Limits the size of a batch, or a batch of large jobs would always time out. Each step, log line and 25 bytes of text count as 1.
     weight_max constant integer := 100000;
-    -- Most jobs end within this time of their creation. We wait that much longer, so that we rarely read a job too early.
+    -- `kept_from` is often a job's creation time, and most jobs end within `slack` of it. We wait that much longer, to read few too early.
     slack constant interval := least(span / 2, '30 seconds');
     subsystems text[];
     keys text[];

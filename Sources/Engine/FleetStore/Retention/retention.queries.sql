@@ -60,7 +60,7 @@ with now_leading as (
         for update skip locked))
     returning 1
 ), cancellations as (
-    -- Delete only the requests that have no job. gaia.delete_jobs deletes the others together with their jobs.
+    -- Delete only the requests to cancel whose job is not stored. gaia.delete_jobs deletes the others together with their jobs.
     delete from gaia.cancellation
     where ctid = any (array(
         select ctid from gaia.cancellation
@@ -100,7 +100,7 @@ with now_leading as (
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
 ), requests as (
-    -- Keep requests for a day, but only the latest 100,000 for each sender, or the latest 1,000 if the sender is a user.
+    -- These rows let us recognise a repeated request id. Keep them for a day, but at most 100,000 for each sender, or 1,000 for a user.
     delete from gaia.request
     where ctid = any (array(
         select place

@@ -4,10 +4,10 @@
 create or replace view gaia.cron_status as
 select cron.*,
     case when paused then 0 else greatest(0, extract(epoch from now() - greatest(next_at, checked_at))) end::float8 as late_seconds,
-    -- True if a tick has waited an hour for an earlier job. With catch_up 'all', such ticks pile up and raise no alarm for skipping.
+    -- True if a tick has waited an hour for an earlier job. With catch_up 'all', ticks pile up unskipped, so `is_skipping` misses this.
     waits_for is not null and next_at < now() - interval '1 hour' as is_behind,
-    -- Whether the latest skipped tick should raise an alarm. It does if the schedule has created no job since (unless a pause caused the
-    -- skip), or if the tick was missed or found its key taken within the last hour.
+    -- Whether the latest skipped tick should raise an alarm. One case: no pause caused the skip, and the schedule has created no job since.
+    -- The other case: we skipped the tick within the last hour, with the reason 'missed' or 'key-taken'.
     not paused and skipped > 0 and coalesce((
         select reason <> 'paused' and tick > coalesce(cron.last_at, '-infinity')
             or reason in ('missed', 'key-taken') and at > now() - interval '1 hour'
@@ -31,7 +31,7 @@ exception when invalid_parameter_value then
 end $$;
 
 -- Converts the local time of the tick after `previous` to a timestamptz. When the clocks go back and a local time occurs twice, we use the
--- first occurrence. An hourly schedule ignores clock changes, and follows the time that has really passed.
+-- first occurrence. But a schedule that ticks in every hour (`is_hourly`) follows the time that has really passed, so it ticks in both.
 create or replace function gaia.cron_moment(previous timestamptz, zone text, local_time timestamp, is_hourly boolean) returns timestamptz
 language sql stable as $$
     select case
@@ -79,8 +79,8 @@ language sql as $$
     select reason, count(*), min(tick), max(tick), the_job from skip group by reason order by min(tick)
 $$;
 
--- Returns an unfinished job from an earlier run of the schedule, as SUBSYSTEM/KEY, or null. A run's first job counts until it has ended.
--- We ignore its other jobs if they need an operator, because the run has then failed and must not hold up later ticks.
+-- Returns an unfinished job from an earlier run of the schedule, as SUBSYSTEM/KEY, or null. The job that the schedule created counts until
+-- it ends. We ignore the run's other jobs if they need an operator, because the run has then failed and must not hold up later ticks.
 create or replace function gaia.cron_predecessor(the_name text) returns text
 language plpgsql stable as $$
 begin
@@ -118,7 +118,7 @@ begin
         if schedule.group_name is not null then
             perform gaia.reserve_places(array[the_subsystem], array[the_key]);
         end if;
-    -- The key exists. That is fine if the job is this schedule's own: after a database restore, its old message can have stored it again.
+    -- A job with this key exists. We go on only if it is this schedule's own: after a restore, its old message can have stored it again.
     elsif not exists (select from gaia.job where subsystem = the_subsystem and key = the_key and producer = the_producer) then
         return false;
     end if;
@@ -156,7 +156,8 @@ begin
     if not found then
         result.check_at := null;
         result.state := case result.state when 'running' then 'unknown' else result.state end;
-    -- Retention may have deleted the failed or cancelled job, and left others. Then we keep the run's state, unless another job has failed.
+    -- If retention has deleted the job that made the run failed or cancelled, the remaining jobs could make the run look successful.
+    -- So in that case we keep the run's state, unless another job has failed.
     elsif result.key is null or cause is not null or worst.rank = 1 then
         result.state := case worst.rank when 1 then 'failed' when 2 then 'running' when 3 then 'cancelled'
             else case when worst.jobs < jobs_max then 'succeeded' else 'unknown' end end;
@@ -167,8 +168,8 @@ begin
     return result;
 end $$;
 
--- Updates the states of the runs in gaia.cron_result that are due for a check. We stop after about 100 ms, so that no tick is late. A run
--- can always change, since a job can still be in the broker or be retried. So we check it at growing intervals until its jobs are deleted.
+-- Updates the states of the runs in gaia.cron_result that are due for a check. We stop after about 100 ms, so that no tick is late.
+-- No state is final: a run's job can still be in the broker, or be retried. So we check a run at growing intervals until its jobs are gone.
 create or replace function gaia.judge_cron_runs(the_term bigint) returns integer
 language plpgsql set enable_seqscan = off set jit = off as $$
 declare
@@ -201,8 +202,8 @@ begin
     return judged;
 end $$;
 
--- Handles a due schedule: skips its outdated ticks if it has any. Otherwise the oldest tick creates its job, waits or is skipped. The term
--- and the tick must still be current, so a repeated call is harmless. Returns no row if there is nothing new to report.
+-- Handles a due schedule. If its oldest ticks are too old to catch up on, we only skip those. Otherwise the oldest tick creates its job,
+-- waits or is skipped. We act only if the term and the tick are still current, so a repeated call is harmless. No row means nothing new.
 --
 -- An application's open transaction may have inserted a job with the tick's key, and our insert would wait for it. PostgreSQL has no
 -- `skip locked` for inserts, so we set a lock timeout of 1 ms, and the leader tries again after a second.

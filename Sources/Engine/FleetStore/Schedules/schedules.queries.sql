@@ -21,7 +21,8 @@ for no key update skip locked;
 select * from gaia.cron_tick($1, $2, $3, $4, $5, $6::text[]::timestamp[], $7, $8);
 
 -- name: cronPut
--- Adds or changes a schedule. New times reset its next tick. A change resumes it if the leader paused it for a fault, but not otherwise.
+-- Adds or changes a schedule. If its times change ($10), we reset its next tick. If the leader had paused the schedule because of a fault,
+-- we resume it. A pause by an operator stays.
 -- $1 name, $2 expression, $3 zone, $4 type, $5 payload, $6 catch up, $7 overlap, $8 first tick in local time, $9 whether the schedule
 -- is hourly, $10 whether its times change, $11 reply-to, $12 correlation id, $13 subject, $14 attempts at most, $15 deadline in ms,
 -- $16 backoff, $17 priority, $18 group, $19 whether the group skips a failure, $20 debounce and $21 its longest delay in ms,

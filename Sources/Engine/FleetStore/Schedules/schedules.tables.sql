@@ -36,11 +36,11 @@ create table gaia.cron (
     fault text,
     -- The oldest tick that has neither created a job nor been skipped.
     next_at timestamptz not null,
-    -- The tick of the latest job, or the time at which an operator created it.
+    -- The tick that last created a job. If an operator has since run the schedule by hand, the time of that run.
     last_at timestamptz,
     -- The unfinished earlier job that holds up the next tick, as SUBSYSTEM/KEY.
     waits_for text,
-    -- When the leader last handled a tick, or the schedule was resumed. We measure a due tick's delay from this time at the earliest.
+    -- When the leader last handled a tick, or the schedule was resumed. A due tick is late only from `next_at` or this, whichever is later.
     checked_at timestamptz,
     -- The leader does not look at the schedule again before this time, unless the job in `waits_for` ends.
     retry_at timestamptz,

@@ -27,7 +27,7 @@ end $$;
 create or replace function gaia.stop_children(caller gaia.job) returns boolean
 language plpgsql as $$
 declare
-    -- How many children this call can still cancel. The others follow in later rounds, so that they do not hold up the leader.
+    -- We cancel at most this many children at a time, so that we do not hold up the leader. We wake the caller again for the others.
     room integer := 50;
     child record;
     must_wait boolean := false;
@@ -146,21 +146,21 @@ begin
             return;
         end if;
     end if;
-    -- If another transaction is completing the child, this update waits for it. Any later completion sees our call, and wakes the caller.
+    -- Mark the child as called, so that its completion wakes the caller. If it is completing right now, we wait for that commit.
     update gaia.job set is_called = true where subsystem = child_subsystem and key = child_key returning steps > 0 into has_steps;
     if not found then
         -- Retention has just deleted an old job with the child's key. Start over, to enqueue a new child.
         select * into child_subsystem, child_key, flaw from gaia.start_child(caller, the_name, child, is_again);
         return;
     elsif has_steps then
-        -- The child may have made calls itself. Check for a cycle under a global lock, or two concurrent calls could create one unseen.
+        -- The child has steps, so it may be calling this job. Two concurrent calls could each miss that cycle, so we take a global lock.
         perform pg_advisory_xact_lock(1195460935, 0);
         if gaia.depends_on(array[child_subsystem], array[child_key], caller.subsystem, caller.key) then
             flaw := cycle_flaw;
             return;
         end if;
     end if;
-    -- A clean-up job that waits for the caller must also wait for the child. It finds the child through this row.
+    -- A clean-up job that waits for the caller must also wait for the child. So we record the call as a dependency, which it can follow.
     insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, is_call, state, progress, acyclic)
     values (caller.subsystem, caller.key, child_subsystem, child_key, false, true, 'closed', 'ignored', true)
     on conflict do nothing;

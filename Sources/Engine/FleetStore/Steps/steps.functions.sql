@@ -64,7 +64,8 @@ begin
         end);
 end $$;
 
--- Answers a request from the step's stored row. We use it if the step has already ended, or if 'fail' arrives for a 'started' step.
+-- Handles a request that must not change a step's outcome: the step has already ended, or 'fail' arrives for a 'started' step.
+-- Returns the stored state, or 'repeated' if the attempt that wrote the step now tries to record a different output.
 create or replace function gaia.replay_step(locked gaia.job, stored gaia.step, verb text, value text) returns text
 language plpgsql as $$
 begin
@@ -92,7 +93,7 @@ begin
     insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at, use_number, steps_before)
     values (
         locked.subsystem, locked.key, the_name, coalesce(failed.number, locked.steps + 1), 'step', new_state, locked.token, the_output,
-        -- Compute the start time from the step's duration, but never before the attempt's claim. The cap of 1e13 ms prevents an overflow.
+        -- 'record' arrives after the step has run, so it started `time_ms` ago, but not before the claim. 1e13 prevents an overflow.
         case verb when 'record' then now() - least(gaia.from_ms(least(coalesce(time_ms, 0), 1e13)), now() - locked.claimed_at)
             else now() end,
         case when the_output is not null then now() end, the_use, case verb when 'fail' then 0 end);
@@ -226,13 +227,13 @@ begin
         select * into stored from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
     end if;
     if verb = 'fail' and stored.kind <> 'step' then
-        -- The handler has caught the failure of a wait.
+        -- The handler has caught the failure of a wait. We mark it as caught (see gaia.is_caught), so that a retry does not wait again.
         update gaia.step set steps_before = 0
         where key = the_key and subsystem = the_subsystem and name = the_name and state in ('failed', 'timed-out');
         select stored.state, stored.output into answer, result;
         return;
     end if;
-    -- If the handler makes a call again, or tries a failed step again, a new row replaces the old one and gets its number.
+    -- We need a new row if the step has none, or if a call or a failed step runs again. The new row then takes the old row's number.
     is_new := stored.name is null or stored.state = 'again' and verb = 'call'
         or stored.state = 'failed' and stored.kind = 'step' and verb in ('record', 'start');
     result := gaia.flaw_in_step(locked, stored, is_new, verb, the_kind, the_name, value, bytes, time_ms);

@@ -30,7 +30,7 @@ create table gaia.step (
     awaited_by bigint,
     -- True once the attempt in `awaited_by` has asked about this wait again, and we have answered that it is over.
     is_told boolean not null default false,
-    -- An attempt numbers its 'start' requests for a step. We keep the highest, so that a late 'forget' cannot undo a newer start.
+    -- Requests can arrive out of order, so an attempt numbers each 'start'. We keep the highest, and ignore a 'forget' with a lower one.
     use_number bigint not null default 1,
     -- JSON: the result, the payload of the signal, or the output or the error of the child.
     output text,

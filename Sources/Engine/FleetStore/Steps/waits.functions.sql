@@ -104,8 +104,8 @@ begin
         end if;
         update gaia.step
         set state = wait.state, output = wait.output, finished_at = now(),
-            -- Store the job's step count, so that any later step shows that the handler caught this failure. That does not work if the
-            -- attempt has parallel waits, whose branches add steps too. Then we leave it null until the attempt sends 'fail'.
+            -- We store the job's step count: if a step is added later, the handler has caught this failure (see gaia.is_caught). With
+            -- parallel waits, other branches add steps too. Then we store null, and the attempt reports a caught failure with 'fail'.
             steps_before = case when wait.state in ('failed', 'timed-out') then (
                 select greatest(locked.steps, wait.number) where not exists (
                     select from gaia.step
@@ -126,8 +126,8 @@ begin
         select from gaia.step where key = locked.key and subsystem = locked.subsystem and awaited_by = locked.token and not is_told) then
         return false;
     end if;
-    -- We also cancel a wait that is over if the handler does not know that yet. Otherwise the job would go on with its work. We leave
-    -- calls in the state 'again' (reopened by a retry) alone, because the handler may need such a call to undo its steps.
+    -- A wait can be over although the handler has not been told yet. We cancel it too, because the handler would otherwise go on with its
+    -- work. We do not cancel calls in the state 'again' (reopened by a retry), because the handler may need them to undo its steps.
     with cancelled as (
         update gaia.step
         set state = 'cancelled', output = to_json(the_reason)::text, finished_at = now(), steps_before = locked.steps,
@@ -182,7 +182,7 @@ begin
     from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = locked.token and not is_told;
     if due < locked.not_before then
         perform gaia.make_due(the_subsystem, the_key, due);
-        -- The job's dependents may have recorded it as 'stopped', because its child needed an operator. It continues now, so update them.
+        -- If its child needed an operator, the job's dependents saw this job as 'stopped'. It continues now, so they must check again.
         perform gaia.wake_dependents(the_subsystem, the_key)
         where exists (select from gaia.dependencies_on(the_subsystem || '/' || the_key) where progress = 'stopped');
     end if;
@@ -205,11 +205,12 @@ begin
     elsif the_reason is not null then
         perform gaia.cancel(the_subsystem, the_key, the_reason, false);
     elsif exists (select from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = the_token and is_told) then
-        -- We have answered that a wait is over, but the handler may have missed it: the request can be a late duplicate. Run the job now.
+        -- We told this attempt that a wait is over, but it still ended to wait. It may have missed our answer, so we run the job now.
         perform gaia.make_due(the_subsystem, the_key, now());
     elsif not exists (select from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = the_token)
         or gaia.may_have_ended(the_token) then
-        -- A failover may have lost some of the attempt's waits. The next attempt writes them again.
+        -- A failover may have lost the rows of gaia.step that say what this attempt waits for, so nothing might wake the job.
+        -- We run the job again in a second, and that attempt writes the rows again.
         perform gaia.make_due(the_subsystem, the_key, now() + interval '1 second');
     else
         perform gaia.wake_job(the_subsystem, the_key);
@@ -248,7 +249,7 @@ begin
         from gone group by subsystem, key order by min(id)
     loop
         begin
-            -- Lock the job again: if it was stored after the loop's query began, we do not hold its lock yet.
+            -- gaia.can_wake could not lock a job that did not exist yet. That job may have been stored since, so we lock it here.
             perform from gaia.job where subsystem = woken.subsystem and key = woken.key for no key update skip locked;
             if not found and exists (select from gaia.job where subsystem = woken.subsystem and key = woken.key) then
                 insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)
@@ -259,7 +260,8 @@ begin
                 perform gaia.wake_job(woken.subsystem, woken.key);
             end if;
             if woken.is_for_dependencies then
-                -- Search at most 2,000 dependencies, so that other jobs are not held up. The leader's periodic review does larger searches.
+                -- For a clean-up job we must search all that is upstream of it. We stop after 2,000 dependencies, so that other jobs
+                -- are not held up. The leader's periodic review does the larger searches.
                 perform gaia.settle_dependencies(woken.subsystem, woken.key, woken.subsystems, woken.keys, 2000);
             end if;
             followed := followed + woken.rows;

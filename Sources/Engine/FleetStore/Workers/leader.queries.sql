@@ -1,7 +1,7 @@
 -- The election of the leading dispatcher, and its term.
 
 -- name: takeLeadership
--- Tries to take the leader's lock. One dispatcher holds it until its session ends.
+-- Tries to take the leader's advisory lock, which lasts until the session ends. Returns false while a dispatcher leads without the lock.
 -- $1 lock class
 select case when exists (select from gaia.leader where is_leased) then false else pg_try_advisory_lock($1::int4, 1) end as held;
 
@@ -47,7 +47,7 @@ from gaia.advisory_lock
 where class = $1::bigint and key = 1 and pid = $2 and not exists (select from gaia.leader where term > $3);
 
 -- name: recentLoss
--- Whether a dispatcher has noticed a failover or a restore just now. $1 within how many milliseconds
+-- Whether a dispatcher has noticed a failover or a restore of the database within the last $1 milliseconds.
 select exists (
     select from gaia.timeline
     where cause in ('failover', 'restore') and noticed_at between now() - $1::int8 * interval '1 millisecond' and now());

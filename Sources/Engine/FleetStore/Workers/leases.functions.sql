@@ -1,4 +1,4 @@
--- Whether the epoch of a worker lives, and how it has ended.
+-- Tells whether a worker's epoch has ended, and if so, how.
 
 -- Lists the advisory locks that are held in this database and have a (class, key) pair, such as those of the workers and the leader.
 create or replace view gaia.advisory_lock as
@@ -7,7 +7,7 @@ from pg_locks
 where locktype = 'advisory' and granted and objsubid = 2
   and database = (select oid from pg_database where datname = current_database());
 
--- Whether an epoch has not ended.
+-- Whether the worker is still in this epoch, and so still owns the jobs that it claimed in it.
 create or replace function gaia.epoch_lives(the_worker bigint, the_epoch integer) returns boolean
 language plpgsql stable as $$
 begin

@@ -18,8 +18,8 @@ where id = $1 and epoch = $2 and state <> 'gone'
 returning epoch;
 
 -- name: restoreWorker
--- Adds a running worker's row again if it was deleted, or is missing from a restored backup. If the row exists with an older epoch, we
--- update it. Either way the row gets the worker's last epoch, so that its next epoch is higher than all earlier ones.
+-- A running worker's row can be missing or out of date, because it was deleted or a backup was restored. We store the row as 'gone', with
+-- the last epoch that the worker knows. So the worker's next epoch is higher than all its earlier ones.
 -- $1 to $10 as for `SQL.registerWorker`, $11 worker, $12 its last epoch
 insert into gaia.worker (
     name, host, process_id, version, subsystems, slots, mode, release, types, types_hash, unserved, id, epoch, state, lease_until, gone_at)
@@ -63,18 +63,18 @@ with seen as materialized (
 select is_held from seen;
 
 -- name: markSession
--- Takes a lock that `SQL.findSession` then looks for on another connection. $1 a random number
+-- Checks with `SQL.findSession` that two connections reach the same database: the first one takes this lock. $1 a random number
 select pg_advisory_lock($1::int8)::text;
 
 -- name: findSession
--- Whether this connection reaches the same database as the one that ran `SQL.markSession`: if so, its lock is taken. $1 the same number
+-- Whether this connection reaches the same database as the one that ran `SQL.markSession`. If so, the lock is busy. $1 the same number
 select not pg_try_advisory_xact_lock($1::int8) as is_found;
 
 -- name: workerLiveness
--- Returns for each worker when it last renewed its lease, and whether it holds its liveness lock. A restart or a failover of PostgreSQL
--- releases these locks although the workers are alive. So we report a lock as held until its worker has renewed its lease on the new
--- server. We skip that rule if the server's start time is in the future, because the clock was then set back. A worker that uses no lock
--- is always reported as holding it, so only its lease counts.
+-- Returns for each worker when it last renewed its lease, and whether it holds its liveness lock. `held` is also true in two other cases:
+-- - The worker uses no lock, so only its lease counts.
+-- - The worker has not renewed its lease since PostgreSQL restarted or failed over, which releases the locks of live workers too. We
+--   ignore this case if the server's start time is in the future, because the clock was then set back.
 -- $1 lock class
 select id, epoch, name, renewed_at,
     not has_lock or renewed_at <= server.began and server.began <= now()
@@ -85,7 +85,7 @@ where state <> 'gone'
 order by id;
 
 -- name: endEpoch
--- The leader ends the epoch of a worker that is gone, unless the worker has renewed its lease meanwhile.
+-- The leader ends the epoch of a worker that seems dead. We check again that its lease was not renewed or its liveness lock is free.
 -- $1 worker, $2 epoch, $3 lock class, $4 term, $5 the last renewal if the lease has expired, or null to require a free liveness lock
 update gaia.worker
 set epoch = epoch + 1, state = 'gone', gone_at = now(), busy = 0

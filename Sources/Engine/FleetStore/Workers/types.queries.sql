@@ -70,7 +70,7 @@ select
         (select key from gaia.open_dependency where subsystem = $1 order by key limit 1)) as job;
 
 -- name: forgetTypes
--- Removes a type, or a subsystem with all its types. We keep its row in gaia.backlog_clock, so that its groups never reuse a token.
+-- Removes a type, or a subsystem with all its types. The subsystem's row in gaia.backlog_clock stays, so its groups never reuse a token.
 -- $1 name
 with subsystems as (
     delete from gaia.subsystem where name = $1 returning 1

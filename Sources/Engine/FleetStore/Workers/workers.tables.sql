@@ -33,7 +33,7 @@ create table gaia.worker (
     -- When the worker last reported which messages it holds. The leader needs these reports to find lost messages: see gaia.queue.
     reported_at timestamptz,
     -- Set when the broker may have lost messages that this worker had received. If the worker dies before this time, the leader publishes
-    -- its last results again, and then sets this to '-infinity'.
+    -- the worker's last results again. '-infinity' means that the leader has done so. See `SQL.resendResults`.
     doubted_until timestamptz,
     -- 'push': gets its jobs from the broker. 'remote': has only a lease, and no connection to the broker or the database.
     -- 'intake': moves jobs from the broker to gaia.backlog.
@@ -44,8 +44,8 @@ create table gaia.worker (
     role text not null default session_user,
     -- The setting worker.release.
     release text,
-    -- The types that it has handlers for, each with its JSON Schema as a string. During a rolling deploy, workers differ, and
-    -- gaia.job_type has only the schema of the one that started last.
+    -- The types that it has handlers for, each with its JSON Schema as a string. During a rolling deploy, workers can have different
+    -- schemas for a type, and gaia.job_type has only that of the worker that started last.
     types jsonb not null default '{}',
     -- A hash of `types`. That column is large, so statements read it from only one of the workers that have the same hash.
     types_hash bytea
@@ -61,7 +61,7 @@ create table gaia.leader (
     -- The leader's advisory lock is released when its session ends. A leader that hangs or is cut off may keep its session, so it
     -- must also renew its term.
     renewed_at timestamptz not null default now(),
-    -- True if the leader has no session to hold the advisory lock. It then leads until it resigns or another dispatcher removes it.
+    -- True if the leader leads without the advisory lock, as behind a pooler. It then leads until it resigns or a follower removes it.
     is_leased boolean not null default false,
     -- True if the leader has lost its connection to the broker. A dispatcher that still has one can then take over.
     lacks_broker boolean not null default false,

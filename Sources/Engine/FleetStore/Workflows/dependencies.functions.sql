@@ -3,7 +3,7 @@
 -- Such a job is 'scheduled' with waits_for = 'jobs', so no worker can claim it. The leader compares its dependencies with the ledger,
 -- and makes it due when all are met. See releasing.functions.sql.
 --
--- Whoever changes the dependencies of a job locks that job's row first. So a job cannot get a dependency while it is released.
+-- Whoever changes the dependencies of a job locks that job's row first. So nobody can add a dependency while the leader makes the job due.
 
 -- The dependencies that keep a job waiting now. We write `not in` on purpose: if the condition matched that of the partial index
 -- dependency_open, the planner could read that whole index.
@@ -12,8 +12,8 @@ select * from gaia.dependency
 where state not in ('met', 'closed')
   and (select waits_for = 'jobs' from gaia.job where job.subsystem = dependency.subsystem and job.key = dependency.key);
 
--- Parses a valid list of upstream jobs, such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, the stricter entry
--- counts. `is_mixed` is true if the list names the job both with and without on_failure.
+-- Parses a valid list of upstream jobs, such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, a plain entry wins
+-- over one with `always`. `is_mixed` is true if the list names the job both with and without on_failure.
 create or replace function gaia.upstreams(after jsonb)
 returns table (subsystem text, key text, always boolean, on_failure boolean, is_mixed boolean)
 language sql immutable as $$
@@ -27,9 +27,9 @@ language sql immutable as $$
     group by job
 $$;
 
--- Whether any job in `subsystems` and `keys` is the job `the_key`, or waits for it, directly or through others. We follow cancelled
--- jobs too, because a clean-up job also waits for the jobs before them. We search alternately from both ends, with a growing limit on
--- rows. So the cost depends on the smaller side, and adding a job to either end of a long chain is cheap.
+-- Whether any job in `subsystems` and `keys` is the job `the_key`, or waits for it, directly or through others. The chain can pass through
+-- cancelled jobs, because a clean-up job also waits for the jobs upstream of a cancelled job. We search in turn downstream from `the_key`
+-- and upstream from `keys`, with a growing limit on rows. So the cost depends on the smaller side, and extending a long chain is cheap.
 create or replace function gaia.depends_on(subsystems text[], keys text[], the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 declare
@@ -106,8 +106,8 @@ end $$;
 
 -- Whether a job has all the dependencies in `after`. It can have more, because a handler can add some.
 --
--- We also return true for a job that a failover lost after its dependencies were met. Such a job is stored again from its queued
--- message, without dependencies, and a repeat of its enqueue must still succeed.
+-- A failover can lose a job and its dependencies after they were met. The job is then stored again from its queued message, without
+-- dependencies. A repeat of its enqueue must still succeed, so we return true for such a job too.
 create or replace function gaia.has_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
 language sql stable as $$
     select not exists (
@@ -127,7 +127,8 @@ $$;
 create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
 begin
-    -- Remove dependencies left by an earlier job with this key that was deleted by hand. If already met, they would never release this job.
+    -- An earlier job with this key may have been deleted by hand, leaving its dependencies. If they are 'met', this job would never start.
+    -- So we delete them.
     delete from gaia.dependency where subsystem = the_subsystem and key = the_key;
     if not gaia.add_dependencies(the_subsystem, the_key, after) then
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
@@ -201,9 +202,9 @@ begin
     return answer;
 end $$;
 
--- Enqueues `jobs`, a JSON list, for a running parent job. The optional follow-up job `next` then waits for them too. A job without a
--- subject gets that of its parent, so that they are erased together. A job without a run joins its parent's run, unless it is debounced.
--- The jobs start when the parent has succeeded or begins a wait. If this is a call, or the parent undoes its steps, they start at once.
+-- Enqueues `jobs`, a JSON list, for the running parent job `the_key`. If `next_key` names a follow-up job, that job waits for them too.
+-- A new job without a subject gets its parent's, so that they are erased together. One without a run joins its parent's, unless debounced.
+-- The new jobs wait until the parent succeeds or waits in a step. With `is_call`, or if the parent is undoing its steps, they do not.
 -- Returns
 -- - 'enqueued';
 -- - 'fenced': the attempt no longer owns its job;
@@ -244,7 +245,7 @@ begin
     end if;
     if next_key is not null and (
         is_next_waiting is not true or not gaia.depends_on(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
-        -- `next` does not wait for this job. That is fine if an earlier attempt has already made it wait for the same new jobs.
+        -- `next` does not wait for the parent. That is fine if an earlier attempt has already made `next` wait for the same new jobs.
         return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
     end if;
     -- Enqueue in key order, so that all transactions take their locks in the same order. Jobs with a group keep the order of the list.

@@ -18,8 +18,9 @@ with added as materialized (
 select subsystem, key from added where not gaia.make_wait(subsystem, key, after::jsonb);
 
 -- name: withdrawDependents
--- Runs after `SQL.makeWait`, in the same transaction. If we did not add one of the given jobs, its key may belong to an unrelated job.
--- Our new jobs must not wait for that one. So we delete and return the new jobs that wait for it, directly or through others.
+-- Runs after `SQL.makeWait`, in the same transaction. $1 and $2 are the jobs of this batch that others in the batch wait for. If we did
+-- not add one of them, its key may belong to an unrelated job, which our new jobs must not wait for. So we delete and return the new jobs
+-- that wait for that key, directly or through others.
 -- $1 subsystems, $2 keys
 with recursive doubtful (subsystem, key, is_added) as (
     select subsystem, key, false from unnest($1::text[], $2::text[]) as given (subsystem, key)
@@ -147,8 +148,8 @@ order by state in ('discarded', 'indeterminate', 'dead-lettered') and not always
 limit $5::int8;
 
 -- name: holdingUpstream
--- Finds the job that ultimately holds up a given job, by following its dependencies upstream for at most 10,000 jobs. Returns the last
--- job that we reach, and the job that waits directly for it.
+-- Finds the job that ultimately holds up a given job, by following its dependencies upstream for at most 10,000 jobs. Returns the job
+-- furthest upstream that we reach, and in `next_*` the job that waits directly for that one.
 -- $1 subsystem, $2 key, $3 true to follow blocked dependencies, false to follow those that are still in progress
 with recursive way (subsystem, key, next_subsystem, next_key, depth) as (
     select $1::text, $2::text, null::text, null::text, 0

@@ -53,8 +53,8 @@ end $$;
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
 language sql immutable as $$ select state = 'cancelled' and errors -> -1 ->> 'code' is not distinct from 'not-needed' $$;
 
--- Whether a job cannot go on without an operator. That is so if it is indeterminate, if a dependency blocks it, or if it waits only for
--- children that need an operator. It is also so if the first job of its group needs an operator, or has failed and blocks the group.
+-- Whether a job cannot go on without an operator. That is so if it is indeterminate, a dependency blocks it, or it waits only for children
+-- that need an operator. It is also so if another job is first in its group, and that one needs an operator or has failed and blocks it.
 create or replace function gaia.needs_operator(the_subsystem text, the_key text, depth integer default 0) returns boolean
 language plpgsql stable as $$
 declare
@@ -166,7 +166,7 @@ language sql stable as $$
             where dropped_at is null or dropped_at >= dependency.since or dependency.state = 'blocked'),
             case when dependency.state <> 'blocked' and dependency.since < now() - interval '7 days'
                 and (gaia.tick_of(dependency.upstream_subsystem, dependency.upstream_key) > now() - interval '7 days') is not true
-                -- If its queue still has messages from that week, the upstream job may be among them, so keep waiting.
+                -- If the upstream subsystem's queue still has messages from that week or before, the job may be among them. Keep waiting.
                 and not exists (
                     select from gaia.queue_wait
                     where subsystem = dependency.upstream_subsystem and since < dependency.since + interval '7 days')
@@ -191,8 +191,8 @@ language sql stable as $$
 $$;
 
 -- Confirms that nothing upstream of a job's `always` dependencies runs or can run. The stored progress can be stale if an operator has just
--- retried an earlier job. So we check all unfinished upstream dependencies in one snapshot, and queue the stale ones for the leader.
--- If we reach `rows_max` dependencies, we give up and return false.
+-- retried an earlier job. So we judge all upstream dependencies that are not 'done' again, in one snapshot. If some are stale, we ask the
+-- leader to update them and return false. We also give up and return false when we have read `rows_max` dependencies.
 create or replace function gaia.is_all_stopped(the_subsystem text, the_key text, rows_max integer) returns boolean
 language plpgsql as $$
 declare
@@ -222,7 +222,8 @@ begin
     return outdated = 0 and visited is distinct from rows_max;
 end $$;
 
--- Makes a locked job due once all its dependencies are met, or cancels an on_failure job if nothing failed. False: it must keep waiting.
+-- Call this for a locked job whose dependencies are all met. We make the job due, or cancel it if it runs only on failure and nothing
+-- has failed. Returns false if the job must keep waiting.
 create or replace function gaia.end_wait(the_subsystem text, the_key text, rows_max integer) returns boolean
 language plpgsql as $$
 declare
@@ -277,13 +278,13 @@ begin
             from gaia.dependency, gaia.judge(dependency)
             where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, given.subsystem, given.key)
             offset 0) judged
-        -- If the job was not in the ledger, we hold no lock on it, and another transaction can store it at any time with new dependencies.
-        -- We must not change those. So we stop if the job exists by now, and update only the rows that we have read, by `row_id`.
+        -- If the job was not in the ledger, we hold no lock on it. Another transaction can store it at any time, with new dependencies that
+        -- we must not change. So we select nothing if the job exists by now, and below we update only the rows read here, by `row_id`.
         where not (is_absent and exists (select from gaia.job where subsystem = the_subsystem and key = the_key))
         order by verdict not in ('cancelled', 'dropped', 'absent'), verdict <> 'not-needed', given.subsystem, given.key
     loop
         if edge.verdict in ('cancelled', 'not-needed', 'dropped', 'absent') then
-            -- Lock the upstream job, as a retry of it does. Then a concurrent retry either prevents this cancellation or sees it.
+            -- An operator may be retrying the upstream job right now. Lock that job, so the retry either prevents our cancel or sees it.
             perform from gaia.job where subsystem = edge.subsystem and key = edge.key and finished_at is not null for share skip locked;
             if not found and exists (select from gaia.job where subsystem = edge.subsystem and key = edge.key) then
                 return has_changed;
@@ -293,7 +294,7 @@ begin
                 else 'did not arrive within a week' end), case edge.verdict when 'not-needed' then edge.verdict else 'cancelled' end);
         end if;
         if edge.has_ignored and edge.progress = 'busy' then
-            -- The leader had stopped tracking the upstream job's own dependencies ('ignored'). This job needs their progress, so resume.
+            -- The upstream job's own dependencies are 'ignored', but this job needs their progress. So the leader must track them again.
             with resumed as (
                 update gaia.dependency set progress = 'busy'
                 where ctid = any (array(
@@ -319,14 +320,14 @@ begin
                   and (select waits_for from gaia.job_by_key(upstream_subsystem, upstream_key)) is distinct from 'jobs'
             ) then '' else edge.upstream end;
         end if;
-        -- An absent upstream job has a week to arrive. If its dead letter is published again, that week starts again.
+        -- An absent upstream job has a week from `since` to arrive. If an operator publishes its dead letter again, we restart that week.
         update gaia.dependency
         set state = edge.verdict, progress = edge.progress,
             since = case when progress = 'stopped' and edge.progress in ('busy', 'ignored') then now() else since end
         where ctid = edge.row_id;
         has_changed := true;
         if edge.verdict = 'waiting' and not is_waiting then
-            -- The job was released already, but an operator has retried a job before it. So it must wait again.
+            -- This job was already released but has not started, and an operator has retried a job upstream of it. So it must wait again.
             perform gaia.hold_back(the_subsystem, the_key);
             is_waiting := true;
         end if;
@@ -340,8 +341,8 @@ begin
     end if;
 
     if is_waiting then
-        -- Look for a dependency that is still open. We search backwards: the leader updates dependencies in ascending order, and during a
-        -- long transaction the start of the index fills with dead entries.
+        -- Look for a dependency that is still open. We search backwards: the leader updates dependencies in ascending order, so the dead
+        -- index entries are at the start, and they pile up there while any long transaction is open.
         perform from gaia.dependency where subsystem = the_subsystem and key = the_key and state in ('waiting', 'blocked')
         order by upstream_subsystem desc, upstream_key desc limit 1;
         if not found then
@@ -355,7 +356,8 @@ begin
             end if;
         end if;
     end if;
-    -- Wake the dependents if this job's status changed. Always do so if it has steps: a child can change its progress before we look.
+    -- If the job's progress or blocked state has changed, the leader must check its dependents. If the job has steps, we always ask for
+    -- that: a child may have changed the job's progress before we read `old_progress`, so the comparison would miss it.
     if gaia.is_blocked(the_subsystem, the_key) <> was_blocked or gaia.progress_of(the_subsystem, the_key) <> old_progress
         or locked.steps > 0 then
         perform gaia.wake_dependents(the_subsystem, the_key);
@@ -363,8 +365,8 @@ begin
     return has_changed;
 end $$;
 
--- Cancels a job and closes its dependency on the job `its_key`, if that dependency is part of a cycle. Only concurrent transactions can
--- create a cycle. We check each dependency after its commit, so the last check sees the whole cycle.
+-- Checks whether a job's dependency on the job `its_key` is part of a cycle. If so, we close that dependency and cancel the waiting job.
+-- Only concurrent transactions can create a cycle. We check each dependency after its commit, so the last check sees the whole cycle.
 create or replace function gaia.break_cycle(the_subsystem text, the_key text, its_subsystem text, its_key text) returns void
 language plpgsql as $$
 declare

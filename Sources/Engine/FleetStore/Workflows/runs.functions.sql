@@ -3,8 +3,8 @@
 -- A row in gaia.run_cancellation cancels a run. Each claim reads it, so no job of the run starts after its commit. The rest of this file
 -- ends the jobs that no worker would claim soon, and asks running jobs to stop:
 -- - If a job is stored later, or is locked when we try to cancel it, we ask the leader to do so through gaia.wake.
--- - The leader scans the run's jobs repeatedly, with growing pauses. Later scans find the jobs that concurrent transactions stored or
---   claimed before they could see the cancellation.
+-- - A concurrent transaction can store or claim a job before it sees the cancellation. To find such jobs, the leader scans the run's
+--   jobs again and again, with growing pauses.
 
 -- Returns the jobs of a run. `offset 0` keeps the planner on the index lookup: see lookups.functions.sql.
 create or replace function gaia.jobs_of_run(the_run text) returns setof gaia.job
@@ -32,7 +32,7 @@ language sql stable as $$
         else coalesce(gaia.wait_of(job.subsystem, job.key, job.waits_for), job.state) end
 $$;
 
--- Whether any job of this run is still within its retention time. We start with the newest job, which is the most likely to be.
+-- Whether any job of this run is still within its retention time. We check the newest job first, since its time is likely to end last.
 create or replace function gaia.is_run_kept(the_run text) returns boolean
 language plpgsql stable as $$
 begin
@@ -53,8 +53,8 @@ begin
     return true;
 end $$;
 
--- Cancels the next page of a run's jobs. The caller must lock `request` first. We leave locked jobs to the leader. An open transaction
--- can also hold a job's row in gaia.cancellation. With `is_patient` we wait for that transaction, and otherwise we skip the job.
+-- Cancels the next page of a run's jobs. The caller must lock `request` first. If a job is locked, we ask the leader to cancel it later.
+-- If an open transaction has locked the job's row in gaia.cancellation, we wait for it if `is_patient` is true, and else skip the job.
 create or replace function gaia.sweep_run(
     request gaia.run_cancellation, is_patient boolean,
     out cancelled integer, out requested integer, out spared integer, out is_complete boolean)

@@ -12,8 +12,8 @@ with recursive name (run) as (
 select run from name where starts_with(run, $1) limit $3::int8;
 
 -- name: runsByStart
--- Lists runs, newest first. We read a page of jobs, and return the runs whose first job is on that page. The last row is the cursor
--- for the next page, so we return it even if `matches` is false.
+-- Lists runs, newest first. We read a page of jobs. A run `matches` if it has the prefix and its first job is on that page. We also return
+-- the page's oldest run if it does not match, because the caller needs it as the cursor for the next page.
 -- $1 prefix; $2 microseconds and $3 run of the cursor; $4 how many jobs to read
 with recent as (
     select run, min(created_at) as started_at, sum(count(*)) over () = $4::int8 as has_more,

@@ -14,14 +14,15 @@ create table gaia.dependency (
     -- are stuck, whatever their outcome. With `on_failure`, the job then runs only if one of them has failed.
     always boolean not null,
     on_failure boolean not null default false check (always or not on_failure),
-    -- True if a step of the job has called the upstream job as a child. Such a row is always 'closed', and only tracks `progress`.
+    -- True if the upstream job is a child that a step of this job has called. The row is then always 'closed', and only tracks `progress`.
     is_call boolean not null default false,
-    -- Set if the upstream job enqueued this job: the fencing token of that attempt. We hold this job until the upstream job succeeds or
-    -- begins a wait, and then delete the row. So none of the jobs that an attempt enqueues starts before all of them exist.
+    -- Set if the upstream job enqueued this job: the fencing token of the attempt that did so. This job waits until the upstream job
+    -- succeeds or waits in a step, and then we delete the row. So none of the jobs that an attempt enqueues starts before all exist.
     plan_token bigint,
-    -- The result of the leader's last check. 'blocked': the upstream job needs an operator. 'closed': the waiting job was cancelled.
+    -- What the leader found at its last check. 'waiting': not met yet. 'blocked': the upstream job needs an operator. 'met': this row no
+    -- longer holds up the job. 'closed': the row no longer matters, for example because the waiting job was cancelled.
     state text not null default 'waiting' check (state in ('waiting', 'blocked', 'met', 'closed')),
-    -- The progress of the upstream job and of all jobs before it. gaia.progress_of relies on the alphabetical order of the first three.
+    -- The progress of the upstream job and of all jobs before it. gaia.progress_of relies on 'busy' < 'ignored' < 'stopped' as text.
     -- 'busy': one of them runs or can run.
     -- 'ignored': it was 'busy' when last seen, but no job needs to know, so the leader has stopped checking.
     -- 'stopped': none can run without an operator.
@@ -32,7 +33,7 @@ create table gaia.dependency (
     acyclic boolean not null default false,
     primary key (subsystem, key, upstream_subsystem, upstream_key)
 ) with (autovacuum_vacuum_scale_factor = 0.02);
--- On an empty table, the planner can choose the wrong index and keep that plan. So we index expressions, and only one fits each query.
+-- On an empty table, the planner can pick the wrong index and keep that plan. So we index expressions: each query then fits only one index.
 create index dependency_upstream on gaia.dependency ((upstream_subsystem || '/' || upstream_key));
 create index dependency_open on gaia.dependency (subsystem, key, upstream_subsystem, upstream_key)
     where state in ('waiting', 'blocked') or progress = 'busy';

@@ -3,8 +3,8 @@
 -- A claim belongs to an epoch, which is one life of a worker. If the worker dies, the leader ends that epoch, but its jobs stay 'running'.
 -- The next claim of such a job sees that the epoch has ended, and applies gaia.without_owner before it takes the job.
 
--- Counts the workers that have crashed while they ran this job, including the one that was just lost. A worker that only lost its
--- connection comes back later with a new epoch, and must not count. So we check each earlier loss in the job's errors again.
+-- Counts the workers that crashed while they ran this job, including the one that was just lost. A lost worker may only have been cut off,
+-- and then comes back with a new epoch. That is no crash, so we check again for each loss in the job's errors whether its worker came back.
 create or replace function gaia.crashes_of(job gaia.job) returns smallint
 language sql stable as $$
     select (
@@ -25,7 +25,7 @@ begin
     job.state := case
         -- A step that must not be repeated has begun, and has no result.
         when job.steps_started > 0 then 'indeterminate'
-        -- A worker that repeats its own claim has not run the job, unless a failover or a restore has lost the job's completion.
+        -- The worker repeats its claim, so the job has not run. But it may have run if a failover or a restore has lost its completion.
         when is_own and (job.repeatable or not gaia.may_have_ended(job.token)) then 'queued'
         when not job.repeatable then 'indeterminate'
         -- The worker died while it ran nothing else, so this job is the cause.
@@ -78,7 +78,7 @@ begin
     return rescued;
 end $$;
 
--- Returns the token that the next claim of a grouped job in this subsystem must exceed. So tokens rise from one job of a group to the next.
+-- Tokens must rise from one job of a group to the next. So each claim of a job with a group gets a higher token than the one returned here.
 create or replace function gaia.group_token(the_subsystem text) returns bigint
 language plpgsql stable as $$
 begin
@@ -91,8 +91,8 @@ language sql stable as $$
     select case when now() - sent between interval '-1 second' and interval '90 days' then least(sent, now()) else '-infinity' end
 $$;
 
--- How many microseconds a job has waited for its first attempt; null for later attempts. If its message had no publish time, only its
--- time in the ledger counts.
+-- Returns how many microseconds a job waited for its first attempt, or null if this is a later attempt. If the job's message had no publish
+-- time, we count from when the job was stored.
 create or replace function gaia.first_wait(created timestamptz, queued timestamptz, started timestamptz, claimed timestamptz)
 returns bigint
 language sql immutable as $$

@@ -1,8 +1,8 @@
 -- What else happens when a job is stored, changes its state, or is deleted. These are triggers, so that no statement can forget them.
 -- They run with the owner's rights, because a role that can enqueue or cancel need not write the other tables.
 --
--- No trigger runs for the usual job, which has no run and no caller, and succeeds. But PostgreSQL still prepares each trigger's condition
--- for every statement. So we have only one trigger for each event, and keep its condition short.
+-- Most jobs belong to no run, are not called by another job, and succeed. No trigger fires for them. But PostgreSQL still prepares each
+-- trigger's condition for every statement. So we have only one trigger for each event, and keep its condition short.
 
 create or replace function gaia.job_stored() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
@@ -48,7 +48,7 @@ begin
         return null;
     end if;
 
-    -- Another retention time applies to the job now, or retention had set it aside until its end.
+    -- Update the job's retention time if its new state has a different one, or if it has ended and no retention time runs for it yet.
     if new.kept_as <> gaia.kept_as(new) or has_ended and new.kept_from is null then
         perform gaia.refile_jobs(new.subsystem, array[new.key]);
     end if;
@@ -57,11 +57,11 @@ begin
         update gaia.job set group_position = backlog.position from gaia.backlog
         where job.subsystem = new.subsystem and job.key = new.key and backlog.subsystem = new.subsystem and backlog.key = new.key;
     end if;
-    -- The job has ended, so its callers can go on. If it was cancelled or has passed its deadline, its children stop.
+    -- The job has ended, so we wake the jobs that called it. If it was cancelled or missed its deadline, we also have its children stopped.
     if has_ended and (new.is_called or new.steps > 0 and new.state <> 'succeeded') then
         perform gaia.wake_relatives(new);
     end if;
-    -- The job has ended or was restarted, so the leader must check the jobs that depend on it. A worker's completion asks for that itself.
+    -- The job has ended or was restarted, so we have the leader check its dependents. `SQL.succeed` and `SQL.complete` do so themselves.
     if has_ended <> (old.finished_at is not null) and not is_completion then
         perform gaia.wake_workflow(new.subsystem, new.key);
     end if;

@@ -65,8 +65,8 @@ begin
     end if;
 end $$;
 
--- Sets the time at which the leader publishes a waiting job, and stops the job from waiting for other jobs. A job that waits in a step
--- keeps waits_for = 'step', because a signal can still wake it earlier.
+-- Sets the time at which the leader publishes a waiting job. If the job waited for upstream jobs, that wait ends. A job that waits in a
+-- step keeps waits_for = 'step', because a signal can still wake it earlier.
 create or replace function gaia.make_due(the_subsystem text, the_key text, due timestamptz) returns void
 language plpgsql as $$
 declare
@@ -110,7 +110,7 @@ begin
     update gaia.job
     set state = new_state, token = token + 1, finished_at = now(), output = the_output, waits_for = null, not_before = null,
         expires_at = null,
-        -- If a delayed job is cancelled and then retried, it waits for the rest of its delay.
+        -- If a job is cancelled during its delay, due_at keeps the end of that delay. So after a retry, the job waits for the rest of it.
         due_at = coalesce(case when new_state = 'cancelled' and claimed_at is null then nullif(not_before, 'infinity') end, due_at),
         errors = case when error is null then errors else gaia.with_error(errors, jsonb_build_object('attempt', attempt) || error) end
     where subsystem = the_subsystem and key = the_key;
@@ -153,7 +153,7 @@ begin
         from named where job.ctid = (select ctid from gaia.job where subsystem = named.subsystem and key = named.key)
         returning job.subsystem, job.key, job.finished_at, nullif(wait_end, now()) as delay_end, number
     )
-    -- The times are a microsecond apart, so that the leader stages the jobs in the given order.
+    -- The due times are a microsecond apart, so that the leader publishes the jobs in the given order.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
     select subsystem, key, coalesce(delay_end, now() - (cardinality(keys) - number) * interval '1 microsecond'),
         -- A trigger cancels a restarted job at once if it is for an erased person. We then publish only its result.

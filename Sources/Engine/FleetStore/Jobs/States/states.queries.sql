@@ -31,8 +31,8 @@ returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as
 -- Claims each job that is new, or that can start and need not wait in the backlog. A job that must not run, such as a cancelled one, is
 -- ended and returned with its final state. A job that we cannot claim is not returned, and the worker asks `SQL.classify` why. That needs
 -- a second statement, because this one cannot see changes that were committed after it began.
--- If this epoch already runs a job, we claim it again only if $18 names its token. Otherwise a delayed copy of this statement could take
--- the job away from an attempt that has started since.
+-- If the answer to a claim was lost, the worker claims the job again, and names the first claim's token in $18. No other job that runs in
+-- this epoch is claimed again. Otherwise a delayed copy of this statement could take a job away from an attempt that has started since.
 -- $1 worker, $2 epoch; then one array per column, with one element per job; $18 the claims whose answer was lost, as TOKEN/SUBSYSTEM/KEY
 with arrived as (
     select given.*, exists (select from gaia.cancellation where subsystem = given.subsystem and key = given.key)
@@ -58,7 +58,7 @@ with arrived as (
         case when is_cancelled then jsonb_build_array(gaia.error_of(subsystem, key, 'cancelled', 0, null, run)) else '[]' end
     from arrived, lateral (select case when not is_cancelled then now() + gaia.from_ms(deadline_ms) end as deadline_at) timing
     where exists (select from gaia.worker where id = $1 and epoch = $2 and state <> 'gone')
-      -- Skip paused jobs, since the worker may not know of the pause yet. But if it repeats claims whose answer was lost, ignore pauses.
+      -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ($18) ignores all pauses.
       and (not (select exists (select from gaia.pause)) or $18::text[] <> '{}'
         or not exists (select from gaia.pause where scope in ('*', arrived.subsystem, arrived.type)))
     order by subsystem, key
@@ -137,7 +137,7 @@ with outcome as (
         errors = case when outcome.error is null then job.errors
             else gaia.with_error(job.errors, outcome.error::jsonb || jsonb_build_object('at', gaia.time_text(now()))) end,
         attempt = job.attempt - case when outcome.spends_attempt then 0 else 1 end,
-        -- 'queued' means that the worker hands the job back. If this claim started the job's age, we reset it for the next claim.
+        -- 'queued' means that the worker hands the job back. If this claim set aged_from, we clear it, and the next claim sets it again.
         aged_from = case when outcome.state = 'queued' then nullif(job.aged_from, job.claimed_at) else job.aged_from end,
         waits_for = case when outcome.state = 'scheduled' and outcome.delay_ms is null then 'step' end,
         not_before = case when outcome.state in ('retrying', 'scheduled')
