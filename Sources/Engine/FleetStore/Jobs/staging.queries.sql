@@ -19,7 +19,7 @@ with normalised as (
     returning job.subsystem, job.key, job.payload, state, code, flaw, code is not null and finished_at is null as is_refused
 )
 select subsystem, key, case when state <> 'discarded' and not is_refused then payload end as payload,
-    -- A discarded job's scheduled row stays due. So the leader still publishes its message, and the receiving worker publishes the result.
+    -- We need not publish the result: the job's scheduled row is still due, so a worker will get its message and publish the result.
     case when is_refused
         then gaia.end_job(subsystem, key, 'discarded', gaia.new_error('permanent', code, flaw), publishes => false)::text end
 from normalised;

@@ -313,7 +313,7 @@ begin
             when part[2] = '*' then null
             when not exists (select from gaia.subsystem where name = part[2])
             then format('no effect so far: there is no subsystem ''%s''; see: gaia subsystem list', part[2])
-            -- A subsystem without known types accepts any type.
+            -- Warn if the rule matches no known type. A subsystem with no known types accepts any: bool_or is null, so we do not warn.
             when part[1] = 'type' and (
                 select not bool_or(rule.name = any (gaia.limit_patterns('type.' || name)))
                 from gaia.job_type where split_part(name, '.', 1) = part[2])

@@ -30,7 +30,7 @@ create table gaia.known_limit (
     advice text check (advice is not null or has_rate and has_concurrency)
 );
 
--- Names, or patterns, that nobody can use for a while.
+-- Limit names, or patterns of them, that gaia.limit_close has closed for a while. Jobs that need such a limit must wait.
 create table gaia.limit_closed (
     name text primary key,
     until timestamptz not null,

@@ -50,6 +50,6 @@ create table gaia.queue_wait (
     messages bigint not null,
     -- How many jobs the workers were running or holding at that measurement, according to their reports.
     held bigint not null,
-    -- Messages can leave the queue before any worker reports holding them. This is when the leader first saw such a gap, or null if none.
+    -- When we first saw the queue shrink by more than the workers' reports explain, or null. We still count those messages for up to 10 s.
     fell_at timestamptz
 );

@@ -59,7 +59,7 @@ language sql stable as $$
             select from gaia.dependencies_on(job.subsystem || '/' || job.key) dependency,
                 gaia.job_by_key(dependency.subsystem, dependency.key) dependent
             where dependent.state not in ('succeeded', 'cancelled') or dependent.state = 'cancelled' and dependent.run is not null
-                -- Cancelled jobs in a cycle would keep each other forever. gaia.break_cycle marks one dependency 'done', so we ignore that.
+                -- A dependency that gaia.break_cycle marked 'done' does not count. Otherwise cancelled jobs in a cycle are never deleted.
                 and (job.state = 'succeeded' or dependency.progress <> 'done' or gaia.is_not_needed(job.state, job.errors))
                 -- A skipped ('not-needed') dependent can run again only if one of its upstream jobs has not succeeded and is retried.
                 and (not gaia.is_not_needed(dependent.state, dependent.errors)

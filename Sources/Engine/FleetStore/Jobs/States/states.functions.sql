@@ -122,7 +122,7 @@ end $$;
 -- Lets jobs that have ended run again, in the given order. Their attempts, age and deadline start from zero, and they no longer expire.
 -- - note: the entry to add to their errors, from gaia.new_error.
 -- - payloads: for each job a new payload, or null to keep the old one.
--- - repeated: the jobs that start from the beginning with a new idempotency key, as SUBSYSTEM/KEY.
+-- - repeated: the jobs that start over, as SUBSYSTEM/KEY. Each keeps its key, but the idempotency key that it sends to services changes.
 create or replace function gaia.restart_jobs(
     subsystems text[], keys text[], note jsonb, payloads text[] default null, repeated text[] default '{}') returns void
 language plpgsql as $$
