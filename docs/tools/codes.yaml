@@ -144,7 +144,6 @@ sql:
   GA002: The pull worker's lease has ended.
   GA003: Another worker or token has this worker's name.
   GA004: The token lacks a grant for this worker.
-  GA005: A later claim or registration has replaced this claim.
   GA006: The registration or claim of a pull worker is not valid.
   GA007: The other kind of worker, Swift or pull, serves this subsystem.
   GA008: The token has too many live workers.

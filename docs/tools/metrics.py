@@ -19,7 +19,10 @@ class Metric:
     help: str
 
 
-def labels(arguments: str, text: str) -> list[str]:
+def labels(arguments: str, text: str, start: int) -> list[str]:
+    """The labels of the declaration that begins at `start`."""
+    if for_each_case := re.search(r'Dictionary\(label: "(\w+)"\) \{\s*$', text[:start]):
+        return [for_each_case[1]]
     if re.search(r"\blabels\b", arguments) and (shared := re.search(r'\blabels\b.*[={]\s*(\[\(".*)', text)):
         arguments = shared[1] + arguments
     return re.findall(r'(?<!\w)\("(\w+)", ', arguments)
@@ -38,7 +41,7 @@ def declarations(file: str, text: str) -> Iterator[tuple[str, str, list[str], st
         name = re.match(r'"[^"]*"|\w*', text[match.end() :])[0].strip('"')
         kind = KINDS.get(match[1]) or re.search(r", \.(\w+),", arguments)[1]
         if re.fullmatch(r"(gaia|process)_\w+", name):
-            yield name, kind, labels(arguments, text), sentence(arguments, text)
+            yield name, kind, labels(arguments, text, match.start()), sentence(arguments, text)
         elif "Only the leader reports it." not in arguments:
             # A function builds the name, so its calls are the declarations.
             function = re.findall(r"func (\w+)", text[: match.start()])[-1]
@@ -46,7 +49,7 @@ def declarations(file: str, text: str) -> Iterator[tuple[str, str, list[str], st
             require(calls, f"{file}: cannot read the name of the metric {name}; update docs/tools/metrics.py")
             for call in calls:
                 given = enclosed(text, call.end())
-                yield re.sub(r"\\\(\w+\)|^name$", call[1], name), kind, labels(given, text), sentence(given, text)
+                yield re.sub(r"\\\(\w+\)|^name$", call[1], name), kind, labels(given, text, call.start()), sentence(given, text)
     for match in LISTED.finditer(text) if re.search(r"MetricSample\(|record\.measured\(", text) else []:
         name, help = match.groups()
         if name.startswith("gaia_"):

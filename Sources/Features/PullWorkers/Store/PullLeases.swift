@@ -157,7 +157,7 @@ package struct PullRefusal: ExitStatusError, Sendable, CustomStringConvertible {
     /// Nil unless one of the ledger's functions refused the statement.
     init?(_ error: PostgresError) {
         let codes: [String?: Code] = [
-            "GA001": .unknownWorker, "GA002": .staleEpoch, "GA003": .nameInUse, "GA005": .superseded, "GA006": .invalid,
+            "GA001": .unknownWorker, "GA002": .staleEpoch, "GA003": .nameInUse, "GA006": .invalid,
             "GA004": .missingGrant, "GA007": .wrongMode, "GA008": .tooManyWorkers,
         ]
         guard let code = codes[error.sqlState] else { return nil }

@@ -48,9 +48,10 @@ begin
         return null;
     end if;
     -- A session has left if it has ended its lease itself (`SQL.releaseWorker`), or now serves only other subsystems.
-    if was_session then
-        perform gaia.publish_session_event(
-            case when new.lease_until = new.gone_at or new.epoch = old.epoch then 'session.left' else 'session.lost' end, old);
+    if was_session and (new.lease_until = new.gone_at or new.epoch = old.epoch) then
+        perform gaia.publish_session_event('session.left', old);
+    elsif was_session then
+        perform gaia.publish_session_event('session.lost', old);
     end if;
     if is_session then
         perform gaia.publish_session_event('session.registered', new);
