@@ -201,11 +201,14 @@ def states_page() -> Blocks:
     yield NOTICE.format(f"[states.functions.sql](../../{source})")
     yield "# The states of a job"
     yield "`gaia job show KEY` prints the state of a job, and `gaia job explain KEY` says what it waits for."
+    yield "A job that was sent as a message is unknown to both until a worker has received it."
     yield table(states[0], ([code(name), meaning] for name, meaning in states[1:]))
     yield "## Reasons for waiting"
     yield "For a job that is `scheduled` or `retrying`, the column `waits_for` of `gaia.job` has the reason."
     yield table(reasons[0], ([code(name), meaning] for name, meaning in reasons[1:]))
-    yield "A `queued` job can also wait in the [backlog](../how-to/backlog.md), for its group, a limit or a free slot."
+    yield "Without a time limit, `not_before` is `infinity`. For `jobs`, `gaia job list` shows the state as `waiting` or `blocked`."
+    yield "A `queued` job can also wait in the [backlog](../how-to/backlog.md): for its group, a limit or a free slot."
+    yield "A paused job stays `queued` too."
     yield "## Transitions"
     yield '"Waiting" stands for `scheduled` and `retrying`, and "ended" for the last four states.'
     yield table(transitions[0][:-1], (row[:-1] for row in transitions[1:]))

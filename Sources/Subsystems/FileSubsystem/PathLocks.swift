@@ -18,10 +18,11 @@ final class PathLocks: Sendable {
 
     /// Runs `body` while holding the lock for a path.
     ///
-    /// - Throws: what `body` throws; `CancellationError` if the task is cancelled while it waits.
+    /// - Throws: what `body` throws; `CancellationError` if the task is cancelled before it has the lock.
     func withLock<Value>(
         _ path: String, isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value
     ) async throws -> Value {
+        try Task.checkCancellation()
         let semaphore = locks.withLock { locks -> AsyncSemaphore in
             var lock = locks[path] ?? Lock()
             lock.users += 1

@@ -40,7 +40,7 @@ final class RouteTable: Sendable {
                 }
             }
         }
-        // A fixed segment goes before a placeholder, so that /memories/search is not taken for /memories/{id}.
+        // A fixed segment goes before a placeholder, so that /things/search is not taken for /things/{id}.
         func ranks(_ shape: [String?]) -> [Int] { shape.map { $0 == nil ? 1 : 0 } }
         self.paths = paths.sorted { ranks($0.shape).lexicographicallyPrecedes(ranks($1.shape)) }
         self.groups = groups.map { (prefix: segments($0.prefix), group: $0) }.sorted {

@@ -2,7 +2,7 @@
 -- its state. docs/reference/states.md is generated from the three tables below.
 --
 -- | state         | the job
--- | scheduled     | waits, and its last attempt has not failed
+-- | scheduled     | waits for its first attempt, or to go on after a wait
 -- | retrying      | waits after a failed attempt
 -- | queued        | can start. It is in a queue of the broker, or in the backlog
 -- | running       | is claimed by a worker
@@ -27,7 +27,7 @@
 -- | hold back  | waiting, queued          | scheduled         | it must wait for other jobs                             | gaia.hold_back
 -- | end        | waiting, queued, running | ended             | it is cancelled, refused or replaced, or it expires     | gaia.end_job
 -- | resolve    | indeterminate            | ended             | an operator decides that it has succeeded or failed     | gaia.end_job
--- | restart    | ended                    | queued, scheduled | an operator or its caller runs it again                 | gaia.restart_jobs
+-- | restart    | ended                    | queued, scheduled | it is retried, or repeated with its run                 | gaia.restart_jobs
 -- | erase      | any but succeeded        | cancelled         | the only person that it was for is erased               | gaia.cancel_erased
 --
 -- For example, a job with a delay is stored as 'scheduled'. When it is due, the leader publishes it, and it is 'queued'. A worker claims
