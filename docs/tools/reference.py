@@ -206,7 +206,7 @@ def states_page() -> Blocks:
     yield "## Reasons for waiting"
     yield "For a job that is `scheduled` or `retrying`, the column `waits_for` of `gaia.job` has the reason."
     yield table(reasons[0], ([code(name), meaning] for name, meaning in reasons[1:]))
-    yield "Without a time limit, `not_before` is `infinity`. For `jobs`, `gaia job list` shows the state as `waiting` or `blocked`."
+    yield "Without a time limit, `not_before` is `infinity`. For `jobs`, `gaia job list` shows `waiting` or `blocked`."
     yield "A `queued` job can also wait in the [backlog](../how-to/backlog.md): for its group, a limit or a free slot."
     yield "A paused job stays `queued` too."
     yield "## Transitions"
