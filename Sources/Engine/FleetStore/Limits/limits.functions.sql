@@ -3,8 +3,8 @@
 -- The handlers of all workers ask for limits through gaia.limit_take and gaia.limit_share. gaia.pick applies limits before a job
 -- starts: see Backlog/limited.functions.sql. All of them find a name's rule with gaia.limit_of, and use the same buckets.
 --
--- A rate is a token bucket. If it has too few units, a worker can get units in advance, and is told when it can use them. So workers
--- get their units in the order in which they ask, and none has to ask again. If a worker dies, only the units that it was granted are lost.
+-- Each rate limit uses a token bucket. If the bucket is empty, a worker reserves future units, and the answer says when it can use
+-- them. So requests are served first come, first served, without polling. If a worker dies, only its reserved units are lost.
 --
 -- A concurrency is a number of permits. Each worker reports how many it uses and wants, and the answer says how many it can use.
 -- A worker's permits end with its epoch.

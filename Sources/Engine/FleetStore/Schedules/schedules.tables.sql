@@ -36,7 +36,7 @@ create table gaia.cron (
     fault text,
     -- The oldest tick that has neither created a job nor been skipped.
     next_at timestamptz not null,
-    -- The tick that last created a job. If an operator has since run the schedule by hand, the time of that run.
+    -- When the schedule last created a job: the time of that tick, or of an operator's manual run.
     last_at timestamptz,
     -- The unfinished earlier job that holds up the next tick, as SUBSYSTEM/KEY.
     waits_for text,

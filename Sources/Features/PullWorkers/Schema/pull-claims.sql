@@ -150,7 +150,7 @@ create or replace function gaia.claim_pulled(
 language plpgsql as $$
 declare
     begun record;
-    -- The subsystems in which a pick can find a job: sorted by name, and in pick order.
+    -- The subsystems that may have a ready job. `offering` is sorted by name, for locking. `turns` is the order in which we pick.
     offering text[];
     turns text[];
     built_in text[];
