@@ -126,7 +126,7 @@ extension LedgerModel {
     private func rescheduled(_ key: Int, _ row: ScheduledJobRow) -> ScheduledJobRow? {
         guard let job = jobs[key] else { return row }
         let recheck = ScheduledJobRow(dueAt: now + recheckAfter, reason: .recheck, owner: job.owner)
-        if job.state.isFinal { return row.reason == .retry ? nil : ScheduledJobRow(dueAt: now, reason: .answer) }
+        if job.state.isFinal { return isUsedRetry(row, of: job) ? nil : ScheduledJobRow(dueAt: now, reason: .answer) }
         if job.state == .running { return row.reason != .recheck && backlog[key] != nil ? nil : recheck }
         guard let time = job.notBefore, time > now else { return row }
         return row.reason == .recheck ? recheck : ScheduledJobRow(dueAt: time, reason: row.reason)

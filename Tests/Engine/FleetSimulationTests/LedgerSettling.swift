@@ -151,9 +151,15 @@ extension LedgerModel {
             due.append(
                 ModelDue(
                     key: key, dueAt: row.dueAt, reason: row.reason, content: job.content, replyTo: job.replyTo,
-                    isSealed: job.isSealed, isForBacklog: isFair || backlog[key] != nil || job.group != nil))
+                    isSealed: job.isSealed,
+                    isForBacklog: isFair || backlog[key] != nil || job.group != nil || isUsedRetry(row, of: job)))
         }
         return due.sorted { ($0.dueAt, $0.key) < ($1.dueAt, $1.key) }
+    }
+
+    /// Whether a worker has claimed and finished the job since this retry was due.
+    func isUsedRetry(_ row: ScheduledJobRow, of job: JobRow) -> Bool {
+        row.reason == .retry && job.hasEnd && job.claimedAt ?? .min >= row.dueAt
     }
 
     /// `SQL.normalise`

@@ -77,6 +77,31 @@ struct BacklogUpkeepTests {
         }
     }
 
+    @Test("A due retry of a job that has ended gets a result only if no worker ran it", arguments: [true, false])
+    func endedRetry(didRun: Bool) async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("job", options: "priority => 0")
+            try await leader.stage()
+            let worker = try await leader.ledger.worker()
+            let (first, delivery) = try await leader.start("job", by: worker)
+            let failure = JobFailure(.permanent, code: "busy", message: "no")
+            _ = try await leader.ledger.complete("job", first, .retry(failure, delay: .zero, spendsAttempt: true))
+            try await leader.store.settle([delivery], isPublished: true)
+            if didRun {
+                let (second, again) = try await leader.start("job", by: worker)
+                _ = try await leader.ledger.complete("job", second, .succeed(output: "1"))
+                try await leader.store.settle([again], isPublished: true)
+                try await leader.store.setMode(.fifo, of: "test")
+            } else {
+                try await leader.ledger.pool.script(
+                    "select gaia.end_job('test', 'job', 'discarded', null, publishes => false)")
+            }
+            #expect(try await leader.store.due(atMost: 10).map(\.isForBacklog) == [true])
+            #expect(try await leader.stage() == 0)
+            #expect(try await leader.ledger.scheduledJob("job")?.reason == (didRun ? nil : "answer"))
+        }
+    }
+
     @Test("A job that cannot start does not stay due")
     func cannotStart() async throws {
         try await Leader.with { leader in

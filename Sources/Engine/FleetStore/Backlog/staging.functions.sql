@@ -35,13 +35,14 @@ begin
     with judged as materialized (
         select given.key, job.not_before, job.worker, job.epoch, case
             when is_admitted then 'done'
-            -- The job has ended. If this row was for a retry, a worker has taken the job from the backlog, and publishes the result.
-            when job.finished_at is not null then case when reason = 'retry' then 'done' else 'answer' end
+            -- The job has ended. If a worker has claimed it since its retry was due, that worker publishes the result.
+            when job.finished_at is not null then
+                case when reason = 'retry' and job.claimed_at >= scheduled.due_at then 'done' else 'answer' end
             when job.state <> 'running' then case when job.not_before > now() then reason end
             when reason <> 'recheck' and gaia.is_in_backlog(the_subsystem, given.key) then 'done'
             else 'recheck' end as becomes
         from (select key, count(*) > 1 as is_admitted from unnest(keys || admitted) as key group by key) given,
-            gaia.scheduled_by_key(the_subsystem, given.key), gaia.job_by_key(the_subsystem, given.key) job
+            gaia.scheduled_by_key(the_subsystem, given.key) scheduled, gaia.job_by_key(the_subsystem, given.key) job
         -- gaia.admit may just have ended a cancelled job. Keep that job's 'answer' row, which makes the leader publish the result.
         where reason <> 'answer'
     ), done as (

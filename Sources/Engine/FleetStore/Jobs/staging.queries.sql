@@ -58,8 +58,9 @@ with modes as materialized (
             or exists (select from gaia.backlog_by_key(scheduled.subsystem, scheduled.key))
             or exists (select from gaia.job_by_key(scheduled.subsystem, scheduled.key) where priority <> 0 or group_name is not null)
             -- A worker can take a due retry from the backlog and finish it before we look. A message would make it publish the result again.
-            or reason = 'retry' and exists (select from gaia.clock_of(scheduled.subsystem))
-                and exists (select from gaia.job_by_key(scheduled.subsystem, scheduled.key) where finished_at is not null)
+            or reason = 'retry' and exists (
+                select from gaia.job_by_key(scheduled.subsystem, scheduled.key) job
+                where finished_at is not null and claimed_at >= scheduled.due_at)
             as is_for_backlog
         offset 0) route
     where due_at <= now() and reason <> 'answer' and (is_for_backlog or not $3::bool)
