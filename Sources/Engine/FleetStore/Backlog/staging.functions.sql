@@ -1,14 +1,11 @@
 -- How the leader moves due jobs from gaia.scheduled_job into the backlog, without a message.
 
--- Whether a job's row in the backlog will reach a worker without help from the leader. Such a job needs no message.
-create or replace function gaia.is_delivered_by_backlog(the_subsystem text, the_key text) returns boolean
-language plpgsql stable as $$
-begin
-    return exists (
-        select from gaia.backlog
-        where key = the_key and subsystem = the_subsystem and state not in ('new', 'blocked')
-          and (state <> 'away' or not_before is not null));
-end $$;
+-- Returns a job's row in the backlog if that row will reach a worker without help from the leader. Such a job needs no message.
+create or replace function gaia.delivered_by_backlog(the_subsystem text, the_key text) returns setof gaia.backlog
+language sql stable as $$
+    select * from gaia.backlog_by_key(the_subsystem, the_key)
+    where state not in ('new', 'blocked') and (state <> 'away' or not_before is not null)
+$$;
 
 -- Moves due jobs into the backlog, in the order of `keys`, and returns how many it moved. If a job cannot start, we update or delete its
 -- row in gaia.scheduled_job, so that the row does not stay due. We skip rows that are locked, or whose due time has changed since the

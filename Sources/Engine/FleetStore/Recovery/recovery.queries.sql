@@ -71,10 +71,12 @@ with judged as materialized (
       and finished_at is null and (not_before is null or not_before <= now())
 ), suspect as materialized (
     select * from judged
-    where verdict in ('lost', 'new', 'recheck') and not exists (select from gaia.scheduled_by_key(judged.subsystem, judged.key))
-      -- Skip the claims of remote workers, which never confirm them. Also skip jobs that the backlog delivers, which need no message.
-      and case when verdict = 'recheck' then not exists (select from gaia.worker where id = judged.worker and mode = 'remote')
-        else not gaia.is_delivered_by_backlog(subsystem, key) end
+    where verdict in ('lost', 'new', 'recheck') and case
+        -- Skip jobs that the backlog delivers, which need no message. Most jobs that wait are such jobs, so this test comes first.
+        when verdict <> 'recheck' and exists (select from gaia.delivered_by_backlog(judged.subsystem, judged.key)) then false
+        -- Remote workers never confirm their claims.
+        when verdict = 'recheck' and exists (select from gaia.worker where id = judged.worker and mode = 'remote') then false
+        else not exists (select from gaia.scheduled_by_key(judged.subsystem, judged.key)) end
 ), locked as materialized (
     select suspect.* from suspect, lateral (
         select from gaia.job where subsystem = suspect.subsystem and key = suspect.key and xmin = suspect.version
@@ -186,7 +188,7 @@ select gaia.publish_now(subsystem, key)::text
 from (
     select subsystem, key from gaia.job
     where subsystem = $1 and key = $2 and (gaia.is_takeable(job) or payload_hash is null and not_before <= now())
-      and not gaia.is_delivered_by_backlog($1, $2)
+      and not exists (select from gaia.delivered_by_backlog($1, $2))
     for no key update
 ) locked;
 
