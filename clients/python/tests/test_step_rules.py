@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gaia_fleet import Cancelled, Failure, Fleet, Job, PlainJob, StepError, testing
+from gaia_fleet import Cancelled, Failure, Fleet, Job, PlainJob, StepError, runner, testing
 from gaia_fleet.attempt import Attempt, Outcome
 
 Handler = Callable[[Job], Awaitable[Any]]
@@ -27,7 +27,7 @@ def attempt(handler: Handler, request: Callable[[dict[str, Any]], Any], **claim:
     claim = {"id": "shop/k", "key": "k", "type": "shop.test.v1", "token": 1, "attempt": 1, "payload": {}} | claim
     claim = {"steps": {}, "idempotency_key": "shop/k", "step_keys": {}} | claim
     definition = declare(handler).fleet.definitions["shop.test.v1"]
-    return asyncio.run(Attempt(claim, definition, lambda _, verb, body, wait: request(body), threading.Event()).run())
+    return asyncio.run(runner.run(Attempt(claim, definition, lambda _, verb, body, wait: request(body), threading.Event()), []))
 
 
 async def in_group(*coroutines: Any) -> None:

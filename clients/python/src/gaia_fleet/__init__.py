@@ -6,12 +6,15 @@ The modules, in the order in which to read them:
     job         what a handler can do: steps, waits, children, locks
     caught      the error of a step, as later attempts get it again
     timeouts    finds a time limit of asyncio around a wait
-    attempt     one run of a handler, and the outcome that it yields
+    hooks       the application's code around each process, job, step and send
+    attempt     the state of one run of a handler
+    runner      runs a handler, and yields its outcome
     worker      claims jobs, runs attempts, and reports outcomes
     supervisor  a second process that guards the worker's lease
     testing     runs handlers without servers
 """
 
+from .attempt import JobFacts
 from .errors import (
     Busy,
     CallFailed,
@@ -26,12 +29,13 @@ from .errors import (
     Suspended,
 )
 from .fleet import Fleet, Handle, JobType, Run
+from .hooks import Hooks
 from .job import Job, PlainJob, Upstream
 from .options import NewJob, Options, always, on_failure
 
 __version__ = "0.1.0"
 __all__ = [
-    "Busy", "CallFailed", "Cancelled", "Failure", "Fleet", "FleetError", "Handle", "Job", "JobError", "JobType", "NewJob",
-    "Options", "PlainJob", "Run", "SignalTimedOut", "Snooze", "StepError", "Stopped", "Suspended", "Upstream", "always",
-    "on_failure",
+    "Busy", "CallFailed", "Cancelled", "Failure", "Fleet", "FleetError", "Handle", "Hooks", "Job", "JobError", "JobFacts",
+    "JobType", "NewJob", "Options", "PlainJob", "Run", "SignalTimedOut", "Snooze", "StepError", "Stopped", "Suspended",
+    "Upstream", "always", "on_failure",
 ]  # fmt: skip

@@ -1,6 +1,5 @@
-"""One run of a handler: its requests, its log, and the outcome that it yields. Workers and tests share these rules."""
+"""The state of one run of a handler: its requests, its log, and the outcome that an error means."""
 
-import asyncio
 import logging
 import threading
 import time
@@ -10,13 +9,11 @@ from concurrent import futures
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Literal, cast
+from typing import Any, Literal
 
-from . import caught, traces, values
-from .connection import in_thread, log, to_json
+from . import caught
+from .connection import in_thread, to_json
 from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, Stopped, Suspended
-from .fleet import Definition
-from .job import Job, PlainJob
 from .options import milliseconds
 
 Reason = Literal["cancelled", "timeout", "deadline", "handed-back", "lost"]
@@ -26,7 +23,20 @@ Request = Callable[["Attempt", str, dict[str, Any], int], Any]
 LOG_LINES_MAX = 500
 LOG_LINE_BYTES_MAX = 2000
 PAUSE_MAX = timedelta(days=1)
-_current: ContextVar["Attempt | None"] = ContextVar("attempt", default=None)
+current: ContextVar["Attempt | None"] = ContextVar("attempt", default=None)
+
+
+@dataclass(frozen=True)
+class Definition:
+    """A handler with its rules. `description` is what a worker registers."""
+
+    handler: Callable[..., Any]
+    is_async: bool
+    parameters: Any
+    output: Any
+    repeatable: bool
+    timeout: timedelta
+    description: dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -90,48 +100,6 @@ class Attempt:
                 raise StepError(error.code, error.detail) from error
             raise
 
-    def run_plain(self) -> Outcome:
-        """Runs a plain handler in this thread. For such a handler `run` never waits, so it needs no event loop."""
-        try:
-            self.run().send(None)
-        except StopIteration as end:
-            return cast(Outcome, end.value)
-        raise AssertionError("the handler is async")
-
-    async def run(self) -> Outcome:
-        """Runs the handler to its end."""
-        try:
-            parameters = values.decode(self.definition.parameters, self.claim["payload"], "parameters")
-        except BaseException as error:
-            return failed("permanent", "payload.invalid", caught.text(error))
-        if self.stopped.done():
-            return Outcome("release", {})
-        current = _current.set(self)
-        try:
-            with traces.span(self.claim):
-                if self.definition.is_async:
-                    output, raised = await Job(self)._run(parameters)
-                    if raised is not None:
-                        raise raised
-                else:
-                    output = self.definition.handler(parameters, PlainJob(self))
-        except BaseException as error:
-            self.error = _cause(error)
-            if not isinstance(self.error, Suspended | Stopped | Cancelled | asyncio.CancelledError | Snooze | Busy):
-                log.warning("attempt %d of %s failed", self.claim["attempt"], self.claim["id"], exc_info=error)
-            return self.outcome_of(self.error)
-        finally:
-            self.has_ended = True
-            _current.reset(current)
-        if self.is_suspended:
-            return Outcome("suspend", {})
-        try:
-            data = values.encode(output, values.RESULT_DEPTH_MAX)
-            values.decode(self.definition.output, data, "output")
-        except BaseException as error:
-            return failed("permanent" if self.definition.repeatable else "unsafe", "output.invalid", caught.text(error))
-        return Outcome("complete", {"output": data})
-
     def outcome_of(self, error: BaseException) -> Outcome:
         """Decides as a Swift worker does. The server adds the rules for cancelled jobs and for at-most-once steps."""
         reason = self.stopped.result() if self.stopped.done() else None
@@ -179,32 +147,51 @@ class Attempt:
                 self._lines.popleft()
 
 
+class JobFacts:
+    """What handlers and hooks know about their job."""
+
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+        self.id: str = attempt.claim["id"]
+        """SUBSYSTEM/KEY."""
+        self.idempotency_key: str = attempt.claim["idempotency_key"]
+        """Pass it to the services that you call, so that they can drop repeats. It is `id`, until a retry changes the payload."""
+        self.type: str = attempt.claim["type"]
+        self.key: str = attempt.claim["key"]
+        self.token: int = attempt.claim["token"]
+        """The fencing token. It rises with each claim of the job."""
+        self.attempt: int = attempt.claim["attempt"]
+        self.subject: str | None = attempt.claim.get("subject")
+        self.run: str | None = attempt.claim.get("run")
+
+    def step_key(self, name: str) -> str:
+        """The idempotency key of a step. It changes if an operator repeats the step, or changes the payload."""
+        return str(self._attempt.claim["step_keys"].get(name, f"{self.idempotency_key}/{name}"))
+
+    def check(self) -> None:
+        """Raises Stopped if the handler must stop. Call it in long computations."""
+        self._attempt.check()
+
+    def progress(self, fraction: float | None = None, note: str | None = None) -> None:
+        """Reports progress from 0 to 1, and does what `check` does. It does not block: the worker sends it once a second."""
+        if fraction is not None and not 0 <= fraction <= 1:
+            raise ValueError(f"progress must be from 0 to 1, but is {fraction}")
+        if not isinstance(note, str | None):  # It shares a request with the progress of other jobs.
+            raise TypeError(f"the note must be a str, but is {type(note).__name__}")
+        self.check()
+        self._attempt.progress = {"fraction": None if fraction is None else float(fraction), "note": note and note[:2000]}
+
+
 class JobLog(logging.Handler):
     """Copies what a handler logs into the log of its job."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        if attempt := _current.get():
+        if attempt := current.get():
             try:
                 level = ("debug", "debug", "info", "warning", "error")[min(record.levelno // 10, 4)]
                 attempt.add_line(level, self.format(record))
             except Exception:
                 self.handleError(record)
-
-
-def _cause(error: BaseException) -> BaseException:
-    """Picks the error that counts from those of a task group: an unsafe one, any other failure, a wait, or the cancellation."""
-    if not isinstance(error, BaseExceptionGroup):
-        return error
-    causes = map(_cause, error.exceptions)
-    return min(
-        causes,
-        key=lambda one: (
-            getattr(one, "kind", "") != "unsafe",
-            isinstance(one, Cancelled),
-            isinstance(one, Suspended),
-            isinstance(one, Failure | Snooze),
-        ),
-    )
 
 
 def _pause_ms(duration: timedelta) -> int:

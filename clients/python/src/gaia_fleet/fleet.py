@@ -11,8 +11,10 @@ from typing import Any, Generic, Literal, Protocol, TypeVar, Unpack, get_type_hi
 from urllib.parse import quote
 
 from . import traces, values
+from .attempt import Definition
 from .connection import Connection, in_thread
 from .errors import FleetError, JobError
+from .hooks import Hooks, around_send
 from .job import Job, PlainJob
 from .options import NewJob, Options, members
 from .transaction import Transaction, enqueue
@@ -28,25 +30,27 @@ class _Decorator(Protocol):
     def __call__(self, handler: Callable[[P, PlainJob], R], /) -> "JobType[P, R]": ...
 
 
-@dataclass(frozen=True)
-class Definition:
-    """A handler with its rules. `description` is what a worker registers."""
-
-    handler: Callable[..., Any]
-    is_async: bool
-    parameters: Any
-    output: Any
-    repeatable: bool
-    timeout: timedelta
-    description: dict[str, Any]
-
-
 class Fleet:
-    """The fleet at `url` (GAIA_URL), with `token` (GAIA_TOKEN). A request without an answer is repeated for `retry_for`."""
+    """The fleet at `url` (GAIA_URL), with `token` (GAIA_TOKEN). A request without an answer is repeated for `retry_for`.
 
-    def __init__(self, url: str | None = None, token: str | None = None, *, retry_for: timedelta = timedelta(seconds=30)) -> None:
+    The first of the `hooks` is the outermost.
+    """
+
+    def __init__(
+        self,
+        url: str | None = None,
+        token: str | None = None,
+        *,
+        retry_for: timedelta = timedelta(seconds=30),
+        hooks: Sequence[Hooks] = (),
+    ) -> None:
+        self.hooks = list(hooks)
+        if not all(isinstance(hook, Hooks) for hook in self.hooks):
+            raise TypeError("'hooks' must be a list of instances of Hooks, such as [MyHooks()]")
         self.connection = Connection(url, token, retry_for.total_seconds())
         self.definitions: dict[str, Definition] = {}
+        self.is_recording = False
+        """Set by `testing.recording`. Then the connection also gets the jobs that are sent in a transaction."""
 
     def job(
         self, name: str, *, attempts: int | None = None, repeatable: bool = True, timeout: timedelta = timedelta(minutes=5)
@@ -90,22 +94,25 @@ class Fleet:
 
     def send(self, jobs: Sequence[NewJob]) -> "list[Handle[Any]]":
         """Sends up to 1,000 jobs in one request. After a FleetError some can be enqueued; it is safe to send all again."""
-        body = {"jobs": [job.document for job in jobs]}
-        results = self.connection.request("POST", "/v1/jobs", body, traceparent=traces.traceparent())["jobs"] if jobs else []
-        if refused := [result for result in results if result["status"] not in ("queued", "scheduled", "duplicate")]:
-            first = refused[0]
-            detail = f"{len(refused)} of {len(jobs)} jobs were not accepted, such as '{first['key']}': {first['message']}"
-            raise FleetError(207, first["code"], detail)
+        with around_send(self.hooks, jobs):
+            results = self._post({"jobs": [job.document for job in jobs]})["jobs"] if jobs else []
+            if refused := [result for result in results if result["status"] not in ("queued", "scheduled", "duplicate")]:
+                first = refused[0]
+                detail = f"{len(refused)} of {len(jobs)} jobs were not accepted, such as '{first['key']}': {first['message']}"
+                raise FleetError(207, first["code"], detail)
         return [Handle(self, job.id, Any, job) for job in jobs]
 
+    def _post(self, body: dict[str, Any]) -> Any:
+        return self.connection.request("POST", "/v1/jobs", body, traceparent=traces.traceparent())
 
-@dataclass(frozen=True)
+
+@dataclass(eq=False)
 class JobType(Generic[P, R]):
     """A type of job, with parameters P and output R."""
 
     fleet: Fleet = field(repr=False)
     name: str
-    output: Any
+    output: type[R]
 
     def new(self, parameters: P, *, key: str, **options: Unpack[Options]) -> NewJob:
         """A job for `Fleet.send` or `Job.enqueue`."""
@@ -114,16 +121,19 @@ class JobType(Generic[P, R]):
     def send(self, parameters: P, *, key: str, transaction: Transaction | None = None, **options: Unpack[Options]) -> "Handle[R]":
         """Sends a job. A repeat with the same `key` runs nothing. With `transaction`, the job exists only if you commit."""
         job = self.new(parameters, key=key, **options)
-        if transaction is not None:
-            enqueue(job, transaction)
-            return Handle(self.fleet, job.id, self.output)
-        self.fleet.connection.request("POST", "/v1/jobs", job.document, traceparent=traces.traceparent())
+        with around_send(self.fleet.hooks, [job]):
+            if transaction is not None and not self.fleet.is_recording:
+                enqueue(job, transaction)
+                return Handle(self.fleet, job.id, self.output)
+            self.fleet._post(job.document)
         return Handle(self.fleet, job.id, self.output, job)
 
     async def send_async(self, parameters: P, *, key: str, **options: Unpack[Options]) -> "Handle[R]":
         """Does what `send` does, without blocking the event loop. If you cancel it, the job can still be sent."""
-        members(options)  # Refuses `transaction`: in another thread, Django would use another connection.
-        return await asyncio.wrap_future(in_thread(lambda: self.send(parameters, key=key, **options)))
+        job = self.new(parameters, key=key, **options)
+        with around_send(self.fleet.hooks, [job]):
+            await asyncio.wrap_future(in_thread(lambda: self.fleet._post(job.document)))
+        return Handle(self.fleet, job.id, self.output, job)
 
     def schedule(
         self,
@@ -140,7 +150,9 @@ class JobType(Generic[P, R]):
         if not isinstance(every, str):
             raise TypeError("'every' must be a cron expression, such as '*/5 * * * *'; the shortest interval is a minute")
         cron = {"every": every, "zone": zone, "catch_up": catch_up, "overlap": overlap}
-        self.fleet.connection.request("POST", "/v1/jobs", self.document(parameters, options) | {"key": name, "cron": cron})
+        job = NewJob(self.document(parameters, options) | {"key": name, "cron": cron})
+        with around_send(self.fleet.hooks, [job]):
+            self.fleet.connection.request("POST", "/v1/jobs", job.document)
 
     def document(self, parameters: P, options: Options) -> dict[str, Any]:
         """The job as the HTTP API takes it, without a key."""

@@ -20,18 +20,18 @@ from contextvars import ContextVar, copy_context
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast, get_type_hints, overload
+from typing import Any, Protocol, TypeVar, Unpack, cast, get_type_hints, overload
 
 from . import caught, timeouts, values
+from .attempt import Attempt, JobFacts
 from .errors import Busy, CallFailed, Cancelled, Failure, FleetError, SignalTimedOut, Snooze, StepError, Stopped, Suspended
+from .hooks import Hooks, Scope, around, around_send
 from .options import Dependency, NewJob, Options, milliseconds
-
-if TYPE_CHECKING:
-    from .attempt import Attempt
-    from .fleet import JobType
 
 P = TypeVar("P")
 T = TypeVar("T")
+P_contra = TypeVar("P_contra", contravariant=True)
+T_co = TypeVar("T_co", covariant=True)
 CHILDREN_PER_REQUEST = 500
 THREADS_PER_JOB = 32
 _in_step = ContextVar("in_step", default=False)
@@ -49,43 +49,20 @@ class Upstream:
     error: dict[str, str] | None = None
 
 
-class _JobFacts:
-    def __init__(self, attempt: "Attempt") -> None:
-        self._attempt = attempt
-        self.id: str = attempt.claim["id"]
-        """SUBSYSTEM/KEY."""
-        self.idempotency_key: str = attempt.claim["idempotency_key"]
-        """Pass it to the services that you call, so that they can drop repeats. It is `id`, until a retry changes the payload."""
-        self.key: str = attempt.claim["key"]
-        self.token: int = attempt.claim["token"]
-        """The fencing token. It rises with each claim of the job."""
-        self.attempt: int = attempt.claim["attempt"]
-        self.subject: str | None = attempt.claim.get("subject")
-        self.run: str | None = attempt.claim.get("run")
+class Child(Protocol[P_contra, T_co]):
+    """What `call` needs of a JobType."""
 
-    def step_key(self, name: str) -> str:
-        """The idempotency key of a step. It changes if an operator repeats the step, or changes the payload."""
-        return str(self._attempt.claim["step_keys"].get(name, f"{self.idempotency_key}/{name}"))
-
-    def check(self) -> None:
-        """Raises Stopped if the handler must stop. Call it in long computations."""
-        self._attempt.check()
-
-    def progress(self, fraction: float | None = None, note: str | None = None) -> None:
-        """Reports progress from 0 to 1, and does what `check` does. It does not block: the worker sends it once a second."""
-        if fraction is not None and not 0 <= fraction <= 1:
-            raise ValueError(f"progress must be from 0 to 1, but is {fraction}")
-        if not isinstance(note, str | None):  # It shares a request with the progress of other jobs.
-            raise TypeError(f"the note must be a str, but is {type(note).__name__}")
-        self.check()
-        self._attempt.progress = {"fraction": None if fraction is None else float(fraction), "note": note and note[:2000]}
+    @property
+    def output(self) -> type[T_co]: ...
+    def document(self, parameters: P_contra, options: Options) -> dict[str, Any]: ...
 
 
-class PlainJob(_JobFacts):
+class PlainJob(JobFacts):
     """The job of a plain handler. Its methods raise Stopped when the handler must stop."""
 
-    def __init__(self, attempt: "Attempt") -> None:
+    def __init__(self, attempt: Attempt, hooks: Sequence[Hooks]) -> None:
         super().__init__(attempt)
+        self._hooks = hooks
         self._root: object = threading.current_thread()  # The thread or the task of the handler itself.
         self._names: dict[str, object] = {}  # The names that are used, each with its thread or task.
         self._thrown: dict[str, tuple[object, dict[str, str]]] = {}  # The errors of steps, until the handler goes on.
@@ -107,7 +84,7 @@ class PlainJob(_JobFacts):
         if step is None:
             started, in_step = time.monotonic(), _in_step.set(True)
             try:
-                output = body(*arguments)
+                output = self._run_body(self, name, partial(body, *arguments))
             except BaseException as error:
                 self._abandon(name, repeatable, error)
                 raise
@@ -124,7 +101,7 @@ class PlainJob(_JobFacts):
         """Waits for a signal, and returns its payload as a `kind`. To read several of one name, name each `step`."""
         return self._finish(step or name, self._ask_signal(name, kind, within, step), kind)
 
-    def call(self, name: str, child: "JobType[P, T]", parameters: P, *, key: str | None = None, **options: Unpack[Options]) -> T:
+    def call(self, name: str, child: Child[P, T], parameters: P, *, key: str | None = None, **options: Unpack[Options]) -> T:
         """Enqueues a child, and waits for its output."""
         return cast(T, self._finish(name, self._ask_call(name, child.document(parameters, options), key), child.output))
 
@@ -139,7 +116,9 @@ class PlainJob(_JobFacts):
             order |= {"job": before} if isinstance(before, str) else before
             order["before"] = order.pop("job")
         for first in range(0, len(jobs), CHILDREN_PER_REQUEST):
-            self._attempt.send("enqueue", order | {"jobs": [job.document for job in jobs[first : first + CHILDREN_PER_REQUEST]]})
+            batch = jobs[first : first + CHILDREN_PER_REQUEST]
+            with around_send(self._hooks, batch):
+                self._attempt.send("enqueue", order | {"jobs": [job.document for job in batch]})
         return [job.id for job in jobs]
 
     def upstream(self) -> Iterator[Upstream]:
@@ -168,6 +147,13 @@ class PlainJob(_JobFacts):
     def spend(self, limit: str, units: int = 1, *, within: timedelta = timedelta(0)) -> None:
         """Takes units of a rate limit. Raises Busy if they are not available in time."""
         self._acquire("spend", {"name": limit, "units": units}, within, {"limit": limit, "units": units})
+
+    def _around_step(self, job: JobFacts, name: str) -> Scope:
+        return around(self._hooks, lambda hook: hook.step(job, name))
+
+    def _run_body(self, job: JobFacts, name: str, body: Callable[[], T]) -> T:
+        with self._around_step(job, name):
+            return body()
 
     def _recorded(self, name: str, kind: str) -> dict[str, Any] | None:
         self.check()
@@ -253,16 +239,28 @@ class PlainJob(_JobFacts):
         return step
 
     def _wait(self, action: str, name: str, **members: Any) -> dict[str, Any]:
+        return self._recorded_wait(action, name) or self._ask(action, name, **members)
+
+    def _ask(self, action: str, name: str, **members: Any) -> dict[str, Any]:
+        return dict(self._attempt.send("step", {"action": action, "name": name, **members}))
+
+    def _recorded_wait(self, action: str, name: str) -> dict[str, Any] | None:
         if _in_step.get() or not self._attempt.definition.repeatable:
             raise StepError("step.invalid", f"'{name}' cannot wait in the body of a step, or in a job that is not repeatable")
-        return self._recorded(name, action) or dict(self._attempt.send("step", {"action": action, "name": name, **members}))
+        return self._recorded(name, action)
 
     def _ask_signal(self, name: str, kind: Any, within: timedelta | None, step: str | None) -> dict[str, Any]:
         values.check(kind)
         return self._wait("signal", step or name, signal=name, within_ms=None if within is None else milliseconds(within))
 
     def _ask_call(self, name: str, document: dict[str, Any], key: str | None) -> dict[str, Any]:
-        return self._wait("call", name, job=document if key is None else document | {"key": key})
+        if step := self._recorded_wait("call", name):
+            return step
+        child = NewJob(document | {"key": f"call/{self.id}/{name}" if key is None else key})
+        with around_send(self._hooks, [child]):
+            # The hooks see the default key, but only the fleet can give a job that name.
+            document = {member: value for member, value in child.document.items() if member != "key" or key is not None}
+            return self._ask("call", name, job=document)
 
     def _finish(self, name: str, step: dict[str, Any], kind: Any) -> Any:
         if step["state"] == "waiting":
@@ -308,12 +306,12 @@ class PlainJob(_JobFacts):
             return  # It ends with the claim, and the work that it has guarded is done.
 
 
-class Job(_JobFacts):
+class Job(JobFacts):
     """The job of an async handler. Its methods are those of PlainJob. When the handler must stop, its task is cancelled."""
 
-    def __init__(self, attempt: "Attempt") -> None:
+    def __init__(self, attempt: Attempt, hooks: Sequence[Hooks]) -> None:
         super().__init__(attempt)
-        self._plain = PlainJob(attempt)
+        self._plain = PlainJob(attempt, hooks)
         self._threads: futures.ThreadPoolExecutor | None = None
         self._busy: list[asyncio.Task[Any]] = []
         self._holders: list[asyncio.Task[Any]] = []  # The tasks that hold a lock or a permit.
@@ -390,12 +388,16 @@ class Job(_JobFacts):
                 started, in_step = time.monotonic(), _in_step.set(True)
                 try:
                     # A result that arrives despite a cancellation is still recorded.
-                    is_async = inspect.iscoroutinefunction(body)
-                    output = body(*arguments) if is_async else await self._in_thread(body, *arguments, keeps_result=True)
+                    is_async, call = inspect.iscoroutinefunction(body), partial(body, *arguments)
+                    if is_async:
+                        output = call()
+                    else:
+                        output = await self._in_thread(self._plain._run_body, self, name, call, keeps_result=True)
                     if inspect.isawaitable(output):
                         if repeatable or not is_async:
                             self.check()
-                        output = await output
+                        with self._plain._around_step(self, name):
+                            output = await output
                 except BaseException as error:
                     await self._in_thread(self._plain._abandon, name, repeatable, error)
                     raise
@@ -411,7 +413,7 @@ class Job(_JobFacts):
         return await self._wait(step or name, kind, partial(self._plain._ask_signal, name, kind, within, step))
 
     async def call(
-        self, name: str, child: "JobType[P, T]", parameters: P, *, key: str | None = None, **options: Unpack[Options]
+        self, name: str, child: Child[P, T], parameters: P, *, key: str | None = None, **options: Unpack[Options]
     ) -> T:
         ask = partial(self._plain._ask_call, name, child.document(parameters, options), key)
         return cast(T, await self._wait(name, child.output, ask))

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, field
 from datetime import timedelta
 from typing import Any, Generic, TypeVar, cast
 
-from . import values
+from . import runner, values
 from .attempt import Attempt, Outcome
 from .connection import Connection
 from .errors import JobError, Stopped
@@ -69,13 +69,13 @@ def run(
 
 @contextmanager
 def recording(fleet: Fleet) -> Iterator[list[dict[str, Any]]]:
-    """Collects the jobs and schedules that your code sends over HTTP, each key once. They do not run."""
+    """Collects the jobs and schedules that your code sends, also in a transaction, each key once. They do not run."""
     recorder, connection = _Recorder(), fleet.connection
-    fleet.connection = recorder
+    was_recording, fleet.connection, fleet.is_recording = fleet.is_recording, recorder, True
     try:
         yield recorder.jobs
     finally:
-        fleet.connection = connection
+        fleet.connection, fleet.is_recording = connection, was_recording
 
 
 class _Recorder(Connection):
@@ -131,9 +131,9 @@ class _Ledger:
                 attempt = Attempt(claim, definition, self.request, threading.Event())
                 with futures.ThreadPoolExecutor(1) as threads:
                     if definition.is_async:
-                        outcome = asyncio.run_coroutine_threadsafe(attempt.run(), loop)
+                        outcome = asyncio.run_coroutine_threadsafe(runner.run(attempt, self.job_type.fleet.hooks), loop)
                     else:
-                        outcome = threads.submit(attempt.run_plain)
+                        outcome = threads.submit(runner.run_plain, attempt, self.job_type.fleet.hooks)
                     while not futures.wait([outcome], 0.01).done:
                         attempt.check_time()
                 if self.settle(outcome.result(), attempt):

@@ -23,7 +23,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-from . import traces
+from . import runner, traces
 from .attempt import Attempt, Outcome, failed
 from .connection import log, to_json
 from .errors import FleetError
@@ -254,7 +254,7 @@ class Epoch:
             worker.loop.call_soon_threadsafe(_or_exit, self.start_tasks, for_loop)
 
     def run_plain(self, slot: Slot) -> None:
-        self.finish(slot, slot.attempt.run_plain())
+        self.finish(slot, runner.run_plain(slot.attempt, self.worker.fleet.hooks))
 
     def start_tasks(self, slots: list[Slot]) -> None:
         for slot in slots:
@@ -262,7 +262,7 @@ class Epoch:
             slot.task.add_done_callback(partial(_or_exit, self.check_task, slot))
 
     async def run_async(self, slot: Slot) -> None:
-        self.finish(slot, await slot.attempt.run())
+        self.finish(slot, await runner.run(slot.attempt, self.worker.fleet.hooks))
 
     def check_task(self, slot: Slot, task: asyncio.Task[None]) -> None:
         slot.task = None

@@ -1,0 +1,88 @@
+"""Runs the handler of one attempt inside the hooks, and yields its outcome. Workers and tests share these rules."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import cast
+
+from . import caught, traces, values
+from .attempt import Attempt, Outcome, current
+from .connection import log
+from .errors import Busy, Cancelled, Failure, Snooze, Stopped, Suspended
+from .hooks import Hooks, around
+from .job import Job, PlainJob
+
+
+def run_plain(attempt: Attempt, hooks: Sequence[Hooks]) -> Outcome:
+    """Runs a plain handler in this thread. For such a handler `run` never waits, so it needs no event loop."""
+    try:
+        run(attempt, hooks).send(None)
+    except StopIteration as end:
+        return cast(Outcome, end.value)
+    raise AssertionError("the handler is async")
+
+
+async def run(attempt: Attempt, hooks: Sequence[Hooks]) -> Outcome:
+    """Runs the handler to its end."""
+    if attempt.stopped.done():
+        return Outcome("release", {})
+    job = Job(attempt, hooks) if attempt.definition.is_async else PlainJob(attempt, hooks)
+    outcome, previous = None, current.set(attempt)
+    try:
+        with traces.span(attempt.claim), around(hooks, lambda hook: hook.job(job)):
+            try:
+                return await _handle(attempt, job)
+            except BaseException as error:
+                outcome = _conclude(attempt, error)  # Inside the hooks, so that the log has their context.
+                raise
+    except BaseException as error:
+        return outcome or _conclude(attempt, error)
+    finally:
+        attempt.has_ended = True
+        current.reset(previous)
+
+
+async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
+    definition = attempt.definition
+    try:
+        parameters = values.decode(definition.parameters, attempt.claim["payload"], "parameters")
+    except BaseException as error:
+        raise Failure(caught.text(error), kind="permanent", code="payload.invalid") from error
+    if isinstance(job, Job):
+        output, raised = await job._run(parameters)
+        if raised is not None:
+            raise raised
+    else:
+        output = definition.handler(parameters, job)
+    if attempt.is_suspended:
+        return Outcome("suspend", {})
+    try:
+        data = values.encode(output, values.RESULT_DEPTH_MAX)
+        values.decode(definition.output, data, "output")
+    except BaseException as error:
+        raise Failure(
+            caught.text(error), kind="permanent" if definition.repeatable else "unsafe", code="output.invalid"
+        ) from error
+    return Outcome("complete", {"output": data})
+
+
+def _conclude(attempt: Attempt, error: BaseException) -> Outcome:
+    attempt.error = _cause(error)
+    if not isinstance(attempt.error, Suspended | Stopped | Cancelled | asyncio.CancelledError | Snooze | Busy):
+        log.warning("attempt %d of %s failed", attempt.claim["attempt"], attempt.claim["id"], exc_info=error)
+    return attempt.outcome_of(attempt.error)
+
+
+def _cause(error: BaseException) -> BaseException:
+    """Picks the error that counts from those of a task group: an unsafe one, any other failure, a wait, or the cancellation."""
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    causes = map(_cause, error.exceptions)
+    return min(
+        causes,
+        key=lambda one: (
+            getattr(one, "kind", "") != "unsafe",
+            isinstance(one, Cancelled),
+            isinstance(one, Suspended),
+            isinstance(one, Failure | Snooze),
+        ),
+    )
