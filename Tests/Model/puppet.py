@@ -79,7 +79,7 @@ class Puppet:
             case "step" if order.get("beside"):
                 await self.step_beside_failure(name)
             case "step":
-                await job.step(name, body, repeatable=not order["once"])
+                await (job.step_at_most_once if order["once"] else job.step)(name, body)
             case "sleep":
                 await job.sleep(name, time or timedelta())
             case "signal":
@@ -101,7 +101,7 @@ class Puppet:
             await opened.wait()
             end(await self.ask(body=self.job.step_key(name)))
 
-        task = asyncio.create_task(self.job.step(name, body, repeatable=False))
+        task = asyncio.create_task(self.job.step_at_most_once(name, body))
         task.add_done_callback(lambda _: entered.set())
         await entered.wait()
         task.cancel()

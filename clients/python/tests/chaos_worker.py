@@ -82,7 +82,7 @@ async def steps(work: StepsWork, job: Job) -> str:
     if work.fails:
         raise Failure("fails permanently on purpose", kind="permanent")
     if work.role == "order":
-        await job.step("charge", charge, work.doubt if job.token == 1 else "never", repeatable=False)
+        await job.step_at_most_once("charge", charge, work.doubt if job.token == 1 else "never")
         await job.sleep("pause", timedelta(milliseconds=500))
         await read(1)
         if await job.call("call", steps, replace(work, role="ship"), key=work.child) != "ship":

@@ -16,7 +16,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any, cast
 
-from gaia_fleet import CallFailed, Failure, Fleet, Job, PlainJob, SignalTimedOut, Snooze
+from gaia_fleet import CallFailed, Failure, Fleet, Job, JobFacts, PlainJob, SignalTimedOut, Snooze
 
 fleet = Fleet()
 SUBSYSTEM, FOLDER = os.environ.get("TEST_SUBSYSTEM", "shop"), Path(os.environ.get("TEST_FOLDER", ""))
@@ -114,10 +114,10 @@ failing_once = fleet.job(f"{SUBSYSTEM}.fail-once.v1", attempts=2, repeatable=Fal
 
 @fleet.job(f"{SUBSYSTEM}.fail-step.v1", attempts=2)
 def failing_step(params: dict[str, Any], job: PlainJob) -> Any:
-    return job.step("pay", misbehave, params, job, repeatable=False)
+    return job.step_at_most_once("pay", misbehave, params, job)
 
 
-def wait_at_gate(params: dict[str, Any], job: PlainJob) -> int:
+def wait_at_gate(params: dict[str, Any], job: JobFacts) -> int:
     """How it waits: `checks` stops when asked, `deaf` does not, and `frozen` holds the global lock."""
     with running(job.key):
         if params["how"] == "frozen" and not is_open():
@@ -147,18 +147,19 @@ fleet.job(f"{SUBSYSTEM}.async.v1")(wait_in_loop)
 @fleet.job(f"{SUBSYSTEM}.steps.v1")
 async def steps(params: dict[str, Any], job: Job) -> int:
     await job.step("first", note, "first")
-    return await job.step("second", wait_at_gate, params, job, repeatable=params["repeatable"])
+    step: Any = job.step if params["repeatable"] else job.step_at_most_once
+    return int(await step("second", wait_at_gate, params, job))
 
 
 @fleet.job(f"{SUBSYSTEM}.pay-later.v1")
 def pay_later(params: dict[str, Any], job: PlainJob) -> None:
     wait_at_gate(params, job)
-    job.step("pay", note, "pay", repeatable=False)
+    job.step_at_most_once("pay", note, "pay")
 
 
 @fleet.job(f"{SUBSYSTEM}.pay.v1")
 async def pay(params: dict[str, Any], job: Job) -> None:
-    await job.step("pay", note, job.key, repeatable=False)
+    await job.step_at_most_once("pay", note, job.key)
 
 
 @fleet.job(f"{SUBSYSTEM}.pay-both.v1")
@@ -168,9 +169,9 @@ async def pay_both(params: dict[str, Any], job: Job) -> None:
     async def second() -> None:
         while not is_open("second"):
             await asyncio.sleep(0.01)
-        await job.step("second", note, "second", repeatable=False)
+        await job.step_at_most_once("second", note, "second")
 
-    await asyncio.gather(job.step("first", wait_in_loop, {"how": "checks"}, job, repeatable=False), second())
+    await asyncio.gather(job.step_at_most_once("first", wait_in_loop, {"how": "checks"}, job), second())
 
 
 @fleet.job(f"{SUBSYSTEM}.together.v1")

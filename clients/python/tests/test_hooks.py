@@ -140,7 +140,7 @@ def test_no_hook_repeats_an_effect_or_hides_an_error(
             raise error
 
     def handler(params: dict[str, int], job: PlainJob) -> None:
-        return pay() if place == "job" else job.step("pay", pay, repeatable=False)
+        return pay() if place == "job" else job.step_at_most_once("pay", pay)
 
     result = testing.run(Fleet(hooks=[Bad()]).job("shop.test.v1", repeatable=place == "step")(handler), {})
     assert (result.state, len(effects)) == (state, runs)

@@ -25,7 +25,7 @@ def declare(handler: Handler) -> Any:
 
 def attempt(handler: Handler, request: Callable[[dict[str, Any]], Any], **claim: Any) -> Outcome:
     claim = {"id": "shop/k", "key": "k", "type": "shop.test.v1", "token": 1, "attempt": 1, "payload": {}} | claim
-    claim = {"steps": {}, "idempotency_key": "shop/k", "step_keys": {}} | claim
+    claim = {"steps": {}, "idempotency_key": "shop/k", "step_keys": {}, "max_attempts": 2} | claim
     definition = declare(handler).fleet.definitions["shop.test.v1"]
     return asyncio.run(runner.run(Attempt(claim, definition, lambda _, verb, body, wait: request(body), threading.Event()), []))
 
@@ -51,7 +51,7 @@ def test_the_error_of_a_sibling_does_not_interrupt_an_at_most_once_step(together
             await has_begun.wait()
             raise DECLINED
 
-        await together(job.step("charge", charge, repeatable=False), fail())
+        await together(job.step_at_most_once("charge", charge), fail())
 
     result = testing.run(declare(handler), {})
     assert (result.state, result.steps["charge"]["output"]) == ("discarded", 1)
@@ -68,7 +68,7 @@ def test_a_step_that_is_cancelled_before_its_body_withdraws_its_intent() -> None
         return {"state": "started"}
 
     async def handler(job: Job) -> None:
-        task = asyncio.create_task(job.step("charge", actions.append, "body", repeatable=False))
+        task = asyncio.create_task(job.step_at_most_once("charge", actions.append, "body"))
         await asyncio.to_thread(is_asked.wait)
         task.cancel()
         await asyncio.sleep(0)
@@ -169,7 +169,7 @@ def test_each_branch_undoes_its_steps_and_its_failure_or_its_call_wins(together:
         try:
             await job.signal("b")
         except Cancelled:
-            await job.step("prepare", asyncio.sleep, 0, repeatable=False)
+            await job.step_at_most_once("prepare", asyncio.sleep, 0)
             await job.step("unbook", asyncio.sleep, 0)
             if last == "failure":
                 raise DECLINED from None

@@ -4,6 +4,7 @@ The modules, in the order in which to read them:
 
     fleet       declares job types, sends jobs, and waits for results
     job         what a handler can do: steps, waits, children, locks
+    threads     the threads for the blocking code of async handlers
     caught      the error of a step, as later attempts get it again
     timeouts    finds a time limit of asyncio around a wait
     hooks       the application's code around each process, job, step and send

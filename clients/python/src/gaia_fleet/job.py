@@ -7,7 +7,6 @@ import math
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from concurrent import futures
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -16,18 +15,19 @@ from contextlib import (
     contextmanager,
     suppress,
 )
-from contextvars import ContextVar, copy_context
+from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import Any, Protocol, TypeVar, Unpack, cast, get_type_hints, overload
+from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, cast, get_type_hints, overload
 
-from . import caught, timeouts, values
+from . import caught, threads, timeouts, values
 from .attempt import Attempt, JobFacts
 from .errors import Busy, CallFailed, Cancelled, Failure, FleetError, SignalTimedOut, Snooze, StepError, Stopped, Suspended
 from .hooks import Hooks, Scope, around, around_send
 from .options import Dependency, NewJob, Options, milliseconds
 
+A = ParamSpec("A")
 P = TypeVar("P")
 T = TypeVar("T")
 P_contra = TypeVar("P_contra", contravariant=True)
@@ -70,21 +70,28 @@ class PlainJob(JobFacts):
         self._rethrown: set[str] = set()  # The steps that have raised their recorded error. Their next use runs the body.
         self._started: dict[str, int] = {}  # The at-most-once steps that have no result yet, each with its use.
         self._uses = itertools.count(1)  # So that a late copy of a request cannot end a later use of the same name.
+        self._has_progressed = False  # A step has ended, so the fleet counts the attempts from 1 again.
         self._held: set[tuple[str, str]] = set()
 
-    def step(self, name: str, body: Callable[..., T], *arguments: Any, repeatable: bool = True) -> T:
-        """Runs `body(*arguments)` and records its result. Later attempts get that result, as the type that `body` declares.
+    def step(self, name: str, body: Callable[A, T], /, *arguments: A.args, **keywords: A.kwargs) -> T:
+        """Calls `body` with the arguments, and records its result. Later attempts get that, as the type that `body` declares.
 
-        If a step is not `repeatable` and is interrupted, the job waits for an operator.
         If `body` raises an error and you go on to another step, later attempts get that error too.
         """
+        return self._step(name, partial(body, *arguments, **keywords), repeatable=True)
+
+    def step_at_most_once(self, name: str, body: Callable[A, T], /, *arguments: A.args, **keywords: A.kwargs) -> T:
+        """Does what `step` does. But if `body` is interrupted, the job waits for an operator."""
+        return self._step(name, partial(body, *arguments, **keywords), repeatable=False)
+
+    def _step(self, name: str, body: Callable[[], T], repeatable: bool) -> T:
         if inspect.iscoroutinefunction(body):
             raise TypeError(f"the body of the step '{name}' is async, so the handler must be async too")
         kind, step = _result_type(body), self._begin(name, repeatable)
         if step is None:
             started, in_step = time.monotonic(), _in_step.set(True)
             try:
-                output = self._run_body(self, name, partial(body, *arguments))
+                output = self._run_body(self, name, body)
             except BaseException as error:
                 self._abandon(name, repeatable, error)
                 raise
@@ -187,7 +194,7 @@ class PlainJob(JobFacts):
                 self._thrown.pop(name, None)
 
     def _write(self, action: str, name: str, **members: Any) -> dict[str, Any]:
-        return dict(self._attempt.send("step", {"action": action, "name": name, **members}, has_grace=True))
+        return self._ask(action, name, has_grace=True, **members)
 
     def _begin(self, name: str, repeatable: bool) -> dict[str, Any] | None:
         """Returns the recorded step, or None if its body must run."""
@@ -241,8 +248,11 @@ class PlainJob(JobFacts):
     def _wait(self, action: str, name: str, **members: Any) -> dict[str, Any]:
         return self._recorded_wait(action, name) or self._ask(action, name, **members)
 
-    def _ask(self, action: str, name: str, **members: Any) -> dict[str, Any]:
-        return dict(self._attempt.send("step", {"action": action, "name": name, **members}))
+    def _ask(self, action: str, name: str, *, has_grace: bool = False, **members: Any) -> dict[str, Any]:
+        step = dict(self._attempt.send("step", {"action": action, "name": name, **members}, has_grace=has_grace))
+        if action != "fail" and step["state"] in ("succeeded", "failed", "timed-out", "cancelled"):
+            self._has_progressed = True
+        return step
 
     def _recorded_wait(self, action: str, name: str) -> dict[str, Any] | None:
         if _in_step.get() or not self._attempt.definition.repeatable:
@@ -309,10 +319,11 @@ class PlainJob(JobFacts):
 class Job(JobFacts):
     """The job of an async handler. Its methods are those of PlainJob. When the handler must stop, its task is cancelled."""
 
-    def __init__(self, attempt: Attempt, hooks: Sequence[Hooks]) -> None:
+    def __init__(self, attempt: Attempt, hooks: Sequence[Hooks], start_body: threads.Start) -> None:
         super().__init__(attempt)
         self._plain = PlainJob(attempt, hooks)
-        self._threads: futures.ThreadPoolExecutor | None = None
+        self._start_body = start_body
+        self._free_threads = asyncio.Semaphore(THREADS_PER_JOB)
         self._busy: list[asyncio.Task[Any]] = []
         self._holders: list[asyncio.Task[Any]] = []  # The tasks that hold a lock or a permit.
         self._changed = asyncio.Event()
@@ -321,18 +332,25 @@ class Job(JobFacts):
         self._branches: dict[asyncio.Task[Any], bool] = {}  # The tasks with steps in an undo, and whether each got Cancelled.
 
     @overload
-    async def step(self, name: str, body: Callable[..., Awaitable[T]], *arguments: Any, repeatable: bool = True) -> T: ...
+    async def step(self, name: str, body: Callable[A, Awaitable[T]], /, *arguments: A.args, **keywords: A.kwargs) -> T: ...
     @overload
-    async def step(self, name: str, body: Callable[..., T], *arguments: Any, repeatable: bool = True) -> T: ...
-    async def step(self, name: str, body: Callable[..., Any], *arguments: Any, repeatable: bool = True) -> Any:
-        """A plain `body` runs in a thread.
-
-        Once a step that is not `repeatable` has begun, a cancellation of its task waits for its end.
-        """
+    async def step(self, name: str, body: Callable[A, T], /, *arguments: A.args, **keywords: A.kwargs) -> T: ...
+    async def step(self, name: str, body: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
+        """A plain `body` runs in a thread."""
         self._note_caller()
-        if repeatable and not self._is_undoing:
-            return await self._step(name, body, arguments)
-        return await self._shield(lambda is_unwanted: self._step(name, body, arguments, None if repeatable else is_unwanted))
+        run = partial(self._step, name, partial(body, *arguments, **keywords))
+        return await (self._shield(lambda _: run()) if self._is_undoing else run())
+
+    @overload
+    async def step_at_most_once(
+        self, name: str, body: Callable[A, Awaitable[T]], /, *arguments: A.args, **keywords: A.kwargs
+    ) -> T: ...
+    @overload
+    async def step_at_most_once(self, name: str, body: Callable[A, T], /, *arguments: A.args, **keywords: A.kwargs) -> T: ...
+    async def step_at_most_once(self, name: str, body: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
+        """Once this step has begun, a cancellation of its task waits for its end."""
+        self._note_caller()
+        return await self._shield(partial(self._step, name, partial(body, *arguments, **keywords)))
 
     def _note_caller(self) -> asyncio.Task[Any]:
         task = cast(asyncio.Task[Any], asyncio.current_task())
@@ -373,9 +391,7 @@ class Job(JobFacts):
             raise asyncio.CancelledError
         return output
 
-    async def _step(
-        self, name: str, body: Callable[..., Any], arguments: tuple[Any, ...], is_unwanted: Callable[[], bool] | None = None
-    ) -> Any:
+    async def _step(self, name: str, body: Callable[[], Any], is_unwanted: Callable[[], bool] | None = None) -> Any:
         """Only an at-most-once step has `is_unwanted`. It says whether the body must not begin any more."""
         repeatable, task = is_unwanted is None, cast(asyncio.Task[Any], asyncio.current_task())
         with self._in_progress():
@@ -388,11 +404,11 @@ class Job(JobFacts):
                 started, in_step = time.monotonic(), _in_step.set(True)
                 try:
                     # A result that arrives despite a cancellation is still recorded.
-                    is_async, call = inspect.iscoroutinefunction(body), partial(body, *arguments)
-                    if is_async:
-                        output = call()
+                    if is_async := inspect.iscoroutinefunction(body):
+                        output = body()
                     else:
-                        output = await self._in_thread(self._plain._run_body, self, name, call, keeps_result=True)
+                        run = partial(self._plain._run_body, self, name, body)
+                        output = await self._in_thread(run, keeps_result=True, start=self._start_body)
                     if inspect.isawaitable(output):
                         if repeatable or not is_async:
                             self.check()
@@ -465,8 +481,6 @@ class Job(JobFacts):
                 holder.cancel()
             with suppress(asyncio.CancelledError):
                 await asyncio.wait(holders)
-        if self._threads:
-            self._threads.shutdown(wait=False)
         return result
 
     async def _end_undo(self, output: Any, error: BaseException | None) -> tuple[Any, BaseException | None]:
@@ -540,31 +554,29 @@ class Job(JobFacts):
             self._busy.remove(task)
             self._changed.set()
 
-    async def _in_thread(self, function: Callable[..., T], *arguments: Any, keeps_result: bool = False) -> T:
+    async def _in_thread(
+        self, function: Callable[..., T], *arguments: Any, keeps_result: bool = False, start: threads.Start = threads.start
+    ) -> T:
         """A thread cannot be cancelled. So a cancelled task waits for it, and the worker knows that the job still runs."""
         with self._in_progress():
-            self._threads = self._threads or futures.ThreadPoolExecutor(THREADS_PER_JOB)
-            work = asyncio.wrap_future(self._threads.submit(copy_context().run, _call_for_future, function, *arguments))
-            is_cancelled = False
+            call = threads.Call(partial(function, *arguments))
+            work: asyncio.Future[T] = asyncio.wrap_future(call.answer)
+            has_begun = is_cancelled = False
             while not work.done():
                 try:
+                    if not has_begun:
+                        has_begun = await self._free_threads.acquire()
+                        start(call)
                     await asyncio.wait([work])
                 except asyncio.CancelledError:
                     is_cancelled = True
+            self._free_threads.release()
             result = work.result()
             if is_cancelled and not keeps_result:
                 raise asyncio.CancelledError
             if is_cancelled:
                 cast(asyncio.Task[Any], asyncio.current_task()).cancel()  # This takes effect at its next await.
             return result
-
-
-def _call_for_future(function: Callable[..., T], *arguments: Any) -> T:
-    """An asyncio future cannot hold a StopIteration, and would never be done."""
-    try:
-        return function(*arguments)
-    except StopIteration as error:
-        raise RuntimeError("the step raised StopIteration") from error
 
 
 def _result_type(body: Callable[..., Any]) -> Any:

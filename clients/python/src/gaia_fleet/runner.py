@@ -1,13 +1,12 @@
 """Runs the handler of one attempt inside the hooks, and yields its outcome. Workers and tests share these rules."""
 
-import asyncio
 from collections.abc import Sequence
 from typing import cast
 
-from . import caught, traces, values
+from . import caught, threads, traces, values
 from .attempt import Attempt, Outcome, current
 from .connection import log
-from .errors import Busy, Cancelled, Failure, Snooze, Stopped, Suspended
+from .errors import Cancelled, Failure, Snooze, Suspended
 from .hooks import Hooks, around
 from .job import Job, PlainJob
 
@@ -21,21 +20,21 @@ def run_plain(attempt: Attempt, hooks: Sequence[Hooks]) -> Outcome:
     raise AssertionError("the handler is async")
 
 
-async def run(attempt: Attempt, hooks: Sequence[Hooks]) -> Outcome:
-    """Runs the handler to its end."""
+async def run(attempt: Attempt, hooks: Sequence[Hooks], start_body: threads.Start = threads.start) -> Outcome:
+    """Runs the handler to its end. `start_body` runs the plain bodies of the steps of an async handler."""
     if attempt.stopped.done():
         return Outcome("release", {})
-    job = Job(attempt, hooks) if attempt.definition.is_async else PlainJob(attempt, hooks)
+    job = Job(attempt, hooks, start_body) if attempt.definition.is_async else PlainJob(attempt, hooks)
     outcome, previous = None, current.set(attempt)
     try:
         with traces.span(attempt.claim), around(hooks, lambda hook: hook.job(job)):
             try:
                 return await _handle(attempt, job)
             except BaseException as error:
-                outcome = _conclude(attempt, error)  # Inside the hooks, so that the log has their context.
+                outcome = _conclude(attempt, job, error)  # Inside the hooks, so that the log has their context.
                 raise
     except BaseException as error:
-        return outcome or _conclude(attempt, error)
+        return outcome or _conclude(attempt, job, error)
     finally:
         attempt.has_ended = True
         current.reset(previous)
@@ -54,7 +53,7 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
     else:
         output = definition.handler(parameters, job)
     if attempt.is_suspended:
-        return Outcome("suspend", {})
+        raise Suspended
     try:
         data = values.encode(output, values.RESULT_DEPTH_MAX)
         values.decode(definition.output, data, "output")
@@ -65,11 +64,19 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
     return Outcome("complete", {"output": data})
 
 
-def _conclude(attempt: Attempt, error: BaseException) -> Outcome:
+def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Outcome:
+    """Logs an error if the job will not run again by itself, and a warning if it will be retried."""
     attempt.error = _cause(error)
-    if not isinstance(attempt.error, Suspended | Stopped | Cancelled | asyncio.CancelledError | Snooze | Busy):
-        log.warning("attempt %d of %s failed", attempt.claim["attempt"], attempt.claim["id"], exc_info=error)
-    return attempt.outcome_of(attempt.error)
+    outcome, plain = attempt.outcome_of(attempt.error), job._plain if isinstance(job, Job) else job
+    kind, reason = outcome.members.get("kind"), outcome.members.get("message", "it has stopped in an at-most-once step")
+    is_last = (1 if plain._has_progressed else job.attempt) >= attempt.claim["max_attempts"]
+    if kind == "unsafe" or plain._started:
+        log.error("%s is indeterminate, and waits for an operator: %s", job.id, reason, exc_info=error)
+    elif (kind == "permanent" and not isinstance(attempt.error, Cancelled)) or (kind == "transient" and is_last):
+        log.error("%s is discarded: %s", job.id, reason, exc_info=error)
+    elif kind in ("transient", "throttled"):
+        log.warning("attempt %d of %s failed: %s", job.attempt, job.id, reason, exc_info=error)
+    return outcome
 
 
 def _cause(error: BaseException) -> BaseException:

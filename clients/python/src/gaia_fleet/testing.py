@@ -127,7 +127,11 @@ class _Ledger:
             for token in range(1, CLAIMS_MAX + 1):
                 claim = {"id": result.id, "key": self.key, "type": name, "token": token, "attempt": result.attempts}
                 claim |= {"payload": payload, "subject": self.subject, "steps": values.encode(result.steps)}
-                claim |= {"idempotency_key": result.id, "step_keys": {}}
+                claim |= {
+                    "idempotency_key": result.id,
+                    "step_keys": {},
+                    "max_attempts": definition.description["max_attempts"] or 10,
+                }
                 attempt = Attempt(claim, definition, self.request, threading.Event())
                 with futures.ThreadPoolExecutor(1) as threads:
                     if definition.is_async:
