@@ -48,13 +48,6 @@ def test_async_code_sends_jobs_while_many_of_its_tasks_wait_for_results(rig: Rig
     asyncio.run(main())
 
 
-def test_send_async_refuses_a_transaction(rig: Rig) -> None:
-    """Its thread would get another connection from Django, and commit the job at once."""
-    options: dict[str, Any] = {"transaction": object()}
-    with pytest.raises(TypeError, match="'transaction' is not an option"):
-        asyncio.run(rig.fleet.type(f"{rig.subsystem}.echo.v1").send_async({}, key="k", **options))
-
-
 def test_a_task_that_gather_leaves_behind_stops_before_its_lock_is_free(rig: Rig) -> None:
     rig.worker()
     job = rig.send("beside-lock")

@@ -17,7 +17,7 @@ from .errors import FleetError, JobError
 from .hooks import Hooks, around_send
 from .job import Job, PlainJob
 from .options import NewJob, Options, members
-from .transaction import Transaction, enqueue
+from .transaction import enqueue, enqueue_async
 
 P = TypeVar("P")
 R = TypeVar("R")
@@ -118,7 +118,7 @@ class JobType(Generic[P, R]):
         """A job for `Fleet.send` or `Job.enqueue`."""
         return NewJob(self.document(parameters, options) | {"key": key})
 
-    def send(self, parameters: P, *, key: str, transaction: Transaction | None = None, **options: Unpack[Options]) -> "Handle[R]":
+    def send(self, parameters: P, *, key: str, transaction: object = None, **options: Unpack[Options]) -> "Handle[R]":
         """Sends a job. A repeat with the same `key` runs nothing. With `transaction`, the job exists only if you commit."""
         job = self.new(parameters, key=key, **options)
         with around_send(self.fleet.hooks, [job]):
@@ -128,10 +128,13 @@ class JobType(Generic[P, R]):
             self.fleet._post(job.document)
         return Handle(self.fleet, job.id, self.output, job)
 
-    async def send_async(self, parameters: P, *, key: str, **options: Unpack[Options]) -> "Handle[R]":
+    async def send_async(self, parameters: P, *, key: str, transaction: object = None, **options: Unpack[Options]) -> "Handle[R]":
         """Does what `send` does, without blocking the event loop. If you cancel it, the job can still be sent."""
         job = self.new(parameters, key=key, **options)
         with around_send(self.fleet.hooks, [job]):
+            if transaction is not None and not self.fleet.is_recording:
+                await enqueue_async(job, transaction)
+                return Handle(self.fleet, job.id, self.output)
             await asyncio.wrap_future(in_thread(lambda: self.fleet._post(job.document)))
         return Handle(self.fleet, job.id, self.output, job)
 

@@ -1,33 +1,132 @@
-"""Enqueues a job in the caller's database transaction."""
+"""Enqueues a job in the caller's database transaction. A refusal is an error of the database, and aborts the transaction."""
 
-import json
-from datetime import timedelta
-from typing import Any, Protocol
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
 
+from .connection import to_json
 from .options import NewJob
 
+_TEN_YEARS_MS = 3650 * 86_400_000
+# The numbers that the HTTP API accepts. SQL accepts more, and would also read a number from a string.
+_RANGES = {
+    "priority": (-100, 100),
+    "max_attempts": (1, 1000),
+    "delay_ms": (0, _TEN_YEARS_MS),
+    "deadline_ms": (1, _TEN_YEARS_MS),
+    "expires_in_ms": (1, _TEN_YEARS_MS),
+    "debounce_ms": (1, 86_400_000),
+    "debounce_max_ms": (1, 86_400_000),
+}
+_OTHER_DATABASE = "the transaction is not in the fleet's database; connect to that one, or send without `transaction`"
 
-class Transaction(Protocol):
-    """A psycopg connection, or `django.db.connection`. It must be connected to the fleet's database."""
 
-    def cursor(self) -> Any: ...
+def enqueue(job: NewJob, transaction: Any) -> None:
+    if _is_a(transaction, "sqlalchemy.orm", "Session", "scoped_session"):
+        transaction = transaction.connection()
+    if _is_a(transaction, "sqlalchemy", "Connection"):
+        from sqlalchemy import text
+
+        if transaction.dialect.name != "postgresql":
+            raise ValueError(_OTHER_DATABASE)
+        _refuse_autocommit(transaction.connection.dbapi_connection.autocommit, "use another isolation level than AUTOCOMMIT")
+        with _explaining_errors():
+            transaction.execute(text(_statement(job, ":job")), {"job": _parameter(job)}).close()
+        return
+    if hasattr(transaction, "in_atomic_block"):  # A connection of Django, or its proxy.
+        if transaction.vendor != "postgresql":
+            raise ValueError(_OTHER_DATABASE)
+        _refuse_autocommit(transaction.get_autocommit(), "send inside `with transaction.atomic():`")
+    elif _is_a(transaction, "psycopg", "Connection") or _is_a(transaction, "psycopg2.extensions", "connection"):
+        _refuse_autocommit(_commits_at_once(transaction), "send inside `with connection.transaction():`")
+    else:
+        raise _wrong_kind(transaction)
+    with _explaining_errors(), transaction.cursor() as cursor:
+        cursor.execute(_statement(job, "%s"), [_parameter(job)])
 
 
-def enqueue(job: NewJob, transaction: Transaction) -> None:
-    """A refusal is an error of the database, and aborts the transaction."""
-    # Only values come from the caller. `options.members` has checked the names.
-    arguments: list[str] = []
-    values: list[object] = []
-    for name, value in job.document.items():
-        if name in ("payload", "after"):
-            arguments.append(f"{name} => %s::jsonb")
-            values.append(json.dumps(value))
-        elif name == "expires_in_ms":
-            arguments.append("expires_at => clock_timestamp() + %s")
-            values.append(timedelta(milliseconds=value))
-        else:
-            arguments.append(f"{'group_name' if name == 'group' else name.removesuffix('_ms')} => %s")
-            values.append(timedelta(milliseconds=value) if name.endswith("_ms") else value)
+async def enqueue_async(job: NewJob, transaction: Any) -> None:
+    if _is_a(transaction, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
+        transaction = await transaction.connection()
+    if _is_a(transaction, "sqlalchemy.ext.asyncio", "AsyncConnection"):
+        await transaction.run_sync(lambda connection: enqueue(job, connection))
+    elif _is_a(transaction, "asyncpg", "Connection"):
+        _refuse_autocommit(not transaction.is_in_transaction(), "send inside `async with connection.transaction():`")
+        with _explaining_errors():
+            await transaction.execute(_statement(job, "$1"), _parameter(job))
+    elif _is_a(transaction, "psycopg", "AsyncConnection"):
+        _refuse_autocommit(_commits_at_once(transaction), "send inside `async with connection.transaction():`")
+        with _explaining_errors():
+            await transaction.execute(_statement(job, "%s"), [_parameter(job)])
+    else:
+        raise _wrong_kind(transaction)
+
+
+def _is_a(value: object, module: str, *classes: str) -> bool:
+    """Imports nothing. If the application has not imported the module, it has no object of these classes."""
+    return module in sys.modules and any(isinstance(value, getattr(sys.modules[module], name, ())) for name in classes)
+
+
+def _commits_at_once(connection: Any) -> bool:
+    return bool(connection.autocommit and connection.info.transaction_status == 0)  # PQTRANS_IDLE
+
+
+def _refuse_autocommit(is_autocommit: bool, advice: str) -> None:
+    if is_autocommit:
+        raise ValueError(f"the connection is not in a transaction, so a rollback would not remove the job; {advice}")
+
+
+def _wrong_kind(transaction: object) -> TypeError:
+    return TypeError(
+        f"this method cannot use a {type(transaction).__module__}.{type(transaction).__qualname__} as its transaction. "
+        "Pass `send` a connection of psycopg or Django, or a Session or Connection of SQLAlchemy. "
+        "Pass `send_async` a connection of asyncpg, an AsyncConnection of psycopg or SQLAlchemy, or an AsyncSession. "
+        "If you have an engine or a pool, pass the connection on which you write your own rows"
+    )
+
+
+@contextmanager
+def _explaining_errors() -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        cause = error.__cause__ or error  # Django and SQLAlchemy wrap the error of the driver.
+        if getattr(cause, "sqlstate", getattr(cause, "pgcode", None)) == "3F000":  # There is no schema `gaia`.
+            raise ValueError(_OTHER_DATABASE) from error
+        raise
+
+
+def _parameter(job: NewJob) -> str:
+    """The whole job is one text. So neither the driver nor the application's codecs convert its values."""
+    return to_json(job.document).decode()
+
+
+def _statement(job: NewJob, placeholder: str) -> str:
     function = "gaia.enqueue_after" if "after" in job.document else "gaia.enqueue"
-    with transaction.cursor() as cursor:
-        cursor.execute(f"select {function}({', '.join(arguments)})", values)
+    arguments = ", ".join(_argument(name, value) for name, value in job.document.items())
+    return f"select {function}({arguments}) from (select cast(cast({placeholder} as text) as jsonb) as job) given"
+
+
+def _argument(name: str, value: object) -> str:
+    """The SQL that passes one member of the job to the function. `options.members` has checked the name."""
+    member = f"(job ->> '{name}')"
+    if name in ("payload", "after"):
+        return f"{name} => job -> '{name}'"
+    if name == "expires_at":
+        return f"expires_at => {member}::timestamptz"
+    if name not in _RANGES:
+        if not isinstance(value, str):
+            raise ValueError(f"'{name}' must be a string")
+        return f"{'group_name' if name == 'group' else name} => {member}"
+    least, most = _RANGES[name]
+    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
+        raise ValueError(f"'{name}' must be a whole number from {least} to {most}")
+    if not name.endswith("_ms"):
+        return f"{name} => {member}::integer"
+    duration = f"{member}::bigint * interval '1 millisecond'"
+    if name == "expires_in_ms":
+        return f"expires_at => clock_timestamp() + {duration}"
+    if name == "delay_ms" and value > 0:  # The function counts from the start of the transaction, which can be long ago.
+        return f"delay => clock_timestamp() - now() + {duration}"
+    return f"{name.removesuffix('_ms')} => {duration}"
