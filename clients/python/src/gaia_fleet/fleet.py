@@ -11,7 +11,7 @@ from typing import Any, Generic, Literal, Protocol, TypeVar, Unpack, get_type_hi
 from urllib.parse import quote
 
 from . import traces, values
-from .attempt import Definition
+from .attempt import Definition, JobFacts
 from .connection import Connection, in_thread
 from .errors import FleetError, JobError
 from .hooks import Hooks, around_send
@@ -66,7 +66,7 @@ class Fleet:
         def declare(handler: Callable[..., Any]) -> JobType[Any, Any]:
             hints, arguments = get_type_hints(handler), list(inspect.signature(handler).parameters)
             job = Job if inspect.iscoroutinefunction(handler) else PlainJob
-            if len(arguments) != 2 or hints.get(arguments[1], job) is not job:
+            if len(arguments) != 2 or hints.get(arguments[1], job) not in (job, JobFacts):
                 raise TypeError(f"the handler of {name} must take its parameters and a {job.__name__}")
             if name in self.definitions:
                 raise ValueError(f"{name} has a handler already")
