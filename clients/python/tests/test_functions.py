@@ -1,16 +1,24 @@
 """Jobs and steps as ordinary functions, the threads and the log of an attempt, and the runner for users' tests."""
 
 import asyncio
+import inspect
 import logging
+import pickle
+import subprocess
+import sys
 import threading
 from collections.abc import Callable
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
+from unittest import mock
 
+import handlers
 import pytest
-from rig import PATIENCE
+from handlers import Order
+from rig import PATIENCE, Rig
 
-from gaia_fleet import Failure, Fleet, Job, PlainJob, runner, testing
+from gaia_fleet import Failure, Fleet, Job, PlainJob, Schedule, runner, testing
 from gaia_fleet.attempt import Attempt, Outcome
 from gaia_fleet.job import THREADS_PER_JOB
 
@@ -141,3 +149,161 @@ async def mistakes_that_mypy_must_find(job: Job, plain: PlainJob) -> None:
     plain.step_at_most_once("a", charge)  # type: ignore[call-arg]
     await job.step("a", charge_async, cents="7")  # type: ignore[call-overload]
     await job.step_at_most_once("a", charge, cent=7)  # type: ignore[call-overload]
+    await handlers.order("no order", job)  # type: ignore[arg-type]
+
+
+def test_a_job_is_still_a_function() -> None:
+    async def double(params: Order, job: Job) -> int:
+        """Doubles."""
+        return params.id * 2
+
+    function: Any = Fleet().job("shop.double.v1")(double)
+    assert asyncio.run(function(Order(2), job=mock.Mock())) == 4
+    assert (function.__name__, function.__doc__, inspect.signature(function)) == ("double", "Doubles.", inspect.signature(double))
+    assert inspect.iscoroutinefunction(function) and not inspect.iscoroutinefunction(handlers.ship)
+    assert pickle.loads(pickle.dumps(handlers.ship)) is handlers.ship
+
+
+def test_a_job_and_its_methods_can_be_patched() -> None:
+    with mock.patch.object(handlers.order, "send", autospec=True) as send:
+        handlers.order.send(Order(1), key="k")
+    send.assert_called_once_with(Order(1), key="k")
+    for autospec in (None, True):
+        with mock.patch("handlers.order", autospec=autospec) as order:
+            asyncio.run(handlers.order(Order(1), mock.Mock()))
+        order.assert_awaited_once()
+    with mock.patch("handlers.ship", autospec=True) as ship:
+        ship(1, 2)
+        asyncio.run(ship.send_async(1, key="k"))
+        for function in (ship, ship.send):
+            with pytest.raises(TypeError):
+                function(1)
+
+
+def test_declared_options_apply_to_every_way_of_sending_unless_it_has_its_own() -> None:
+    fleet = Fleet()
+
+    @fleet.job("shop.mail.v1", backoff="fixed 5s", priority=7, schedule=Schedule("@daily"))
+    def mail(params: dict[str, int], job: PlainJob) -> None:
+        job.enqueue([mail.new({}, key="child")])
+
+    with testing.recording(fleet) as sent:
+        mail.send({}, key="own", priority=0)
+        mail.send({}, key="sql", transaction=mock.Mock())
+        asyncio.run(mail.send_async({}, key="async"))
+        fleet.send([mail.new({}, key="batch")])
+        mail.schedule({}, name="hourly", every="@hourly")
+        fleet.set_schedules()
+    jobs = sent + testing.run(mail, {}).enqueued
+    assert [job["key"] for job in jobs] == ["own", "sql", "async", "batch", "hourly", "shop.mail", "child"]
+    assert [(job["backoff"], job["priority"]) for job in jobs] == [("fixed 5s", 0)] + [("fixed 5s", 7)] * 6
+    with pytest.raises(ValueError, match="two types"):
+        fleet.job("shop.mail.v2", schedule=Schedule("@daily"))(mail)
+
+
+SCHEDULED = """
+import os
+from gaia_fleet import Fleet, PlainJob, Schedule
+
+fleet = Fleet()
+
+@fleet.job(os.environ["TEST_SUBSYSTEM"] + ".report.v1", priority=3, schedule=Schedule("@yearly", {"pages": 2}))
+def report(params: dict[str, int], job: PlainJob) -> int:
+    return params["pages"]
+"""
+
+
+def test_workers_set_a_declared_schedule_once(rig: Rig) -> None:
+    (rig.folder / "app.py").write_text(SCHEDULED)
+    for _ in range(2):
+        rig.worker(fleet="app:fleet", folder=rig.folder)
+    rig.gaia("cron", "run", f"{rig.subsystem}.report", "--id", "1")
+    job = rig.fleet.handle(f"{rig.subsystem}/cron/{rig.subsystem}.report/run-1")
+    assert (job.result(PATIENCE), (job.record() or {})["priority"]) == (2, 3)
+
+
+def test_the_runner_uses_the_thread_and_the_loop_of_its_caller(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(sys.modules, "asgiref.sync", raising=False)
+    fleet, loops = Fleet(), []
+
+    @fleet.job("shop.child.v1")
+    def child(params: dict[str, int], job: PlainJob) -> int:
+        return threading.get_ident()
+
+    @fleet.job("shop.parent.v1")
+    async def parent(params: dict[str, int], job: Job) -> list[int]:
+        loops.append(asyncio.get_running_loop())
+        return [threading.get_ident(), await job.step("body", threading.get_ident), await job.call("child", child, {})]
+
+    async def main() -> None:
+        assert (await testing.run_async(parent, {})).output == [threading.get_ident()] * 3
+        assert set(loops) == {asyncio.get_running_loop()}
+        with pytest.raises(RuntimeError, match="run_async"):
+            testing.run(parent, {})
+
+    asyncio.run(main())
+    assert testing.run(parent, {}).output == [threading.get_ident()] * 3
+
+
+def test_a_cancelled_runner_stops_its_handler() -> None:
+    events: list[str] = []
+
+    async def main() -> None:
+        has_ended = asyncio.Event()
+
+        async def handler(params: dict[str, int], job: Job) -> None:
+            try:
+                task.cancel()
+                await asyncio.Event().wait()
+            finally:
+                events.append("end")
+                has_ended.set()
+
+        task = asyncio.create_task(testing.run_async(Fleet().job("shop.test.v1")(handler), {}))
+        await asyncio.gather(task, has_ended.wait(), return_exceptions=True)
+        assert task.cancelled()
+
+    asyncio.run(main())
+    assert events == ["end"]
+
+
+DJANGO_TEST = """
+import django.test, pytest
+from django.contrib.contenttypes.models import ContentType
+from gaia_fleet import Fleet, Job, PlainJob, testing
+
+fleet = Fleet()
+
+def count() -> int:
+    return ContentType.objects.filter(app_label="mine").count()
+
+@fleet.job("shop.child.v1")
+def child(params: dict, job: PlainJob) -> int:
+    return count()
+
+@fleet.job("shop.parent.v1")
+async def parent(params: dict, job: Job) -> list[int]:
+    own = await ContentType.objects.filter(app_label="mine").acount()
+    return [own, await job.step("count", count), await job.call("child", child, {})]
+
+@pytest.mark.django_db
+def test_plain():
+    ContentType.objects.create(app_label="mine", model="row")
+    assert (testing.run(child, {}).output, testing.run(parent, {}).output) == (1, [1, 1, 1])
+
+class TestAsync(django.test.TestCase):
+    async def test_async(self):
+        await ContentType.objects.acreate(app_label="mine", model="row")
+        assert (await testing.run_async(parent, {})).output == [1, 1, 1]
+"""
+
+
+def test_the_runner_sees_the_rows_of_a_django_test(tmp_path: Path) -> None:
+    database = {"ENGINE": "django.db.backends.sqlite3", "TEST": {"NAME": str(tmp_path / "db")}}
+    (tmp_path / "settings.py").write_text(
+        f"INSTALLED_APPS = ['django.contrib.contenttypes']\nDATABASES = {dict(default=database)}"
+    )
+    (tmp_path / "test_rows.py").write_text(DJANGO_TEST)
+    command = [sys.executable, "-m", "pytest", "-p", "pytest_django.plugin", "--ds=settings"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE)
+    assert "2 passed" in done.stdout, done.stdout + done.stderr

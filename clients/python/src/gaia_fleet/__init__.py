@@ -29,14 +29,14 @@ from .errors import (
     Stopped,
     Suspended,
 )
-from .fleet import Fleet, Handle, JobType, Run
+from .fleet import Fleet, Handle, JobFunction, JobType, Run
 from .hooks import Hooks
 from .job import Job, PlainJob, Upstream
-from .options import NewJob, Options, always, on_failure
+from .options import NewJob, Options, Schedule, always, on_failure
 
 __version__ = "0.1.0"
 __all__ = [
     "Busy", "CallFailed", "Cancelled", "Failure", "Fleet", "FleetError", "Handle", "Hooks", "Job", "JobError", "JobFacts",
-    "JobType", "NewJob", "Options", "PlainJob", "Run", "SignalTimedOut", "Snooze", "StepError", "Stopped", "Suspended",
-    "Upstream", "always", "on_failure",
+    "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "Run", "Schedule", "SignalTimedOut", "Snooze", "StepError",
+    "Stopped", "Suspended", "Upstream", "always", "on_failure",
 ]  # fmt: skip

@@ -7,7 +7,8 @@ import time
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Generic, Literal, Protocol, TypeVar, Unpack, get_type_hints, overload
+from functools import WRAPPER_ASSIGNMENTS, update_wrapper
+from typing import Any, Generic, Literal, ParamSpec, Protocol, TypeVar, Unpack, get_type_hints, overload
 from urllib.parse import quote
 
 from . import traces, values
@@ -16,18 +17,22 @@ from .connection import Connection, in_thread
 from .errors import FleetError, JobError
 from .hooks import Hooks, around_send
 from .job import Job, PlainJob
-from .options import NewJob, Options, members
+from .options import NewJob, Options, Schedule, members
 from .transaction import enqueue, enqueue_async
 
+A = ParamSpec("A")
 P = TypeVar("P")
 R = TypeVar("R")
+T = TypeVar("T")
 
 
 class _Decorator(Protocol):
     @overload
-    def __call__(self, handler: Callable[[P, Job], Coroutine[Any, Any, R]], /) -> "JobType[P, R]": ...
+    def __call__(
+        self, handler: Callable[[P, Job], Coroutine[Any, Any, R]], /
+    ) -> "JobFunction[P, R, [P, Job], Coroutine[Any, Any, R]]": ...
     @overload
-    def __call__(self, handler: Callable[[P, PlainJob], R], /) -> "JobType[P, R]": ...
+    def __call__(self, handler: Callable[[P, PlainJob], R], /) -> "JobFunction[P, R, [P, PlainJob], R]": ...
 
 
 class Fleet:
@@ -49,21 +54,42 @@ class Fleet:
             raise TypeError("'hooks' must be a list of instances of Hooks, such as [MyHooks()]")
         self.connection = Connection(url, token, retry_for.total_seconds())
         self.definitions: dict[str, Definition] = {}
+        self._schedules: dict[str, NewJob] = {}
         self.is_recording = False
         """Set by `testing.recording`. Then the connection also gets the jobs that are sent in a transaction."""
 
     def job(
-        self, name: str, *, attempts: int | None = None, repeatable: bool = True, timeout: timedelta = timedelta(minutes=5)
+        self,
+        name: str,
+        *,
+        attempts: int | None = None,
+        repeatable: bool = True,
+        timeout: timedelta = timedelta(minutes=5),
+        backoff: str | None = None,
+        priority: int | None = None,
+        schedule: Schedule | None = None,
     ) -> _Decorator:
         """Makes a function the handler of the type `name`, which is SUBSYSTEM.NAME.vN.
 
         `attempts` defaults to those of the subsystem. `timeout` limits one attempt. If a job is not `repeatable` and its handler
-        is interrupted, it waits for an operator.
+        is interrupted, it waits for an operator. `backoff` and `priority` are the defaults for the jobs that you send through
+        the result. A worker sets the `schedule` when it starts.
         """
         if not isinstance(timeout, timedelta) or timeout <= timedelta(0):
             raise ValueError(f"the timeout of {name} must be a positive timedelta")
+        if not isinstance(schedule, Schedule | None):
+            raise TypeError(f"the schedule of {name} must be a Schedule, such as Schedule('30 2 * * *')")
+        defaults: Options = {}
+        if backoff is not None:
+            if not isinstance(backoff, str):
+                raise TypeError(f"the backoff of {name} must be a text, such as 'exponential 1s 10m'")
+            defaults["backoff"] = backoff
+        if priority is not None:
+            if type(priority) is not int or not -100 <= priority <= 100:
+                raise ValueError(f"the priority of {name} must be an int from -100 to 100")
+            defaults["priority"] = priority
 
-        def declare(handler: Callable[..., Any]) -> JobType[Any, Any]:
+        def declare(handler: Callable[..., Any]) -> JobFunction[Any, Any, ..., Any]:
             hints, arguments = get_type_hints(handler), list(inspect.signature(handler).parameters)
             job = Job if inspect.iscoroutinefunction(handler) else PlainJob
             if len(arguments) != 2 or hints.get(arguments[1], job) not in (job, JobFacts):
@@ -74,10 +100,31 @@ class Fleet:
             description: dict[str, Any] = {"name": name, "max_attempts": attempts, "repeatable": repeatable}
             description["summary"] = (inspect.getdoc(handler) or "").partition("\n")[0][:500] or None
             description["schema"] = values.schema(parameters) | {"$defs": {"output": values.schema(output)}}
+            function: JobFunction[Any, Any, ..., Any] = JobFunction(self, name, output, defaults)
+            function._wrap(handler)
+            if schedule is not None:
+                self._declare_schedule(function._scheduled(schedule, {}))
             self.definitions[name] = Definition(handler, job is Job, parameters, output, repeatable, timeout, description)
-            return JobType(self, name, output)
+            return function
 
         return declare
+
+    def _declare_schedule(self, job: NewJob) -> None:
+        if (name := job.document["key"]) in self._schedules:
+            raise ValueError(f"two types declare the schedule '{name}'; remove one, or give it another name")
+        self._schedules[name] = job
+
+    def set_schedules(self) -> None:
+        """Creates or replaces the schedules that the types declare. A worker calls this when it starts."""
+        for name, job in self._schedules.items():
+            try:
+                self._set_schedule(job)
+            except FleetError as error:
+                raise FleetError(error.status, error.code, f"cannot set the schedule '{name}': {error.detail}") from error
+
+    def _set_schedule(self, job: NewJob) -> None:
+        with around_send(self.hooks, [job]):
+            self.connection.request("POST", "/v1/jobs", job.document)
 
     def type(self, name: str, output: Any = Any) -> "JobType[Any, Any]":
         """A type whose handler is in another program, such as `api.request.v1`."""
@@ -113,6 +160,7 @@ class JobType(Generic[P, R]):
     fleet: Fleet = field(repr=False)
     name: str
     output: type[R]
+    defaults: Options = field(default_factory=lambda: Options())
 
     def new(self, parameters: P, *, key: str, **options: Unpack[Options]) -> NewJob:
         """A job for `Fleet.send` or `Job.enqueue`."""
@@ -150,18 +198,40 @@ class JobType(Generic[P, R]):
         **options: Unpack[Options],
     ) -> None:
         """Creates or replaces the schedule `name`. `every` has the five fields of cron."""
-        if not isinstance(every, str):
+        schedule = Schedule(every, parameters, name=name, zone=zone, catch_up=catch_up, overlap=overlap)
+        self.fleet._set_schedule(self._scheduled(schedule, options))
+
+    def _scheduled(self, schedule: Schedule, options: Options) -> NewJob:
+        if not isinstance(schedule.every, str):
             raise TypeError("'every' must be a cron expression, such as '*/5 * * * *'; the shortest interval is a minute")
-        cron = {"every": every, "zone": zone, "catch_up": catch_up, "overlap": overlap}
-        job = NewJob(self.document(parameters, options) | {"key": name, "cron": cron})
-        with around_send(self.fleet.hooks, [job]):
-            self.fleet.connection.request("POST", "/v1/jobs", job.document)
+        name = self.name.rpartition(".")[0] if schedule.name is None else schedule.name
+        cron = {"every": schedule.every, "zone": schedule.zone, "catch_up": schedule.catch_up, "overlap": schedule.overlap}
+        return NewJob(self.document(schedule.parameters, options) | {"key": name, "cron": cron})
 
     def document(self, parameters: P, options: Options) -> dict[str, Any]:
         """The job as the HTTP API takes it, without a key."""
         if not isinstance(payload := values.encode(parameters), dict):
             raise TypeError(f"the parameters of {self.name} must be a dataclass, a Pydantic model or a dict")
-        return {"type": self.name, "payload": payload, **members(options)}
+        return {"type": self.name, "payload": payload, **members(self.defaults | options)}
+
+
+class JobFunction(JobType[P, R], Generic[P, R, A, T]):
+    """What `Fleet.job` makes of a handler. You can send it as a job, and still call it as the function that it was."""
+
+    _handler: Callable[A, T]
+
+    def _wrap(self, handler: Callable[A, T]) -> None:
+        # With these attributes, `inspect` and `mock` take the object for a function, and see whether it is async.
+        attributes = (*WRAPPER_ASSIGNMENTS, "__annotations__", "__code__", "__defaults__", "__kwdefaults__")
+        update_wrapper(self, handler, attributes, updated=())
+        self._handler = vars(self)["__call__"] = handler  # `autospec` reads the signature of `__call__`.
+
+    def __call__(self, /, *arguments: A.args, **keywords: A.kwargs) -> T:
+        return self._handler(*arguments, **keywords)
+
+    def __reduce__(self) -> str:
+        """`pickle` and `copy` take a function by its name."""
+        return self._handler.__qualname__
 
 
 @dataclass(frozen=True)

@@ -582,6 +582,7 @@ class Job(JobFacts):
 def _result_type(body: Callable[..., Any]) -> Any:
     while isinstance(body, partial):
         body = body.func
+    body = inspect.unwrap(body)
     kind: Any = body if inspect.isclass(body) else get_type_hints(body).get("return", Any) if inspect.isroutine(body) else Any
     values.check(kind)  # Refuses an unknown type before the body has its effect.
     return kind

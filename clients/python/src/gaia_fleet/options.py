@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
@@ -52,6 +52,19 @@ class NewJob:
 
     def differs_from(self, record: dict[str, Any]) -> bool:
         return any(name in record and record[name] != self.document[name] for name in ("type", "payload"))
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """For `Fleet.job`, with the arguments of `JobType.schedule`. `name` defaults to the type without its version."""
+
+    every: str
+    parameters: Any = field(default_factory=dict)
+    _: KW_ONLY
+    name: str | None = None
+    zone: str = "UTC"
+    catch_up: Literal["skip", "last", "all"] = "last"
+    overlap: Literal["allow", "skip", "wait"] = "allow"
 
 
 def milliseconds(duration: timedelta) -> int:

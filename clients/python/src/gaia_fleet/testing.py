@@ -1,15 +1,16 @@
 """Runs handlers without servers, with the worker's own rules for parameters, steps and errors."""
 
 import asyncio
+import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from concurrent import futures
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from datetime import timedelta
-from typing import Any, Generic, TypeVar, cast
+from functools import partial
+from typing import Any, Generic, TypedDict, TypeVar, Unpack, cast
 
-from . import runner, values
+from . import runner, threads, values
 from .attempt import Attempt, Outcome
 from .connection import Connection
 from .errors import JobError, Stopped
@@ -19,6 +20,7 @@ from .job import Upstream
 P = TypeVar("P")
 R = TypeVar("R")
 CLAIMS_MAX = 1000
+_NEVER = object()  # The answer of a child that does not end.
 
 
 @dataclass
@@ -45,26 +47,67 @@ class Result(Generic[R]):
         return cast(R, values.decode(self.kind, self.data, "output"))
 
 
-def run(
-    job_type: JobType[P, R],
-    parameters: P,
-    *,
-    key: str = "test",
-    subject: str | None = None,
-    signals: Sequence[tuple[str, object]] = (),
-    calls: Mapping[str, object] | None = None,
-    upstream: Sequence[Upstream] = (),
-    crash_after_each_step: bool = False,
-) -> Result[R]:
+class Scenario(TypedDict, total=False):
+    """What a job meets in a test."""
+
+    key: str
+    subject: str | None
+    signals: Sequence[tuple[str, object]]
+    """Names with payloads."""
+    calls: Mapping[str, object]
+    """An output or an exception for the name of a step. Other calls run their child."""
+    upstream: Sequence[Upstream]
+    crash_after_each_step: bool
+    """The handler starts again after each new step. That reveals effects outside of steps."""
+
+
+def run(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) -> Result[R]:
     """Runs a job until it has ended. Waits and pauses take no time, and locks and limits are always free.
 
-    `signals` has names with payloads. `calls` has an output or an exception for the name of a step; other calls run their child.
-    With `crash_after_each_step`, the handler starts again after each new step. That reveals effects outside of steps.
+    Plain handlers and the plain bodies of steps run in this thread, one at a time. So they see the test's transaction.
     """
-    if not all(isinstance(job, Upstream) for job in upstream):
-        raise TypeError("'upstream' must be a list such as [Upstream('shop/fetch-1', 'succeeded', {'id': 1})]")
-    ledger = _Ledger(job_type, key, subject, list(signals), calls or {}, upstream, crash_after_each_step)
-    return ledger.run(values.encode(parameters))
+    if _has_running_loop():
+        raise RuntimeError("testing.run would block the event loop; in async code, write `await testing.run_async(...)`")
+    if asgiref := _asgiref():
+        return cast(Result[R], asgiref.async_to_sync(run_async)(job_type, parameters, **scenario))
+    ledger = _Ledger(job_type, **scenario)
+    calls: asyncio.Queue[threads.Call | None] = asyncio.Queue()
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as loop:
+        task = loop.get_loop().create_task(ledger.run(ledger.payload(parameters), calls.put_nowait))
+        task.add_done_callback(lambda _: calls.put_nowait(None))
+        while call := loop.run(calls.get()):
+            call.run()  # No loop runs meanwhile, as in the thread of a worker.
+        return task.result()
+
+
+async def run_async(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) -> Result[R]:
+    """Does what `run` does, in the caller's event loop."""
+    ledger, loop = _Ledger(job_type, **scenario), asyncio.get_running_loop()
+    asgiref, tasks = _asgiref(), []
+
+    def start(call: threads.Call) -> None:
+        if asgiref:
+            tasks.append(loop.create_task(asgiref.sync_to_async(call.run)()))
+        else:
+            loop.call_soon(call.run)
+
+    try:
+        return await ledger.run(ledger.payload(parameters), start)
+    finally:
+        await asyncio.gather(*tasks)
+
+
+def _asgiref() -> Any:
+    """Django refuses queries in a thread with an event loop. Its library asgiref knows which thread has the test's connection."""
+    return sys.modules.get("asgiref.sync")
+
+
+def _has_running_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 @contextmanager
@@ -104,49 +147,70 @@ class _Ledger:
     """Does for one job what the server does."""
 
     job_type: JobType[Any, Any]
-    key: str
-    subject: str | None
-    signals: list[tuple[str, object]]
-    calls: Mapping[str, object]
-    upstream: Sequence[Upstream]
-    crashes: bool
+    key: str = "test"
+    subject: str | None = None
+    signals: Sequence[tuple[str, object]] = ()
+    calls: Mapping[str, object] = field(default_factory=dict)
+    upstream: Sequence[Upstream] = ()
+    crash_after_each_step: bool = False
 
     def __post_init__(self) -> None:
+        if not all(isinstance(job, Upstream) for job in self.upstream):
+            raise TypeError("'upstream' must be a list such as [Upstream('shop/fetch-1', 'succeeded', {'id': 1})]")
+        self.unread_signals, self.answers = list(self.signals), dict(self.calls)
+        self.children: dict[str, dict[str, Any]] = {}  # The called jobs, by the name of their step.
         self.result: Result[Any] = Result(f"{self.job_type.name.partition('.')[0]}/{self.key}", self.job_type.output)
         self.started: set[str] = set()
         self.lock = threading.Lock()
 
-    def run(self, payload: Any) -> Result[Any]:
+    def payload(self, parameters: object) -> Any:
+        return values.encode(parameters)
+
+    async def run(self, payload: Any, start: threads.Start) -> Result[Any]:
         result, name = self.result, self.job_type.name
         if name not in self.job_type.fleet.definitions:
             raise AssertionError(f"{name} has no handler here; if a job calls it, give its output in `calls`")
-        definition, loop = self.job_type.fleet.definitions[name], asyncio.new_event_loop()
-        thread = threading.Thread(target=loop.run_forever, daemon=True)
-        thread.start()
+        definition = self.job_type.fleet.definitions[name]
+        for token in range(1, CLAIMS_MAX + 1):
+            claim = {"id": result.id, "key": self.key, "type": name, "token": token, "attempt": result.attempts}
+            claim |= {"payload": payload, "subject": self.subject, "steps": values.encode(result.steps)}
+            claim |= {"idempotency_key": result.id, "step_keys": {}}
+            claim |= {"max_attempts": definition.description["max_attempts"] or 10}
+            attempt = Attempt(claim, definition, self.request, threading.Event())
+            outcome = await self.run_attempt(attempt, start)
+            if isinstance(attempt.error, KeyboardInterrupt):
+                raise attempt.error
+            can_go_on = outcome.verb == "suspend" and not self.started and await self.run_children(start)
+            if not can_go_on and self.settle(outcome, attempt):
+                return result
+        raise AssertionError(f"{result.id} has not ended after {CLAIMS_MAX} claims")
+
+    async def run_attempt(self, attempt: Attempt, start: threads.Start) -> Outcome:
+        hooks = self.job_type.fleet.hooks
+        work: asyncio.Future[Outcome]
+        if attempt.definition.is_async:
+            work = asyncio.create_task(runner.run(attempt, hooks, start))
+        else:
+            start(call := threads.Call(partial(runner.run_plain, attempt, hooks)))
+            work = asyncio.wrap_future(call.answer)
+        timer = threading.Timer(min(attempt.definition.timeout.total_seconds(), threading.TIMEOUT_MAX), attempt.stop, ["timeout"])
+        timer.start()
         try:
-            for token in range(1, CLAIMS_MAX + 1):
-                claim = {"id": result.id, "key": self.key, "type": name, "token": token, "attempt": result.attempts}
-                claim |= {"payload": payload, "subject": self.subject, "steps": values.encode(result.steps)}
-                claim |= {
-                    "idempotency_key": result.id,
-                    "step_keys": {},
-                    "max_attempts": definition.description["max_attempts"] or 10,
-                }
-                attempt = Attempt(claim, definition, self.request, threading.Event())
-                with futures.ThreadPoolExecutor(1) as threads:
-                    if definition.is_async:
-                        outcome = asyncio.run_coroutine_threadsafe(runner.run(attempt, self.job_type.fleet.hooks), loop)
-                    else:
-                        outcome = threads.submit(runner.run_plain, attempt, self.job_type.fleet.hooks)
-                    while not futures.wait([outcome], 0.01).done:
-                        attempt.check_time()
-                if self.settle(outcome.result(), attempt):
-                    return result
-            raise AssertionError(f"{result.id} has not ended after {CLAIMS_MAX} claims")
+            return await asyncio.shield(work)
+        except asyncio.CancelledError:  # The handler would take the caller's cancellation for an error, and be retried.
+            attempt.stop("lost")
+            raise
         finally:
-            loop.call_soon_threadsafe(loop.stop)
-            thread.join()
-            loop.close()
+            timer.cancel()
+
+    async def run_children(self, start: threads.Start) -> bool:
+        """As in a fleet, called jobs run while their parent waits. Returns whether one has ended."""
+        children, self.children = self.children, {}
+        for name, job in children.items():
+            key, subject = job.get("key", f"call/{self.result.id}/{name}"), job.get("subject", self.subject)
+            child = await _Ledger(self.job_type.fleet.type(job["type"]), key, subject).run(job["payload"], start)
+            self.answers[name] = _NEVER if child.state in ("scheduled", "indeterminate") else child.error or child.data
+        return any(self.answers[name] is not _NEVER for name in children)
 
     def settle(self, outcome: Outcome, attempt: Attempt) -> bool:
         """Returns whether the job has ended."""
@@ -161,9 +225,7 @@ class _Ledger:
             code, message = "waiting", "it waits for a signal that was not given, or for a child that does"
         elif kind == "unsafe":
             result.state = "indeterminate"
-        elif kind == "permanent" or (
-            kind == "transient" and result.attempts >= (attempt.definition.description["max_attempts"] or 10)
-        ):
+        elif kind == "permanent" or (kind == "transient" and result.attempts >= attempt.claim["max_attempts"]):
             result.state = "discarded"
         else:
             result.attempts += kind == "transient"
@@ -186,7 +248,7 @@ class _Ledger:
                 self.result.steps[body["name"]] = step | {"kind": "step" if action in ("record", "fail") else action}
                 if action != "fail":
                     self.result.attempts = 1
-                if self.crashes and action != "fail":
+                if self.crash_after_each_step and action != "fail":
                     attempt.stop("lost")
                     raise Stopped("a simulated crash")
             return values.encode(step)
@@ -207,23 +269,19 @@ class _Ledger:
         if action == "sleep":
             self.result.skipped_time += timedelta(milliseconds=body["for_ms"])
             return {"state": "succeeded"}
-        for index, (signal, _) in enumerate(self.signals):
+        for index, (signal, _) in enumerate(self.unread_signals):
             if signal == body["signal"]:
-                return {"state": "succeeded", "output": values.encode(self.signals.pop(index)[1])}
+                return {"state": "succeeded", "output": values.encode(self.unread_signals.pop(index)[1])}
         if body["within_ms"] is None:
             return {"state": "waiting"}
         self.result.skipped_time += timedelta(milliseconds=body["within_ms"])
         return {"state": "timed-out", "error": {"code": "signal.timed-out", "message": f"no signal came for '{name}'"}}
 
     def call(self, name: str, job: dict[str, Any]) -> dict[str, Any]:
-        if name in self.calls:
-            answer = self.calls[name]
-        else:
-            key = job.get("key", f"call/{self.result.id}/{name}")
-            child = run(self.job_type.fleet.type(job["type"]), job["payload"], key=key, subject=job.get("subject", self.subject))
-            if child.state in ("scheduled", "indeterminate"):
-                return {"state": "waiting"}
-            answer = child.error or child.data
+        if name not in self.answers:
+            self.children[name] = job
+        if (answer := self.answers.get(name, _NEVER)) is _NEVER:
+            return {"state": "waiting"}
         if isinstance(answer, Exception):
             return {"state": "failed", "error": {"code": "call.failed", "message": str(answer)}}
         return {"state": "succeeded", "output": values.encode(answer)}

@@ -88,6 +88,7 @@ class Worker:
             sent_at = time.monotonic()
             return not self.is_signalled
 
+        self.fleet.set_schedules()
         while tries_again() and not self.draining.is_set():
             try:
                 me = connection.request("POST", "/v1/workers", self.profile | {"previous": previous}, retry_while=tries_again)
