@@ -55,7 +55,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: '3.11'
-      - run: pip install pika==1.4.4 urllib3
+      - run: pip install pika==1.4.4 pydantic urllib3
       - run: docker build -f docker/Dockerfile -t gaia-fleet .
       - run: docker build -f docker/Dockerfile --target browser -t gaia-fleet-browser .
       - run: docker/test

@@ -63,11 +63,11 @@ def test_a_result_that_is_nested_too_deeply_is_not_called_a_payload(rig: Rig, ho
 
 
 @pytest.mark.long
-def test_a_payload_with_a_number_that_is_too_long_for_an_int_arrives(rig: Rig) -> None:
+def test_a_payload_with_a_number_that_is_too_long_for_an_int_fails_only_its_job(rig: Rig) -> None:
     body = f'{{"type": "{rig.subsystem}.echo.v1", "key": "k", "payload": {{"n": {"9" * 5000}}}}}'
     headers = {"Authorization": f"Bearer {rig.servers.token}", "Content-Type": "application/json"}
     assert urllib3.request("POST", f"{rig.servers.url}/v1/jobs", body=body, headers=headers, timeout=PATIENCE).status < 300
-    assert rig.fleet.handle(f"{rig.subsystem}/k").result(PATIENCE) == {"n": "9" * 5000}
+    assert ended(rig.fleet.handle(f"{rig.subsystem}/k")) == ("discarded", 1, ["output.invalid"])
 
 
 @pytest.mark.long

@@ -60,7 +60,7 @@ def test_the_version_is_that_of_the_fleet() -> None:
 def test_values_come_back_from_json_with_their_types() -> None:
     inner = Everything(datetime.now(UTC), Decimal("0.10"), Colour.RED, "s", Customer(address=Address(zip=1)))
     value = Everything(inner.at, inner.price, inner.colour, "m", inner.customer, {"a": [Order(1)]}, inner)
-    assert values.decode(Everything, values.encode(value) | {"unknown": 1}) == value
+    assert values.decode(Everything, values.encode(Everything, value, "it") | {"unknown": 1}, "it") == value
     schema = values.schema(Everything)
     assert schema["required"] == ["at", "price", "colour", "size", "customer"]
     assert schema["properties"]["customer"]["properties"]["address"]["properties"]["zip"]["minimum"] == 0
@@ -98,12 +98,12 @@ def test_choices_and_optional_members_have_the_type_that_a_form_needs() -> None:
 )
 def test_data_of_another_type_is_refused(kind: Any, data: Any) -> None:
     with pytest.raises(ValueError):
-        values.decode(kind, data)
+        values.decode(kind, data, "it")
 
 
 def test_mistakes_in_declarations_and_options_are_refused_at_once() -> None:
     def wrong_job(params: Order, job: Job) -> None: ...
-    def wrong_type(params: set[int], job: PlainJob) -> None: ...
+    def wrong_type(params: Fleet, job: PlainJob) -> None: ...
 
     declare: Any = Fleet().job("a.b.v1")
     for handler in (wrong_job, wrong_type):

@@ -90,7 +90,7 @@ class Fleet:
             defaults["priority"] = priority
 
         def declare(handler: Callable[..., Any]) -> JobFunction[Any, Any, ..., Any]:
-            hints, arguments = get_type_hints(handler), list(inspect.signature(handler).parameters)
+            hints, arguments = get_type_hints(handler, include_extras=True), list(inspect.signature(handler).parameters)
             job = Job if inspect.iscoroutinefunction(handler) else PlainJob
             if len(arguments) != 2 or hints.get(arguments[1], job) not in (job, JobFacts):
                 raise TypeError(f"the handler of {name} must take its parameters and a {job.__name__}")
@@ -100,7 +100,7 @@ class Fleet:
             description: dict[str, Any] = {"name": name, "max_attempts": attempts, "repeatable": repeatable}
             description["summary"] = (inspect.getdoc(handler) or "").partition("\n")[0][:500] or None
             description["schema"] = values.schema(parameters) | {"$defs": {"output": values.schema(output)}}
-            function: JobFunction[Any, Any, ..., Any] = JobFunction(self, name, output, defaults)
+            function: JobFunction[Any, Any, ..., Any] = JobFunction(self, name, output, parameters, defaults)
             function._wrap(handler)
             if schedule is not None:
                 self._declare_schedule(function._scheduled(schedule, {}))
@@ -126,10 +126,11 @@ class Fleet:
         with around_send(self.hooks, [job]):
             self.connection.request("POST", "/v1/jobs", job.document)
 
-    def type(self, name: str, output: Any = Any) -> "JobType[Any, Any]":
+    def type(self, name: str, output: Any = Any, *, parameters: Any = values.OWN_CLASS) -> "JobType[Any, Any]":
         """A type whose handler is in another program, such as `api.request.v1`."""
         values.check(output)
-        return JobType(self, name, output)
+        values.check(parameters)
+        return JobType(self, name, output, parameters)
 
     def handle(self, job: str) -> "Handle[Any]":
         """The job with this id, SUBSYSTEM/KEY."""
@@ -160,6 +161,7 @@ class JobType(Generic[P, R]):
     fleet: Fleet = field(repr=False)
     name: str
     output: type[R]
+    parameters: Any
     defaults: Options = field(default_factory=lambda: Options())
 
     def new(self, parameters: P, *, key: str, **options: Unpack[Options]) -> NewJob:
@@ -172,9 +174,9 @@ class JobType(Generic[P, R]):
         with around_send(self.fleet.hooks, [job]):
             if transaction is not None and not self.fleet.is_recording:
                 enqueue(job, transaction)
-                return Handle(self.fleet, job.id, self.output)
+                return Handle(self.fleet, job.id, self.output, parameters=self.parameters)
             self.fleet._post(job.document)
-        return Handle(self.fleet, job.id, self.output, job)
+        return Handle(self.fleet, job.id, self.output, job, self.parameters)
 
     async def send_async(self, parameters: P, *, key: str, transaction: object = None, **options: Unpack[Options]) -> "Handle[R]":
         """Does what `send` does, without blocking the event loop. If you cancel it, the job can still be sent."""
@@ -184,7 +186,7 @@ class JobType(Generic[P, R]):
                 await enqueue_async(job, transaction)
                 return Handle(self.fleet, job.id, self.output)
             await asyncio.wrap_future(in_thread(lambda: self.fleet._post(job.document)))
-        return Handle(self.fleet, job.id, self.output, job)
+        return Handle(self.fleet, job.id, self.output, job, self.parameters)
 
     def schedule(
         self,
@@ -210,7 +212,7 @@ class JobType(Generic[P, R]):
 
     def document(self, parameters: P, options: Options) -> dict[str, Any]:
         """The job as the HTTP API takes it, without a key."""
-        if not isinstance(payload := values.encode(parameters), dict):
+        if not isinstance(payload := values.encode(self.parameters, parameters, "parameters"), dict):
             raise TypeError(f"the parameters of {self.name} must be a dataclass, a Pydantic model or a dict")
         return {"type": self.name, "payload": payload, **members(self.defaults | options)}
 
@@ -242,6 +244,7 @@ class Handle(Generic[R]):
     id: str
     output: Any
     sent: NewJob | None = field(default=None, repr=False, compare=False)
+    parameters: Any = field(default=values.OWN_CLASS, repr=False, compare=False)
 
     def result(self, timeout: float | None = None) -> R:
         """Waits for the output. Raises JobError if the job ends without one, or TimeoutError after `timeout` seconds."""
@@ -294,12 +297,18 @@ class Handle(Generic[R]):
 
         Succeeded steps run again only if `repeat` names them. Raises FleetError if it repeats something without `confirm`.
         """
-        body = {"payload": values.encode(payload), "patch": values.encode(patch), "repeat": list(repeat), "confirm": confirm}
+        payload = None if payload is None else values.encode(self.parameters, payload, "payload")
+        body = {
+            "payload": payload,
+            "patch": values.encode(values.OWN_CLASS, patch, "patch"),
+            "repeat": list(repeat),
+            "confirm": confirm,
+        }
         return dict(self.fleet.connection.request("POST", self._path + "/retry", body))
 
-    def signal(self, name: str, payload: object = None, *, key: str | None = None) -> None:
-        """Sends a signal. Without a `key`, the job gets a signal of this name once."""
-        body = {"name": name, "payload": values.encode(payload), "key": key}
+    def signal(self, name: str, payload: object = None, kind: Any = values.OWN_CLASS, *, key: str | None = None) -> None:
+        """Sends a signal whose payload is a `kind`. Without a `key`, the job gets a signal of this name once."""
+        body = {"name": name, "payload": values.encode(kind, payload, "payload"), "key": key}
         self.fleet.connection.request("POST", self._path + "/signals", body)
 
     @property

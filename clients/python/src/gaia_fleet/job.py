@@ -97,7 +97,7 @@ class PlainJob(JobFacts):
                 raise
             finally:
                 _in_step.reset(in_step)
-            step = self._record(name, output, started)
+            step = self._record(name, kind, output, started)
         return cast(T, _result(name, step, kind))
 
     def sleep(self, name: str, duration: timedelta) -> None:
@@ -235,10 +235,10 @@ class PlainJob(JobFacts):
         if members := caught.describe(error):
             self._thrown[name] = caller, members
 
-    def _record(self, name: str, output: Any, started: float) -> dict[str, Any]:
+    def _record(self, name: str, kind: Any, output: Any, started: float) -> dict[str, Any]:
         try:
-            data = values.encode(output, values.RESULT_DEPTH_MAX)
-        except (TypeError, ValueError) as error:
+            data = values.encode(kind, output, "result", values.RESULT_DEPTH_MAX)
+        except Exception as error:
             raise StepError("step.invalid", f"the result of the step '{name}' cannot be recorded: {error}") from error
         step = self._write("record", name, output=data, took_ms=round((time.monotonic() - started) * 1000))
         self._started.pop(name, None)
@@ -419,7 +419,7 @@ class Job(JobFacts):
                     raise
                 finally:
                     _in_step.reset(in_step)
-                step = await self._in_thread(self._plain._record, name, output, started)
+                step = await self._in_thread(self._plain._record, name, kind, output, started)
             return _result(name, step, kind)
 
     async def sleep(self, name: str, duration: timedelta) -> None:
@@ -583,7 +583,8 @@ def _result_type(body: Callable[..., Any]) -> Any:
     while isinstance(body, partial):
         body = body.func
     body = inspect.unwrap(body)
-    kind: Any = body if inspect.isclass(body) else get_type_hints(body).get("return", Any) if inspect.isroutine(body) else Any
+    hints = get_type_hints(body, include_extras=True) if inspect.isroutine(body) else {}
+    kind: Any = body if inspect.isclass(body) else hints.get("return", Any)
     values.check(kind)  # Refuses an unknown type before the body has its effect.
     return kind
 

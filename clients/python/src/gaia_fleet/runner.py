@@ -55,8 +55,7 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
     if attempt.is_suspended:
         raise Suspended
     try:
-        data = values.encode(output, values.RESULT_DEPTH_MAX)
-        values.decode(definition.output, data, "output")
+        data = values.encode(definition.output, output, "output", values.RESULT_DEPTH_MAX)
     except BaseException as error:
         raise Failure(
             caught.text(error), kind="permanent" if definition.repeatable else "unsafe", code="output.invalid"

@@ -5,6 +5,7 @@ import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from copy import deepcopy
 from dataclasses import asdict, dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -164,7 +165,7 @@ class _Ledger:
         self.lock = threading.Lock()
 
     def payload(self, parameters: object) -> Any:
-        return values.encode(parameters)
+        return values.encode(self.job_type.parameters, parameters, "parameters")
 
     async def run(self, payload: Any, start: threads.Start) -> Result[Any]:
         result, name = self.result, self.job_type.name
@@ -173,7 +174,7 @@ class _Ledger:
         definition = self.job_type.fleet.definitions[name]
         for token in range(1, CLAIMS_MAX + 1):
             claim = {"id": result.id, "key": self.key, "type": name, "token": token, "attempt": result.attempts}
-            claim |= {"payload": payload, "subject": self.subject, "steps": values.encode(result.steps)}
+            claim |= {"payload": payload, "subject": self.subject, "steps": deepcopy(result.steps)}
             claim |= {"idempotency_key": result.id, "step_keys": {}}
             claim |= {"max_attempts": definition.description["max_attempts"] or 10}
             attempt = Attempt(claim, definition, self.request, threading.Event())
@@ -237,7 +238,7 @@ class _Ledger:
     def request(self, attempt: Attempt, verb: str, body: dict[str, Any], wait: int) -> Any:
         with self.lock:
             if verb == "upstream":
-                return {"jobs": values.encode([asdict(job) for job in self.upstream])}
+                return {"jobs": values.encode(Any, [asdict(job) for job in self.upstream], "upstream")}
             if verb == "enqueue":
                 return [_add(self.result.enqueued, job) for job in body["jobs"]]
             if verb != "step":
@@ -251,7 +252,7 @@ class _Ledger:
                 if self.crash_after_each_step and action != "fail":
                     attempt.stop("lost")
                     raise Stopped("a simulated crash")
-            return values.encode(step)
+            return deepcopy(step)
 
     def step(self, action: str, name: str, body: dict[str, Any]) -> dict[str, Any]:
         if action == "start":
@@ -271,7 +272,7 @@ class _Ledger:
             return {"state": "succeeded"}
         for index, (signal, _) in enumerate(self.unread_signals):
             if signal == body["signal"]:
-                return {"state": "succeeded", "output": values.encode(self.unread_signals.pop(index)[1])}
+                return {"state": "succeeded", "output": self.unread_signals.pop(index)[1]}
         if body["within_ms"] is None:
             return {"state": "waiting"}
         self.result.skipped_time += timedelta(milliseconds=body["within_ms"])
@@ -284,4 +285,4 @@ class _Ledger:
             return {"state": "waiting"}
         if isinstance(answer, Exception):
             return {"state": "failed", "error": {"code": "call.failed", "message": str(answer)}}
-        return {"state": "succeeded", "output": values.encode(answer)}
+        return {"state": "succeeded", "output": answer}

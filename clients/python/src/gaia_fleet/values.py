@@ -1,132 +1,302 @@
-"""Converts between Python values and JSON, and derives JSON Schemas from annotations."""
+"""Converts between Python values and JSON with Pydantic, and derives JSON Schemas from annotations.
 
+Every value that leaves this process passes through `encode`. It reads its own JSON again, as the receiver will,
+and refuses the value unless the same one comes back. No error quotes a value, because it can be a secret.
+"""
+
+import copy
 import dataclasses
 import json
-from collections.abc import Callable
+import math
+import re
+import sys
+from collections import deque
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from datetime import date, datetime
+from datetime import datetime, time
 from decimal import Decimal
-from enum import Enum
-from functools import cache
-from types import NoneType, UnionType
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
-from uuid import UUID
+from functools import lru_cache
+from types import GenericAlias, NoneType, new_class
+from typing import Any, NewType, get_args, get_origin, get_type_hints, is_typeddict
 
-DEPTH_MAX = 512  # Far below Python's recursion limit, so that any thread can put the value into a request.
+import pydantic
+import pydantic_core
+import typing_extensions
+from pydantic.json_schema import GenerateJsonSchema
+
+DEPTH_MAX = 200  # Pydantic reads no deeper JSON.
 RESULT_DEPTH_MAX = 97  # The fleet reads 100 levels, and the request with an output uses three of them.
-_SCALARS = {NoneType: "null", bool: "boolean", int: "integer", float: "number", str: "string"}
-_FORMATS = {datetime: "date-time", date: "date", UUID: "uuid"}
-_TEXTS: dict[type, Callable[[str], object]] = {
-    datetime: datetime.fromisoformat,
-    date: date.fromisoformat,
-    UUID: UUID,
-    Decimal: Decimal,
-}
+OWN_CLASS: Any = object()
+"""In place of a type: only another program knows the type, so the value must come back as its own class."""
+
+_PLAIN = frozenset({NoneType, bool, int, str})
+_OBJECTS = (dict, dict[str, Any])
+_CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")  # A model has its own configuration.
+_MISSING = object()
 
 
-def encode(value: Any, depth_max: int = DEPTH_MAX) -> Any:
-    """Returns the value as dicts, lists and scalars. Raises TypeError or ValueError if JSON cannot hold it."""
-    if value is None or type(value) is str:
-        return value
-    with suppress(RecursionError):
-        data = json.loads(json.dumps(value, default=_simplify, allow_nan=False))
-        level = [data]
-        for _ in range(depth_max + 1):
-            if not (nested := [one for one in level if isinstance(one, dict | list)]):
-                return data
-            level = [item for one in nested for item in (one.values() if isinstance(one, dict) else one)]
-    raise ValueError(f"the value is nested more than {depth_max} levels deep")
-
-
-def _simplify(value: Any) -> Any:
-    if _is_pydantic(type(value)):
-        return value.model_dump(mode="json", by_alias=True, round_trip=True)
-    if dataclasses.is_dataclass(value):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.init}
-    if isinstance(value, Enum):
-        return value.value
-    if isinstance(value, date):
-        return value.isoformat()
-    if isinstance(value, UUID | Decimal):
-        return str(value)
-    raise TypeError(f"JSON cannot hold a {type(value).__name__}; use a dataclass or a Pydantic model")
-
-
-def decode(kind: Any, data: Any, path: str = "value") -> Any:
-    """Returns JSON data as a `kind`, or raises ValueError. It skips unknown members, so a newer sender can add some."""
-    if kind is Any or kind is object or type(data) is kind:
-        return data
-    origin, arguments = get_origin(kind) or kind, get_args(kind)
-    if _is_pydantic(kind):
-        return kind.model_validate_json(json.dumps(data))
-    if origin in (Union, UnionType):
-        reasons = []
-        for choice in arguments:
-            try:
-                return decode(choice, data, path)
-            except ValueError as error:
-                reasons.append(str(error))
-        raise ValueError("; or ".join(reasons))
-    if origin is list and isinstance(data, list):
-        return [decode(arguments[0] if arguments else Any, item, f"{path}[{index}]") for index, item in enumerate(data)]
-    if origin is dict and isinstance(data, dict):
-        return {name: decode(arguments[1] if arguments else Any, item, f"{path}.{name}") for name, item in data.items()}
-    if isinstance(kind, type) and dataclasses.is_dataclass(kind) and isinstance(data, dict):
-        members, required = _members(kind)
-        if missing := [name for name in required if name not in data]:
-            raise ValueError(f"{path} lacks {', '.join(missing)}")
-        return kind(**{name: decode(hint, data[name], f"{path}.{name}") for name, hint in members.items() if name in data})
-    if isinstance(kind, type) and issubclass(kind, Enum):
-        return kind(data)
-    if kind in _TEXTS and isinstance(data, str):
-        try:
-            return _TEXTS[kind](data)
-        except ArithmeticError as error:
-            raise ValueError(f"{path} is not a number") from error
-    if origin is Literal and data in arguments:
-        return data
-    if (kind is float and type(data) is int) or (kind is int and type(data) is float and data.is_integer()):
-        return kind(data)
-    raise ValueError(f"{path} must be {getattr(kind, '__name__', kind)}, but is {type(data).__name__}")
-
-
-def schema(kind: Any, outer: tuple[Any, ...] = ()) -> dict[str, Any]:
-    """Returns the JSON Schema of a type. Raises TypeError if `decode` cannot make that type."""
-    origin, arguments = get_origin(kind) or kind, get_args(kind)
-    if kind is Any or kind is object or kind in outer:
+def encode(kind: Any, value: Any, place: str, depth_max: int = DEPTH_MAX) -> Any:
+    """Returns a `kind` as JSON data. Raises ValueError if `decode` would not make the same value of it."""
+    if kind is OWN_CLASS:
+        kind = type(value)
+    if value is None and kind in (NoneType, Any):
+        return None
+    if type(value) is dict and not value and kind in _OBJECTS:
         return {}
-    if _is_pydantic(kind):
-        described = kind.model_json_schema()
-        return dict(_inline(described, described.pop("$defs", {})))
-    if kind in _SCALARS:
-        return {"type": _SCALARS[kind]}
-    if kind in _TEXTS:
-        return {"type": "string"} | ({"format": _FORMATS[kind]} if kind in _FORMATS else {})
-    if origin in (Union, UnionType):
-        return {"anyOf": [schema(choice, outer) for choice in arguments]}
-    if origin is Literal or (isinstance(kind, type) and issubclass(kind, Enum)):
-        choices = encode(list(arguments or kind))
-        types = {_SCALARS.get(type(choice)) for choice in choices}
-        return {"enum": choices} | ({"type": types.pop()} if types in ({"string"}, {"integer"}) else {})
-    if origin is list:
-        return {"type": "array", "items": schema(arguments[0] if arguments else Any, outer)}
-    if origin is dict and (not arguments or arguments[0] is str):
-        return {"type": "object", "additionalProperties": schema(arguments[1] if arguments else Any, outer) or True}
-    if isinstance(kind, type) and dataclasses.is_dataclass(kind):
-        members, required = _members(kind)
-        properties = {name: schema(hint, (*outer, kind)) for name, hint in members.items()}
-        return _without_null({"type": "object", "properties": properties, "required": list(required)})
-    raise TypeError(f"{kind} cannot be read from JSON; use a type that docs/reference/python.md lists, or a Pydantic model")
+    data = _dump(kind, value, place, depth_max)
+    try:
+        arrived = decode(kind, data, place)
+    except ValueError as error:
+        raise ValueError(f"{error}; send a value of the declared type, and exclude no member from its JSON") from None
+    _compare(value, arrived, place)
+    return data
 
 
-@cache
+def decode(kind: Any, data: Any, place: str) -> Any:
+    """Returns JSON data as a `kind`, or raises ValueError. It skips unknown members, so a newer sender can add some."""
+    if kind is Any or type(data) is kind or (type(data) is dict and kind in _OBJECTS):
+        return data
+    adapter = _adapter(kind)
+    try:
+        return _validate(adapter, json.dumps(data))
+    except pydantic.ValidationError as error:
+        problems = [f"{'.'.join(map(str, (place, *one['loc'])))}: {one['msg']}" for one in error.errors()[:5]]
+        raise ValueError("; ".join(problems)) from None
+    except Exception as error:  # Validators and `__post_init__` can raise anything.
+        raise ValueError(f"{place} cannot be read: {type(error).__name__}: {error}") from error
+
+
+def schema(kind: Any) -> dict[str, Any]:
+    """Returns the JSON Schema of a type, in the form that the fleet understands."""
+    described = _adapter(kind).json_schema(schema_generator=_SchemaGenerator)
+    return dict(_inline(described, described.pop("$defs", {})))
+
+
 def check(kind: Any) -> None:
     """Raises TypeError if `decode` cannot make this type."""
-    schema(kind)
+    if kind is not OWN_CLASS:
+        _adapter(kind)
+
+
+def to_jsonb(data: Any) -> str:
+    """Returns JSON text for a `jsonb` of PostgreSQL. That would turn the float 1e+22 into an int, so it gets a decimal point."""
+    text_or_large_float = r'"(?:[^"\\]|\\.)*+"|([0-9.]++e\+[0-9]+)'
+    return re.sub(text_or_large_float, lambda found: f"{Decimal(found[1]):.1f}" if found[1] else found[0], json.dumps(data))
+
+
+def _dump(kind: Any, value: Any, place: str, depth_max: int) -> Any:
+    adapter, parts = _adapter(kind), list(_walk(value, place, depth_max))
+    try:
+        ordered = _with_sorted_sets(value, [part for _, part in parts if type(part) in _SORTED])
+        # A part that does not fit its type needs no warning, because `encode` then finds it and names its place.
+        data = adapter.dump_python(ordered, mode="json", by_alias=True, round_trip=True, warnings=False, fallback=lambda _: None)
+        return json.loads(json.dumps(data, allow_nan=False))
+    except Exception as error:  # Serializers can raise anything.
+        binary = [at for at, part in parts if isinstance(part, bytes) and part.decode(errors="ignore").encode() != part]
+        if binary and "utf-8" in str(error):
+            advice = "set ser_json_bytes and val_json_bytes to 'base64' in the model_config of its model"
+            raise ValueError(f"{binary[0]} is not UTF-8; {advice}") from error
+        raise ValueError(f"{place} cannot be written as JSON: {error}") from error
+
+
+def _validate(adapter: pydantic.TypeAdapter[Any], text: str) -> Any:
+    """Strict mode refuses too much: 1.0 as an int, and the text of a date or a UUID behind a "before" validator.
+
+    So lax mode gets a try, unless it would take one type of JSON for another, such as "1" or true for 1, or 1 for a date.
+    """
+    try:
+        return adapter.validate_json(text, strict=True)
+    except pydantic.ValidationError as error:
+        for problem in error.errors():
+            wanted, given = problem["type"], type(problem["input"])
+            if wanted in ("int_type", "float_type", "bool_type", "enum") and given is not float and "[key]" not in problem["loc"]:
+                raise
+            if wanted.startswith(("bool", "date", "time")) and given in (bool, int, float):
+                raise
+    return adapter.validate_json(text)
+
+
+def _members(value: Any) -> Mapping[Any, Any] | None:
+    """The parts of a container by name, key or index. The items of a set are their own keys."""
+    if isinstance(value, dict):
+        return value
+    if isinstance(value, list | tuple | deque):
+        return dict(enumerate(value))
+    if isinstance(value, set | frozenset):
+        return {item: item for item in value}
+    if isinstance(value, pydantic.BaseModel):
+        declared = {name: vars(value).get(name, _MISSING) for name in type(value).model_fields}
+        return declared | (value.model_extra or {}) | (value.__pydantic_private__ or {})
+    if dataclasses.is_dataclass(type(value)):
+        return {field.name: getattr(value, field.name, _MISSING) for field in dataclasses.fields(value)}
+    return None
+
+
+def _place(place: str, container: Any, key: Any) -> str:
+    return f"{place}.*" if isinstance(container, set | frozenset) else f"{place}.{key}"
+
+
+def _walk(value: Any, place: str, depth_max: int) -> Iterator[tuple[str, Any]]:
+    """Yields each part that is not plain, with its place, before the parts within it. Refuses what JSON can never hold."""
+    waiting = [(place, value, 1)]
+    while waiting:
+        at, part, depth = waiting.pop()
+        if type(part) is float and not math.isfinite(part):
+            raise ValueError(f"{at} is NaN or infinite, which JSON cannot hold; send None or a str in its place")
+        if isinstance(part, Iterator):
+            raise ValueError(f"{at} is an iterator, which can be read only once; make a list of it")
+        yield at, part
+        if (members := _members(part)) is not None:
+            if depth > depth_max:
+                raise ValueError(f"{place} is nested more than {depth_max} levels deep, or contains itself")
+            waiting += [(_place(at, part, key), item, depth + 1) for key, item in members.items() if type(item) not in _PLAIN]
+
+
+def _compare(sent: Any, arrived: Any, place: str) -> None:
+    """Raises ValueError at the first difference. `==` is not enough: it takes True for 1, and a class can redefine it."""
+    if type(sent) is int and type(arrived) is float and sent == arrived:
+        return  # For Python's type checkers, an int is a valid float.
+    if type(sent) is not type(arrived):
+        raise ValueError(f"{place} is {_name(sent)}, but would arrive as {_name(arrived)}; {_advice(sent, arrived)}")
+    if (members := _members(sent)) is None:
+        if isinstance(sent, datetime | time) and sent.tzinfo and sent.tzinfo.utcoffset(None) is None:
+            raise ValueError(f"{place} would lose its time zone; convert it with astimezone(UTC), and send the zone beside it")
+        if sent != arrived or (isinstance(sent, Decimal) and str(sent) != str(arrived)):
+            raise ValueError(f"{place} would arrive with another value; {_advice(sent, arrived)}")
+        return
+    others = _members(arrived) or {}
+    keys = {key: key for key in others}
+    for key, item in members.items():
+        if key in keys and _is_same_plain(key, keys[key]) and _is_same_plain(item, others[key]):
+            continue  # Most parts end here, which makes a large value faster.
+        at = _place(place, sent, key)
+        if key not in keys:
+            raise ValueError(f"{at} would be lost or renamed; declare it, or the type of the keys, as in dict[int, str]")
+        _compare(key, keys[key], f"the key of {at}")
+        _compare(item, others[key], at)
+    if len(others) != len(members):
+        raise ValueError(f"{place} would arrive with more members; check its validators and its defaults")
+
+
+def _is_same_plain(sent: Any, arrived: Any) -> bool:
+    return type(sent) in _PLAIN and type(sent) is type(arrived) and sent == arrived
+
+
+def _name(value: Any) -> str:
+    return "nothing" if value is _MISSING else type(value).__name__
+
+
+def _advice(sent: Any, arrived: Any) -> str:
+    if hasattr(sent, "get_secret_value"):
+        return "the fleet stores and shows what you send, so send the name of the secret, and look it up in the handler"
+    if type(sent) is type(arrived):
+        return "do not exclude it from the JSON, and let no serializer or validator change it"
+    if isinstance(sent, type(arrived)):
+        return f"convert it to {_name(arrived)}, or declare {_name(sent)} as its type"
+    if dataclasses.is_dataclass(sent) or isinstance(sent, pydantic.BaseModel):
+        return f"declare {_name(sent)} as its type, and give each class of a union a tag, such as kind: Literal['refund']"
+    return "declare its exact type in place of Any or a union, or convert it to the declared type"
+
+
+class _SortedSet(set[Any]):
+    def __iter__(self) -> Iterator[Any]:
+        return iter(sorted(super().__iter__(), key=_sort_key))
+
+
+class _SortedFrozenSet(frozenset[Any]):
+    def __iter__(self) -> Iterator[Any]:
+        return iter(sorted(super().__iter__(), key=_sort_key))
+
+
+_SORTED: dict[type, type] = {set: _SortedSet, frozenset: _SortedFrozenSet}
+
+
+def _sort_key(item: Any) -> bytes:
+    return pydantic_core.to_json(item, bytes_mode="hex", serialize_unknown=True)
+
+
+def _with_sorted_sets(value: Any, sets: list[Any]) -> Any:
+    """The order of a set differs between processes, but a repeated send must have the same payload."""
+    copies: dict[int, Any] = {}  # `deepcopy` takes these in place of the originals.
+    for one in reversed(sets):
+        copies[id(one)] = _SORTED[type(one)](copy.deepcopy(item, copies) for item in one)
+    return copy.deepcopy(value, copies) if sets else value
+
+
+def _adapter(kind: Any) -> pydantic.TypeAdapter[Any]:
+    try:
+        hash(kind)
+    except TypeError:  # `Annotated` can contain anything.
+        return _build.__wrapped__(kind, "")
+    return _build(kind, repr(kind))
+
+
+@lru_cache(maxsize=1024)
+def _build(kind: Any, spelling: str) -> pydantic.TypeAdapter[Any]:
+    """The cache needs `spelling`, because `A | B` equals `B | A`, although Pydantic prefers the first type that fits."""
+    if sys.version_info < (3, 12):
+        _adopt_typed_dicts(kind, set())
+    try:
+        # Pydantic takes no configuration for a bare dataclass or TypedDict, but does for a NewType of it.
+        adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(NewType("Value", kind), config=_CONFIG)
+        adapter.json_schema(schema_generator=_SchemaGenerator)  # Refuses types without JSON, such as Callable.
+    except pydantic.PydanticUserError as error:
+        reason = error.message.partition(". ")[0]
+        raise TypeError(f"{kind} cannot be read from JSON ({reason}); use a dataclass, or a type that Pydantic knows") from error
+    return adapter
+
+
+def _adopt_typed_dicts(kind: Any, seen: set[type]) -> None:
+    """Pydantic refuses the `typing.TypedDict` of Python 3.11. So each one in `kind` gets a hook that names an equal class."""
+    origin, inner = get_origin(kind) or kind, list(get_args(kind))
+    if isinstance(origin, NewType):
+        inner.append(origin.__supertype__)
+    has_members = isinstance(origin, type) and (dataclasses.is_dataclass(origin) or issubclass(origin, dict | tuple))
+    if has_members and origin not in seen:
+        seen.add(origin)
+        with suppress(NameError):  # Pydantic reports a name that it cannot find either.
+            inner += get_type_hints(origin, localns={origin.__name__: origin}).values()
+        if is_typeddict(origin):
+            _add_twin(origin)
+    for one in inner:
+        _adopt_typed_dicts(one, seen)
+
+
+def _add_twin(kind: Any) -> None:
+    twin: Any = new_class(kind.__name__, (typing_extensions.TypedDict,))
+    for name in ("__module__", "__annotations__", "__required_keys__", "__optional_keys__"):
+        setattr(twin, name, getattr(kind, name))
+    twin.__parameters__ = getattr(kind, "__parameters__", ())
+
+    def describe(source: Any, handler: pydantic.GetCoreSchemaHandler) -> Any:
+        return handler.generate_schema(GenericAlias(twin, get_args(source)) if get_args(source) else twin)
+
+    kind.__get_pydantic_core_schema__ = describe
+
+
+class _SchemaGenerator(GenerateJsonSchema):
+    def default_schema(self, schema: Any) -> dict[str, Any]:
+        """Leaves out the default. The fleet does not use it, and it can be a secret, or infinite."""
+        return self.generate_inner(schema["schema"])
+
+    def decimal_schema(self, schema: Any) -> dict[str, Any]:
+        """As a number of JSON, a Decimal would lose digits."""
+        return {"type": "string"}
+
+    def literal_schema(self, schema: Any) -> dict[str, Any]:
+        """The fleet knows `enum`, but not `const`."""
+        described = super().literal_schema(schema)
+        if "const" in described:
+            described["enum"] = [described.pop("const")]
+        return described
+
+    def tagged_union_schema(self, schema: Any) -> dict[str, Any]:
+        """The `discriminator` refers to definitions, which `_inline` removes."""
+        return {"anyOf": super().tagged_union_schema(schema)["oneOf"]}
 
 
 def _inline(node: Any, definitions: dict[str, Any]) -> Any:
-    """The fleet does not follow `$ref`. A model that contains itself allows anything at that place."""
+    """The fleet does not follow `$ref`. A type that contains itself allows anything at that place."""
     if isinstance(node, list):
         return [_inline(item, definitions) for item in node]
     if not isinstance(node, dict):
@@ -136,6 +306,8 @@ def _inline(node: Any, definitions: dict[str, Any]) -> Any:
         target = others.pop(node["$ref"].rpartition("/")[2], {})
         return _inline(target | {name: item for name, item in node.items() if name != "$ref"}, others)
     node = {name: _inline(item, definitions) for name, item in node.items()}
+    if isinstance(node.get("title"), str):
+        del node["title"]  # Otherwise `gaia types check` would object when you rename a class of a union.
     return _without_null(node) if node.get("type") == "object" else node
 
 
@@ -148,15 +320,3 @@ def _without_null(record: dict[str, Any]) -> dict[str, Any]:
                 del member["anyOf"]
                 member.update(choices[0] | member)
     return record
-
-
-def _is_pydantic(kind: Any) -> bool:
-    return hasattr(kind, "model_validate_json")
-
-
-@cache
-def _members(kind: Any) -> tuple[dict[str, Any], list[str]]:
-    """The type of each member of a dataclass, and the names of those without a default."""
-    hints, fields = get_type_hints(kind), [field for field in dataclasses.fields(kind) if field.init]
-    required = [field.name for field in fields if field.default is field.default_factory is dataclasses.MISSING]
-    return {field.name: hints[field.name] for field in fields}, required
