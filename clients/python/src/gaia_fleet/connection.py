@@ -4,6 +4,7 @@ import json
 import logging
 import os
 import random
+import re
 import threading
 import time
 import uuid
@@ -19,13 +20,17 @@ from .errors import FleetError
 
 T = TypeVar("T")
 log = logging.getLogger("gaia_fleet")
+_TEXT_OR_LARGE_FLOAT = re.compile(r'"(?:[^"\\]++|\\.)*+"|([0-9](?:\.[0-9]+)?e\+[0-9]+)')
 _encoder = json.JSONEncoder(separators=(",", ":"), allow_nan=False, ensure_ascii=False)
 _NO_RETRY = urllib3.Retry(False)
 
 
 def to_json(value: object) -> bytes:
     """The fleet's limits count bytes, so text is not escaped. Half a surrogate pair must be, because UTF-8 cannot hold it."""
-    return _encoder.encode(value).encode(errors="backslashreplace")
+    text = _encoder.encode(value)
+    if "e+" in text:  # PostgreSQL's jsonb would turn the float 1e+22 into an int, but keeps a decimal point.
+        text = _TEXT_OR_LARGE_FLOAT.sub(lambda found: f"{Decimal(found[1]):.1f}" if found[1] else found[0], text)
+    return text.encode(errors="backslashreplace")
 
 
 def in_thread(call: Callable[[], T]) -> Future[T]:

@@ -8,7 +8,6 @@ import copy
 import dataclasses
 import json
 import math
-import re
 import sys
 from collections import deque
 from collections.abc import Iterator, Mapping
@@ -17,7 +16,7 @@ from datetime import datetime, time
 from decimal import Decimal
 from functools import lru_cache
 from types import GenericAlias, NoneType, new_class
-from typing import Any, NewType, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Any, NewType, cast, get_args, get_origin, get_type_hints, is_typeddict
 
 import pydantic
 import pydantic_core
@@ -76,12 +75,6 @@ def check(kind: Any) -> None:
     """Raises TypeError if `decode` cannot make this type."""
     if kind is not OWN_CLASS:
         _adapter(kind)
-
-
-def to_jsonb(data: Any) -> str:
-    """Returns JSON text for a `jsonb` of PostgreSQL. That would turn the float 1e+22 into an int, so it gets a decimal point."""
-    text_or_large_float = r'"(?:[^"\\]|\\.)*+"|([0-9.]++e\+[0-9]+)'
-    return re.sub(text_or_large_float, lambda found: f"{Decimal(found[1]):.1f}" if found[1] else found[0], json.dumps(data))
 
 
 def _dump(kind: Any, value: Any, place: str, depth_max: int) -> Any:
@@ -236,9 +229,10 @@ def _build(kind: Any, spelling: str) -> pydantic.TypeAdapter[Any]:
     """The cache needs `spelling`, because `A | B` equals `B | A`, although Pydantic prefers the first type that fits."""
     if sys.version_info < (3, 12):
         _adopt_typed_dicts(kind, set())
+    # Pydantic takes no configuration for a bare dataclass or TypedDict, but does for a NewType of it.
+    wrapped = cast(Any, NewType)("Value", kind)
     try:
-        # Pydantic takes no configuration for a bare dataclass or TypedDict, but does for a NewType of it.
-        adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(NewType("Value", kind), config=_CONFIG)
+        adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(wrapped, config=_CONFIG)
         adapter.json_schema(schema_generator=_SchemaGenerator)  # Refuses types without JSON, such as Callable.
     except pydantic.PydanticUserError as error:
         reason = error.message.partition(". ")[0]
