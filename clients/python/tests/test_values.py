@@ -360,7 +360,7 @@ def test_a_result_that_is_refused_after_its_effect_does_not_run_again(repeatable
         return Void(1)
 
     def in_step(params: dict[str, Any], job: PlainJob) -> None:
-        job.step("pay", pay, params, job, repeatable=repeatable)
+        (job.step if repeatable else job.step_at_most_once)("pay", pay, params, job)
 
     own = Fleet()
     output, step = own.job("a.output.v1", repeatable=repeatable)(pay), own.job("a.step.v1")(in_step)
