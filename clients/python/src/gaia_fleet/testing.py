@@ -158,7 +158,8 @@ class _Ledger:
     def __post_init__(self) -> None:
         if not all(isinstance(job, Upstream) for job in self.upstream):
             raise TypeError("'upstream' must be a list such as [Upstream('shop/fetch-1', 'succeeded', {'id': 1})]")
-        self.unread_signals, self.answers = list(self.signals), dict(self.calls)
+        self.unread_signals = [(name, values.encode(values.OWN_CLASS, payload, name)) for name, payload in self.signals]
+        self.answers = dict(self.calls)
         self.children: dict[str, dict[str, Any]] = {}  # The called jobs, by the name of their step.
         self.result: Result[Any] = Result(f"{self.job_type.name.partition('.')[0]}/{self.key}", self.job_type.output)
         self.started: set[str] = set()
@@ -285,4 +286,7 @@ class _Ledger:
             return {"state": "waiting"}
         if isinstance(answer, Exception):
             return {"state": "failed", "error": {"code": "call.failed", "message": str(answer)}}
+        if name in self.calls:
+            child = self.job_type.fleet.definitions.get(job["type"])
+            answer = values.encode(child.output if child else values.OWN_CLASS, answer, f"calls.{name}")
         return {"state": "succeeded", "output": answer}
