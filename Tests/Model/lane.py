@@ -93,6 +93,7 @@ class Lane:
         }
         if self.kind == "python":
             command = [sys.executable, "-m", "gaia_fleet", "worker", "puppet:fleet", "--slots=100", f"--name={self.name}"]
+            command.append("--grace=1h")  # In the model, a handler that does not stop keeps its job.
             environment |= {"GAIA_URL": self.servers.url, "GAIA_TOKEN": self.token}
         else:
             command = [str(Path(self.servers.program).with_name("puppet-worker"))]

@@ -42,7 +42,7 @@ def test_cancelling_and_deadlines_stop_handlers(rig: Rig) -> None:
 
 @pytest.mark.parametrize("reason", ["cancel", pytest.param("deadline", marks=pytest.mark.long)])
 def test_a_handler_that_does_not_stop_keeps_its_job_and_its_group_and_has_an_alarm(rig: Rig, reason: str) -> None:
-    rig.worker()
+    rig.worker("--grace", "10m")
     job = rig.send("plain", {"how": "deaf"}, group="g", deadline=timedelta(seconds=1 if reason == "deadline" else 3600))
     rig.wait_for("start")
     later = rig.send("echo", key="later", group="g")
@@ -250,17 +250,15 @@ def test_a_worker_that_is_cut_off_stops_its_handler_before_another_worker_starts
     web.send_signal(signal.SIGSTOP)
     until(lambda: rig.events().count("start") == 2 or "overlap" in rig.events())
     assert "overlap" not in rig.events()
-    if how != "checks":
-        assert worker.wait(PATIENCE) == 70
+    assert worker.poll() is None
     rig.open()
     assert ended(job)[:2] == ("succeeded", 1)
     assert rig.events() == (["start", "end", "start", "end"] if how == "checks" else ["start", "start", "end"])
-    if how == "checks":
-        other.terminate()
-        other.wait(PATIENCE)
-        web.send_signal(signal.SIGCONT)
-        rig.send("echo", key="later").result(PATIENCE)
-        assert rig.processes.log(worker).count(" is worker ") == 2
+    other.terminate()
+    other.wait(PATIENCE)
+    web.send_signal(signal.SIGCONT)
+    rig.send("echo", key="later").result(PATIENCE)
+    assert rig.processes.log(worker).count(" is worker ") == 2
 
 
 @pytest.mark.long
@@ -271,7 +269,6 @@ def test_a_worker_goes_on_after_its_supervisor_has_learned_that_the_lease_is_los
     until(lambda: rig.sql("select state = 'gone' from gaia.worker where id = %s", worker_id(rig, worker))[0][0])
     worker.send_signal(signal.SIGCONT)
     until(lambda: "stale_epoch" in rig.processes.log(worker))
-    os.killpg(worker.pid, signal.SIGCONT)
     job = rig.send("plain", {"how": "checks"})
     rig.wait_for("start")
     wait_on_server_clock(rig, SHORT_LEASE_MS / 4)

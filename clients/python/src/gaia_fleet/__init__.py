@@ -10,8 +10,11 @@ The modules, in the order in which to read them:
     hooks       the application's code around each process, job, step and send
     attempt     the state of one run of a handler
     runner      runs a handler, and yields its outcome
-    worker      claims jobs, runs attempts, and reports outcomes
-    supervisor  a second process that guards the worker's lease
+    command     the program `gaia-fleet`, whose process is the supervisor
+    worker      the supervisor holds the lease, claims jobs, and reports outcomes
+    pool        the supervisor gives jobs to children, and replaces or kills them
+    forkserver  the process that imports the application, and forks the children
+    child       a process that runs handlers
     testing     runs handlers without servers
 """
 

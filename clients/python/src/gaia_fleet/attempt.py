@@ -53,7 +53,7 @@ class Attempt:
     def __init__(self, claim: dict[str, Any], definition: Definition, request: Request, draining: threading.Event) -> None:
         self.claim, self.definition, self.draining, self._request = claim, definition, draining, request
         self.identity = {"id": claim["id"], "token": claim["token"]}
-        self.started_at = self.reported_at = self.stopped_at = time.monotonic()
+        self.started_at = time.monotonic()
         self.stopped: futures.Future[Reason] = futures.Future()
         self.is_suspended = self.has_ended = False
         self.grace_seconds = 2.0  # How long a handler that must stop still waits for the record of a step.
@@ -67,7 +67,6 @@ class Attempt:
         """Asks the handler to stop. The first reason counts."""
         with self._lock:
             if not self.stopped.done():
-                self.stopped_at = time.monotonic()
                 self.stopped.set_result(reason)
 
     def check(self) -> None:
@@ -136,15 +135,12 @@ class Attempt:
             self._lines.append({"level": level, "text": text})
             self._lines_logged += 1
 
-    def unsent_lines(self) -> dict[str, Any]:
-        """The members `log` and `log_offset`. With the offset, a line that is sent twice is stored once."""
+    def take_lines(self) -> dict[str, Any]:
+        """The lines since the last call as `log`, and the number of earlier lines as `log_offset`."""
         with self._lock:
-            return {"log": list(self._lines), "log_offset": self._lines_logged - len(self._lines)} if self._lines else {}
-
-    def forget_lines(self, stored: int) -> None:
-        with self._lock:
-            while len(self._lines) > self._lines_logged - stored:
-                self._lines.popleft()
+            lines = list(self._lines)
+            self._lines.clear()
+            return {"log": lines, "log_offset": self._lines_logged - len(lines)} if lines else {}
 
 
 class JobFacts:

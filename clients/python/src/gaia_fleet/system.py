@@ -1,0 +1,97 @@
+"""What the processes of a worker need from the operating system. Without Linux's /proc, only process groups are known."""
+
+import ctypes
+import os
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from .connection import log
+
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+_PR_SET_PDEATHSIG = 1
+
+
+def start_thread(function: Callable[..., None], *arguments: Any) -> threading.Thread:
+    thread = threading.Thread(target=or_exit, args=[function, *arguments], daemon=True)
+    thread.start()
+    return thread
+
+
+def or_exit(function: Callable[..., None], *arguments: Any) -> None:
+    """Without one of its threads, a process would keep its jobs and never finish them."""
+    try:
+        function(*arguments)
+    except BaseException:
+        log.exception("process %d of the worker exits at once, because one of its threads has failed", os.getpid())
+        os._exit(os.EX_SOFTWARE)
+
+
+def die_with_parent(is_wanted: bool) -> None:
+    number = signal.SIGKILL if is_wanted else 0
+    if sys.platform == "linux" and ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, number) != 0:
+        raise OSError(ctypes.get_errno(), "cannot tie a process to its parent")
+
+
+def describe_exit(status: int) -> str:
+    return f"has exited with {status}" if status >= 0 else f"has died of signal {-status} ({signal.strsignal(-status)})"
+
+
+def resident_bytes(pid: int) -> int:
+    try:
+        with open(f"/proc/{pid}/statm", "rb") as file:
+            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except (FileNotFoundError, ProcessLookupError):  # It has ended.
+        return 0
+
+
+def programs(leader: int, seconds: float = float("inf")) -> list[int]:
+    """The processes that the leader of a session has started in the last `seconds`, and what those have started."""
+    others = [process for process in _processes() if process.pid != leader]
+    family = {leader} | {process.pid for process in others if process.session == leader}
+    while more := {process.pid for process in others if process.parent in family} - family:
+        family |= more
+    return [process.pid for process in others if process.pid in family and process.age_seconds <= seconds]
+
+
+def kill_with_programs(leader: int) -> None:
+    _send(os.killpg, leader, signal.SIGSTOP)  # So that it starts nothing while we look.
+    for pid in programs(leader):
+        _send(os.kill, pid, signal.SIGKILL)
+    _send(os.kill, leader, signal.SIGKILL)  # A new process has no group of its own yet.
+    kill_group(leader)
+
+
+def kill_group(leader: int) -> None:
+    _send(os.killpg, leader, signal.SIGKILL)
+
+
+def _send(kill: Callable[[int, int], None], pid: int, number: int) -> None:
+    try:
+        kill(pid, number)
+    except ProcessLookupError:
+        return
+    except PermissionError:
+        log.warning("cannot kill process %d, which a handler has started as another user", pid)
+
+
+class _Process(NamedTuple):
+    pid: int
+    parent: int
+    session: int
+    age_seconds: float
+
+
+def _processes() -> Iterator[_Process]:
+    if sys.platform == "linux":
+        now, ticks = time.clock_gettime(time.CLOCK_BOOTTIME), os.sysconf("SC_CLK_TCK")
+        for name in filter(str.isdecimal, os.listdir("/proc")):
+            # A process can end meanwhile, or be hidden from this user.
+            with suppress(FileNotFoundError, ProcessLookupError, PermissionError), open(f"/proc/{name}/stat", "rb") as file:
+                fields = file.read().rpartition(b")")[2].split()  # See proc_pid_stat(5). These begin with the state.
+                if fields and fields[0] != b"Z":
+                    yield _Process(int(name), int(fields[1]), int(fields[3]), now - (int(fields[19]) + 1) / ticks)

@@ -1,0 +1,213 @@
+"""Handlers run in child processes, so one that hangs, leaks or crashes cannot harm the others."""
+
+import os
+import signal
+from pathlib import Path
+
+import pytest
+import urllib3
+from rig import PATIENCE, Process, Rig, ended, free_port, record, until
+
+
+def start(rig: Rig, *options: str) -> Process:
+    return rig.worker("--grace", "200ms", *options, fleet="unruly:fleet")
+
+
+def is_alive(pid: int) -> bool:
+    try:
+        return bool(Path(f"/proc/{pid}/cmdline").read_bytes())  # That of a zombie is empty.
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
+def program(rig: Rig, key: str) -> int:
+    return int((rig.folder / f"{key}.pid").read_text())
+
+
+def children(rig: Rig, event: str = "entered") -> set[int]:
+    return {int(path.stem) for path in rig.folder.glob(f"*.{event}")}
+
+
+def wait_for_log(rig: Rig, worker: Process, text: str) -> None:
+    until(lambda: text in rig.processes.log(worker))
+
+
+def test_a_hung_handler_and_its_programs_are_killed_after_its_neighbours_have_ended(rig: Rig) -> None:
+    worker = start(rig)
+    good = rig.send("once", {"how": "checks"})
+    rig.wait_for("start")
+    hung = rig.send("brief", {"how": "hang", "program": "session"}, key="hung")
+    wait_for_log(rig, worker, f"the handler of {hung.id} does not stop")
+    rig.send("echo", key="meanwhile").result(PATIENCE)
+    assert record(hung)["state"] == "running"
+    rig.open()
+    assert [ended(good), ended(hung)] == [("succeeded", 1, []), ("discarded", 1, ["timeout"])]
+    until(lambda: not is_alive(program(rig, "hung")))
+
+
+def test_a_crash_uses_only_the_attempts_of_the_job_that_causes_it(rig: Rig) -> None:
+    worker = start(rig)
+    good, once = rig.send("plain", {"how": "checks"}), rig.send("once", {"how": "checks"}, key="once")
+    step = rig.send("steps", {"how": "checks", "repeatable": False}, key="step")
+    rig.wait_for("start", 3)
+    bad = rig.send("bad", {"how": "segfault", "program": "group"}, key="bad")
+    assert ended(bad) == ("discarded", 1, ["crash", "crash"])
+    rig.open()
+    assert [ended(job)[:2] for job in (good, once, step)] == [("succeeded", 1), ("indeterminate", 1), ("indeterminate", 1)]
+    until(lambda: not is_alive(program(rig, "bad")))
+    wait_for_log(rig, worker, f"ERROR gaia_fleet: attempt 1 of {bad.id} failed: its process has died of signal 11")
+
+
+def test_a_job_sees_no_context_of_another_and_its_traceback_survives_dict_config(rig: Rig) -> None:
+    worker = start(rig, "--slots", "1")
+    jobs = [rig.send(name, key=f"{name}-{number}") for name in ("context", "async-context") for number in range(2)]
+    assert [job.result(PATIENCE) for job in jobs] == ["nobody"] * 4
+    ended(rig.send("bad", {"how": "raise"}))
+    assert "KeyError: 'the traceback must appear'" in rig.processes.log(worker)
+
+
+def test_a_process_is_replaced_after_some_jobs_or_above_its_memory_and_leaves_its_hooks(rig: Rig) -> None:
+    worker = start(rig, "--max-jobs", "3", "--max-memory", "140MiB")
+    ways = ["return", "return", "return", "leak", "return"]
+    pids = [rig.send("bad", {"how": how}, key=str(number)).result(PATIENCE) for number, how in enumerate(ways)]
+    assert [pids.index(pid) for pid in pids] == [0, 0, 0, 3, 4]
+    worker.terminate()
+    assert worker.wait(PATIENCE) == 0
+    assert children(rig) == children(rig, "left") == set(pids)
+
+
+@pytest.mark.long
+def test_with_a_process_for_each_job_no_good_job_loses_an_attempt(rig: Rig) -> None:
+    worker = start(rig, "--process-per-job", "--slots", "6")
+    long = rig.send("once", {"how": "checks"})
+    good, bad = [], {}
+    for how in ["hang", "freeze", "check", "segfault", "exit"] * 2:
+        code = "crash" if how in ("segfault", "exit") else "timeout"
+        key = f"{how}-{len(bad)}"
+        bad[key] = rig.send("brief" if code == "timeout" else "bad", {"how": how, "program": "group"}, key=key), code
+        good += [rig.send("bad", {"how": way}, key=f"{key}-{way}") for way in ("return", "leak")]
+    for key, (job, code) in bad.items():
+        assert ended(job) == ("discarded", 1, [code]), key
+    rig.open()
+    assert [ended(job) for job in (long, *good)] == [("succeeded", 1, [])] * 21
+    assert len({job.result(PATIENCE) for job in good}) == 20
+    until(lambda: not any(is_alive(program(rig, key)) for key in bad))
+    assert worker.poll() is None
+
+
+@pytest.mark.long
+def test_a_worker_goes_on_when_all_its_slots_hang(rig: Rig) -> None:
+    start(rig, "--slots", "4", "--processes", "2")
+    hung = [rig.send("brief", {"how": "hang"}, key=str(number)) for number in range(8)]
+    assert [ended(job)[:2] for job in hung] == [("discarded", 1)] * 8
+    rig.send("echo").result(PATIENCE)
+
+
+@pytest.mark.long
+def test_jobs_are_spread_over_the_processes(rig: Rig) -> None:
+    start(rig, "--processes", "2")
+    until(lambda: len(children(rig)) == 2)
+    rig.send("echo", key="ready").result(PATIENCE)
+    good = rig.send("once", {"how": "checks"})
+    rig.wait_for("start")
+    assert ended(rig.send("bad", {"how": "exit"}, key="bad"))[0] == "discarded"
+    rig.open()
+    assert ended(good) == ("succeeded", 1, [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "parameters"), [("bad", {"how": "check", "program": "session"}), ("block", {"thread": True})])
+def test_a_cancelled_job_ends_only_with_its_programs_and_threads(rig: Rig, name: str, parameters: object) -> None:
+    worker = start(rig)
+    job = rig.send(name, parameters)
+    rig.wait_for("k")
+    job.cancel()
+    assert ended(job)[0] == "cancelled"
+    assert f"with {job.id}, because a handler does not stop" in rig.processes.log(worker)
+    until(lambda: name == "block" or not is_alive(program(rig, "k")))
+
+
+@pytest.mark.long
+def test_a_handler_that_blocks_the_loop_is_named_and_jobs_that_had_not_begun_lose_nothing(rig: Rig) -> None:
+    worker = start(rig)
+    neighbour = rig.send("async", {"how": "checks"})
+    rig.wait_for("start")
+    blocker = rig.send("block", key="blocker")
+    wait_for_log(rig, worker, f"the handler of {blocker.id} blocks the event loop")
+    late = rig.send("async-context", key="late")
+    until(lambda: record(late)["state"] == "running")
+    blocker.cancel()
+    assert ended(blocker)[0] == "cancelled"
+    rig.open()
+    assert [ended(neighbour), ended(late)] == [("succeeded", 1, [])] * 2
+    assert f"the handler of {neighbour.id}" not in rig.processes.log(worker)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["kill", "freeze", "kill the fork server"])
+def test_handlers_and_programs_do_not_outlive_the_lease_of_their_supervisor(rig: Rig, fault: str) -> None:
+    rig.own_web()
+    worker = start(rig)
+    job = rig.send("bad", {"how": "hang", "program": "group"})
+    rig.wait_for("k")
+    pids = [*children(rig), program(rig, "k")]
+    if fault == "kill the fork server":
+        os.kill(int(Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text()), signal.SIGKILL)
+        assert worker.wait(PATIENCE) == 70
+    else:
+        os.killpg(worker.pid, signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
+    until(lambda: not any(map(is_alive, pids)))
+    if fault == "freeze":
+        assert record(job)["state"] == "running"
+        worker.send_signal(signal.SIGCONT)
+        rig.wait_for("k", 2)
+        assert record(job)["attempt"] == 1
+
+
+@pytest.mark.long
+def test_a_worker_serves_chosen_types_and_is_healthy_only_while_it_can_run_them(rig: Rig) -> None:
+    def health() -> int:
+        return urllib3.request("GET", f"http://127.0.0.1:{port}/health", timeout=PATIENCE).status
+
+    port = free_port()
+    rig.open("refuse")
+    other = rig.send("bad", {"how": "return"}, key="other")
+    worker = start(rig, "--types", "*.echo.v1,*.plain.*", "--health-port", str(port), "--drain", "10m")
+    job = rig.send("plain", {"how": "checks"})
+    wait_for_log(rig, worker, "the database is down")
+    assert health() == 503
+    (rig.folder / "refuse").unlink()
+    rig.wait_for("start")
+    assert health() == 200
+    worker.terminate()
+    until(lambda: health() == 503)
+    rig.open()
+    assert (ended(job), worker.wait(PATIENCE)) == (("succeeded", 1, []), 0)
+    assert record(other)["state"] in (None, "queued")
+
+
+@pytest.mark.long
+def test_a_worker_says_why_it_exits(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    worker = start(rig, "--types", "mail.*")
+    assert (worker.wait(PATIENCE), "'mail.*' in --types matches none" in rig.processes.log(worker)) == (78, True)
+    monkeypatch.setattr(rig.servers, "token", "gaia_wrong")
+    worker = start(rig)
+    assert (worker.wait(PATIENCE), "token" in rig.processes.log(worker)) == (78, True)
+
+
+@pytest.mark.long
+def test_a_worker_reloads_changed_code_also_after_a_syntax_error(rig: Rig) -> None:
+    def write(output: str) -> None:
+        lines = ["import gaia_fleet", "fleet = gaia_fleet.Fleet()", f"fleet.job('{rig.subsystem}.app.v1')(lambda p, j: {output})"]
+        (rig.folder / "new").write_text("\n".join(lines))
+        (rig.folder / "new").rename(rig.folder / "app.py")
+
+    write("1")
+    worker = rig.worker("--reload", fleet="app:fleet", folder=rig.folder)
+    assert rig.send("app", key="old").result(PATIENCE) == 1
+    write("(")
+    wait_for_log(rig, worker, "waiting for a change")
+    write("2")
+    assert rig.send("app", key="new").result(PATIENCE) == 2
+    worker.terminate()
+    assert worker.wait(PATIENCE) == 0

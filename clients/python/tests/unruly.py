@@ -1,0 +1,92 @@
+"""Handlers that hang, leak and crash, for test_processes.py. They add to those of handlers.py."""
+
+import asyncio
+import ctypes
+import logging.config
+import os
+import resource
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from datetime import timedelta
+from typing import Any
+
+from handlers import FOLDER, SUBSYSTEM, fleet, is_open, note
+
+from gaia_fleet import Hooks, Job, PlainJob
+
+logging.config.dictConfig({"version": 1})
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+customer = ContextVar("customer", default="nobody")
+leaked: list[bytes] = []
+
+
+class Lives(Hooks):
+    @contextmanager
+    def process(self) -> Iterator[None]:
+        if is_open("refuse"):
+            raise ConnectionError("the database is down")
+        (FOLDER / f"{os.getpid()}.entered").touch()
+        yield
+        (FOLDER / f"{os.getpid()}.left").touch()
+
+
+fleet.hooks.append(Lives())
+
+
+def start_program(key: str, **options: Any) -> None:
+    (FOLDER / f"{key}.pid").write_text(str(subprocess.Popen(["sleep", "600"], **options).pid))
+
+
+def misbehave(params: dict[str, Any], job: PlainJob) -> int:
+    if params.get("program"):
+        start_program(job.key, start_new_session=params["program"] == "session")
+    note(job.key)
+    match params["how"]:
+        case "hang":
+            threading.Event().wait()
+        case "freeze":
+            ctypes.PyDLL(None).sleep(600)
+        case "check":
+            while True:
+                job.check()
+                time.sleep(0.01)
+        case "segfault":
+            ctypes.string_at(0)
+        case "exit":
+            os._exit(0)
+        case "leak":
+            leaked.append(b"x" * (150 << 20))
+        case "raise":
+            raise KeyError("the traceback must appear")
+    return os.getpid()
+
+
+fleet.job(f"{SUBSYSTEM}.bad.v1", attempts=1)(misbehave)
+fleet.job(f"{SUBSYSTEM}.brief.v1", attempts=1, timeout=timedelta(seconds=1))(misbehave)
+
+
+@fleet.job(f"{SUBSYSTEM}.block.v1", attempts=1)
+async def block(params: dict[str, Any], job: Job) -> None:
+    async def in_another_task() -> None:
+        time.sleep(600)
+
+    note(job.key)
+    await (asyncio.to_thread(time.sleep, 600) if params.get("thread") else asyncio.create_task(in_another_task()))
+
+
+@fleet.job(f"{SUBSYSTEM}.context.v1")
+def context(params: dict[str, Any], job: PlainJob) -> str:
+    before = customer.get()
+    customer.set(job.key)
+    return before
+
+
+@fleet.job(f"{SUBSYSTEM}.async-context.v1")
+async def async_context(params: dict[str, Any], job: Job) -> str:
+    before = customer.get()
+    customer.set(job.key)
+    return before
