@@ -19,6 +19,7 @@ from counters import count_job
 
 QUEUE = os.environ["PEER_QUEUE"]
 TUNED = "PEER_TUNED" in os.environ
+OPTIONS = os.environ.get("PEER_OPTIONS", "").split()
 POOL = "solo" if TUNED else "prefork"
 # For each process of a pool. 4 is Celery's own.
 PREFETCH = 300 if TUNED else 4
@@ -44,7 +45,7 @@ def describe(processes):
         "version": celery.__version__,
         "broker": f"RabbitMQ {rabbitmq}, quorum queue",
         "settings": f"{processes} processes, {POOL} pool, acks late, prefetch {PREFETCH} each, persistent messages, "
-        "each publish confirmed, no gossip, mingle, events or remote control",
+        "each publish confirmed, no gossip, mingle, events or remote control" + "".join(f" {word}" for word in OPTIONS),
         "keeps": "at least once, no deduplication, no results, failed jobs not retried",
     }
 
@@ -61,7 +62,7 @@ def worker_commands(processes):
     program = [sys.executable, "-m", "celery", "--app", "celery_app", "worker", "--loglevel", "WARNING"]
     workers, children = (processes, 1) if TUNED else (1, processes)
     options = ["--pool", POOL, "--concurrency", str(children)]
-    options += ["--without-gossip", "--without-mingle", "--without-heartbeat"]
+    options += ["--without-gossip", "--without-mingle", "--without-heartbeat", *OPTIONS]
     return [[*program, *options, "--hostname", f"{QUEUE}_{number}@localhost"] for number in range(workers)]
 
 

@@ -9,12 +9,15 @@ import sys
 import tempfile
 import threading
 
+LOOPS = int(os.environ.get("PEER_LOOPS", "0"))
 _lock = threading.Lock()
 _counters = []
 os.register_at_fork(after_in_child=_counters.clear)  # Otherwise two processes would share a counter.
 
 
 def count_job():
+    for _ in range(LOOPS):
+        pass
     with _lock:
         if not _counters:
             _counters.append(_new_counter())

@@ -17,6 +17,10 @@ should be far larger than what the workers prefetch (20,000 or more).
 "database_microseconds" is PostgreSQL's part of it, if --database-pid names its main process.
 "wal_bytes" is what PostgreSQL logs for one job while the workers run, so without storing the job.
 
+PEER_LOOPS=1000000 makes each Python handler turn a loop so often, for CPU-bound jobs.
+PEER_OPTIONS has further options for the worker of "pull" or "celery". "pull" then has one worker. Compare
+"--processes 1" with "--processes 4", or "--process-per-job" with Celery's "--max-tasks-per-child 1".
+
 One line of JSON goes to stdout, all else to stderr. Exit status: 0 when all jobs
 were done, 69 when the peer is not installed, 70 for another failure,
 128 + the number of the signal when interrupted.

@@ -16,6 +16,7 @@ from gaia_fleet import Fleet
 SUBSYSTEM = "pulled"
 # A worker puts the jobs of all its slots into one request.
 WORKERS, SLOTS = (10, 1) if os.environ["PEER_NAME"] == "pull-single" else (1, 100)
+OPTIONS = ["--slots", str(SLOTS), *os.environ.get("PEER_OPTIONS", "").split()]
 fleet = Fleet()
 
 
@@ -30,7 +31,7 @@ def describe(processes):
     return {
         "version": "of this checkout",
         "broker": describe_server(),
-        "settings": f"{processes * WORKERS} × gaia-fleet worker --slots {SLOTS}, with a plain handler",
+        "settings": f"{len(worker_commands(processes))} × gaia-fleet worker {' '.join(OPTIONS)}, with a plain handler",
         "keeps": "at least once, one outcome per job; results stored, published and confirmed",
     }
 
@@ -52,7 +53,8 @@ def publish(jobs):
 
 
 def worker_commands(processes):
-    return [[sys.executable, "-m", "gaia_fleet", "worker", "pull_app:fleet", "--slots", str(SLOTS)]] * processes * WORKERS
+    workers = 1 if "PEER_OPTIONS" in os.environ else processes * WORKERS
+    return [[sys.executable, "-m", "gaia_fleet", "worker", "pull_app:fleet", *OPTIONS]] * workers
 
 
 def clean_up():

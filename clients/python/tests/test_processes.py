@@ -3,10 +3,13 @@
 import os
 import signal
 from pathlib import Path
+from typing import Any
 
 import pytest
 import urllib3
 from rig import PATIENCE, Process, Rig, ended, free_port, record, until
+
+from gaia_fleet import Handle
 
 
 def start(rig: Rig, *options: str) -> Process:
@@ -66,6 +69,7 @@ def test_a_job_sees_no_context_of_another_and_its_traceback_survives_dict_config
     assert "KeyError: 'the traceback must appear'" in rig.processes.log(worker)
 
 
+@pytest.mark.long
 def test_a_process_is_replaced_after_some_jobs_or_above_its_memory_and_leaves_its_hooks(rig: Rig) -> None:
     worker = start(rig, "--max-jobs", "3", "--max-memory", "140MiB")
     ways = ["return", "return", "return", "leak", "return"]
@@ -80,7 +84,8 @@ def test_a_process_is_replaced_after_some_jobs_or_above_its_memory_and_leaves_it
 def test_with_a_process_for_each_job_no_good_job_loses_an_attempt(rig: Rig) -> None:
     worker = start(rig, "--process-per-job", "--slots", "6")
     long = rig.send("once", {"how": "checks"})
-    good, bad = [], {}
+    good: list[Handle[Any]] = []
+    bad: dict[str, tuple[Handle[Any], str]] = {}
     for how in ["hang", "freeze", "check", "segfault", "exit"] * 2:
         code = "crash" if how in ("segfault", "exit") else "timeout"
         key = f"{how}-{len(bad)}"

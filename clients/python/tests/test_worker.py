@@ -262,7 +262,7 @@ def test_a_worker_that_is_cut_off_stops_its_handler_before_another_worker_starts
 
 
 @pytest.mark.long
-def test_a_worker_goes_on_after_its_supervisor_has_learned_that_the_lease_is_lost(rig: Rig) -> None:
+def test_a_worker_goes_on_after_it_was_frozen_until_its_lease_ended(rig: Rig) -> None:
     rig.own_web()
     worker = rig.worker()
     os.killpg(worker.pid, signal.SIGSTOP)
