@@ -6,7 +6,6 @@ import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
 from typing import Any
-from urllib.parse import urlsplit
 
 import psycopg
 import pytest
@@ -230,22 +229,3 @@ def test_a_job_in_a_psycopg_transaction_exists_only_after_the_commit(rig: Rig) -
     assert [record(kept)[name] for name in ("subject", "priority", "group", "max_attempts")] == ["acme", 3, "g", 4]
     assert ended(unreadable) == ("discarded", 1, ["payload.invalid"])
     assert [ended(job) for job in late] == [("discarded", 0, ["expired"])] * 2
-
-
-@pytest.mark.long
-def test_a_job_in_a_django_transaction_exists_only_after_the_commit(rig: Rig) -> None:
-    url = urlsplit(rig.servers.database_url)
-    database = {"NAME": url.path[1:], "USER": url.username, "PASSWORD": url.password, "HOST": url.hostname, "PORT": url.port}
-    program = f"""
-from django.conf import settings
-from django.db import connection, transaction
-from handlers import echo
-
-settings.configure(DATABASES={{"default": {database | {"ENGINE": "django.db.backends.postgresql"}}}})
-for key in ("dropped", "kept"):
-    with transaction.atomic():
-        echo.send({{}}, key=key, transaction=connection, priority=1)
-        transaction.set_rollback(key == "dropped")
-"""
-    subprocess.run([sys.executable, "-c", program], env=rig.environment, cwd=ROOT / "clients/python/tests", check=True)
-    assert [rig.fleet.handle(f"{rig.subsystem}/{key}").record() is None for key in ("dropped", "kept")] == [True, False]

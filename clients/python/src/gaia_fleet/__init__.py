@@ -16,6 +16,7 @@ The modules, in the order in which to read them:
     forkserver  the process that imports the application, and forks the children
     child       a process that runs handlers
     testing     runs handlers without servers
+    django      an optional app for Django
 """
 
 from .attempt import JobFacts

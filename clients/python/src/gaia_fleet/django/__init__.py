@@ -1,0 +1,25 @@
+"""A Django app. Add "gaia_fleet.django" to INSTALLED_APPS, and declare jobs on this `fleet` in the `tasks.py` of your apps.
+
+    apps         imports the tasks
+    connections  the hooks that close database connections
+    backend      a backend for `django.tasks`
+    worker       the module that `manage.py gaia_worker` gives to the worker
+"""  # fmt: skip
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+
+from ..fleet import Fleet
+from .connections import ConnectionHooks
+
+_SETTINGS = ("URL", "TOKEN", "RETRY_FOR")
+
+
+def _make_fleet() -> Fleet:
+    given = getattr(settings, "GAIA_FLEET", {})
+    if not isinstance(given, dict) or not given.keys() <= set(_SETTINGS):
+        raise ImproperlyConfigured(f"the setting GAIA_FLEET must be a dict, and can have only the keys {', '.join(_SETTINGS)}")
+    return Fleet(**{name.lower(): value for name, value in given.items()}, hooks=[ConnectionHooks()])
+
+
+fleet = _make_fleet()
