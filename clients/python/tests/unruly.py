@@ -61,6 +61,7 @@ def misbehave(params: dict[str, Any], job: PlainJob) -> int:
         case "leak":
             leaked.append(b"x" * (150 << 20))
         case "raise":
+            logging.config.dictConfig({"version": 1})
             raise KeyError("the traceback must appear")
     return os.getpid()
 

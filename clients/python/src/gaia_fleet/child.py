@@ -185,7 +185,7 @@ class Child:
             error = job.attempt.error
             os._exit(error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else int(error is not None))
         is_stopped = job.attempt.stopped.done()
-        if is_stopped and (threads := job.threads[:1]):
+        if is_stopped and (threads := [one for one in job.threads.copy() if not one.done()]):
             threads[0].add_done_callback(lambda _: or_exit(self.finish, job, outcome))
             return
         with self.lock:
@@ -235,15 +235,21 @@ class Child:
         )
 
 
+class _AlwaysEnabled(logging.Logger):
+    """By default, `dictConfig` disables all loggers that exist. A handler can call it just before its own error is logged."""
+
+    disabled: Any = property(lambda _: False, lambda _, value: None)
+
+
 def log_to_standard_error() -> None:
     """Does nothing to handlers that the application has configured."""
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    log.disabled = False  # By default, `dictConfig` disables all loggers that exist.
+    log.__class__ = _AlwaysEnabled
 
 
 def _restore_logging() -> None:
     """The application can configure logging at any time, which also removes the handlers of the root logger."""
-    if log.disabled or _job_log not in logging.root.handlers:
+    if _job_log not in logging.root.handlers:
         log_to_standard_error()
         logging.root.addHandler(_job_log)
 
