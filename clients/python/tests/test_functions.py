@@ -16,7 +16,7 @@ from unittest import mock
 import handlers
 import pytest
 from handlers import Order
-from rig import PATIENCE, Rig
+from rig import PATIENCE, Rig, ended, until
 
 from gaia_fleet import Failure, Fleet, Job, PlainJob, Schedule, runner, testing
 from gaia_fleet.attempt import Attempt, Outcome
@@ -119,6 +119,36 @@ def test_only_the_end_of_a_job_is_logged_as_an_error(
     assert not levels or f"shop/test is {result.state}" in caplog.messages[-1]
 
 
+WATCHED = """
+import sentry_sdk
+from handlers import fleet, note
+from sentry_sdk.integrations.logging import LoggingIntegration
+
+sentry_sdk.init("http://key@127.0.0.1:1/1", before_send=lambda event, hint: note("sentry " + hint["log_record"].getMessage()),
+                auto_enabling_integrations=False, auto_session_tracking=False, integrations=[LoggingIntegration(event_level=40)])
+"""
+
+
+@pytest.mark.long
+def test_sentry_gets_one_event_for_each_job_that_fails_for_good(rig: Rig) -> None:
+    (rig.folder / "app.py").write_text(f"import sys; sys.path.append({str(Path(__file__).parent)!r})" + WATCHED)
+    rig.worker("--grace", "100ms", fleet="app:fleet", folder=rig.folder)
+    jobs = [
+        rig.send("fail", {"how": "error"}, key="retried"),
+        rig.send("fail", {"how": "output"}, key="output"),
+        rig.send("fail-step", {"how": "error"}, key="step"),
+        rig.send("echo", {"bytes": 2_000_000}, key="large"),
+        rig.send("hasty", {"how": "deaf"}, key="hung"),
+    ]
+    expected = sorted([job.id, ended(job)[0]] for job in jobs)
+
+    def reported() -> list[list[str]]:
+        return sorted([words[1], words[3].strip(":,")] for words in map(str.split, rig.events()) if words[0] == "sentry")
+
+    until(lambda: len(reported()) >= len(jobs))
+    assert reported() == expected
+
+
 def test_a_step_passes_on_keywords_of_any_name() -> None:
     def label(*, name: str, body: str, repeatable: bool) -> str:
         return f"{name} {body} {repeatable}"
@@ -213,6 +243,7 @@ def report(params: dict[str, int], job: PlainJob) -> int:
 """
 
 
+@pytest.mark.long
 def test_workers_set_a_declared_schedule_once(rig: Rig) -> None:
     (rig.folder / "app.py").write_text(SCHEDULED)
     for _ in range(2):
@@ -220,6 +251,19 @@ def test_workers_set_a_declared_schedule_once(rig: Rig) -> None:
     rig.gaia("cron", "run", f"{rig.subsystem}.report", "--id", "1")
     job = rig.fleet.handle(f"{rig.subsystem}/cron/{rig.subsystem}.report/run-1")
     assert (job.result(PATIENCE), (job.record() or {})["priority"]) == (2, 3)
+
+
+@pytest.mark.long
+def test_a_worker_with_a_schedule_waits_for_its_fleet(rig: Rig) -> None:
+    (rig.folder / "app.py").write_text(SCHEDULED.replace("Fleet()", "Fleet(retry_for=__import__('datetime').timedelta(0))"))
+    web = rig.own_web()
+    web.kill()
+    web.wait()
+    worker = rig.processes.start([sys.executable, "-m", "gaia_fleet", "worker", "app:fleet"], rig.environment)
+    until(lambda: "waiting for the fleet" in rig.processes.log(worker))
+    rig.own_web()
+    until(lambda: " is worker " in rig.processes.log(worker))
+    rig.gaia("cron", "show", f"{rig.subsystem}.report")
 
 
 def test_the_runner_uses_the_thread_and_the_loop_of_its_caller(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -43,6 +43,7 @@ class Definition:
 class Outcome:
     verb: Literal["complete", "fail", "snooze", "suspend", "release"]
     members: dict[str, Any]
+    is_logged: bool = False  # An error in the log says that the job has ended.
 
 
 def failed(kind: str, code: str, message: str, **members: Any) -> Outcome:

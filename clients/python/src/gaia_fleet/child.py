@@ -191,7 +191,9 @@ class Child:
         with self.lock:
             del self.jobs[job.slot]
             self.plain_count -= not job.attempt.definition.is_async
-            self.updates.append((job.slot, outcome.verb, outcome.members, job.attempt.take_lines(), is_stopped))
+            self.updates.append(
+                (job.slot, outcome.verb, outcome.members, job.attempt.take_lines(), is_stopped, outcome.is_logged)
+            )
             if not self.not_begun:
                 self.send()
 
@@ -215,7 +217,7 @@ class Child:
                     progress, lines = job.attempt.progress, job.attempt.take_lines()
                     if lines or progress is not job.sent_progress:
                         job.sent_progress = progress
-                        self.updates.append((job.slot, "progress", progress, lines, False))
+                        self.updates.append((job.slot, "progress", progress, lines, False, False))
                 self.send()
 
     def current_callback(self) -> Any:

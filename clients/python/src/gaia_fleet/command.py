@@ -141,11 +141,15 @@ def _choose(types: dict[str, Any], patterns: list[str] | None) -> dict[str, Rule
 def _prepare(path: str) -> Fleet:
     """Runs in the fork server."""
     fleet = _load(path)
-    try:
-        fleet.set_schedules()
-    except (FleetError, ValueError) as error:
-        sys.exit(_explain(error))
-    return fleet
+    while True:
+        try:
+            fleet.set_schedules()
+            return fleet
+        except (FleetError, ValueError) as error:
+            if not isinstance(error, FleetError) or (400 <= error.status < 500 and error.status not in (408, 429)):
+                sys.exit(_explain(error))
+            log.warning("waiting for the fleet: %s", error)  # As for the registration, there is no time limit.
+            time.sleep(1)
 
 
 def _load(path: str) -> Fleet:

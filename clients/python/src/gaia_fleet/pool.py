@@ -286,7 +286,7 @@ class Pool:
 
     def receive(self, process: Process, updates: list[Any], blocker: int | None) -> None:
         is_new, process.heard_at, process.blocker = not process.heard_at, time.monotonic(), blocker
-        for number, verb, members, lines, is_stopped in updates:
+        for number, verb, members, lines, is_stopped, is_logged in updates:
             slot = process.slots[number]
             if lines:
                 slot.lines = (slot.lines + lines["log"])[-LOG_LINES_MAX:]
@@ -294,9 +294,9 @@ class Pool:
             if verb == "progress":
                 slot.progress = members
             elif is_stopped and system.programs(process.pid, time.monotonic() - slot.started_at):
-                slot.held, slot.is_hung = Outcome(verb, members), False
+                slot.held, slot.is_hung = Outcome(verb, members, is_logged), False
             else:
-                self.finish(slot, Outcome(verb, members))
+                self.finish(slot, Outcome(verb, members, is_logged))
         if is_new and not process.is_retiring:
             process.kill_at, self.can_start = math.inf, True
             self.dispatch()
@@ -318,7 +318,7 @@ class Pool:
                 self.suspects[slot.id] = None
                 if len(self.suspects) > SUSPECTS_MAX:
                     del self.suspects[next(iter(self.suspects))]
-                if outcome.members["kind"] != "throttled":
+                if outcome.members["kind"] != "throttled" and not process.is_killed:
                     self.errors.append(f"attempt {slot.claim['attempt']} of {slot.id} failed: {outcome.members['message']}")
             self.finish(slot, outcome)
         if not process.heard_at or (process.status and not process.jobs):

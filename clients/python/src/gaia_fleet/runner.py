@@ -1,6 +1,7 @@
 """Runs the handler of one attempt inside the hooks, and yields its outcome. Workers and tests share these rules."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import cast
 
 from . import caught, threads, traces, values
@@ -73,9 +74,11 @@ def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Ou
         log.error("%s is indeterminate, and waits for an operator: %s", job.id, reason, exc_info=error)
     elif (kind == "permanent" and not isinstance(attempt.error, Cancelled)) or (kind == "transient" and is_last):
         log.error("%s is discarded: %s", job.id, reason, exc_info=error)
-    elif kind in ("transient", "throttled"):
-        log.warning("attempt %d of %s failed: %s", job.attempt, job.id, reason, exc_info=error)
-    return outcome
+    else:
+        if kind in ("transient", "throttled"):
+            log.warning("attempt %d of %s failed: %s", job.attempt, job.id, reason, exc_info=error)
+        return outcome
+    return replace(outcome, is_logged=True)
 
 
 def _cause(error: BaseException) -> BaseException:

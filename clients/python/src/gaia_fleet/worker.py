@@ -47,6 +47,7 @@ class Report:
     entry: dict[str, Any]
     size_bytes: int
     created_at: float
+    is_logged: bool
 
 
 class Worker:
@@ -247,7 +248,7 @@ class Epoch:
 
     def add_outcome(self, slot: Slot, outcome: Outcome) -> None:
         entry = slot.identity | outcome.members | slot.unsent_lines()
-        self.outbox.append(Report(slot, outcome.verb, entry, len(to_json(entry)), time.monotonic()))
+        self.outbox.append(Report(slot, outcome.verb, entry, len(to_json(entry)), time.monotonic(), outcome.is_logged))
         if outcome.verb != "complete" or self.claims_sent != self.claims_answered:
             self.has_reports.notify()  # Otherwise the next claim takes it.
         # To wake a thread costs more than a short job. So the first and the last outcome of a batch do it.
@@ -314,9 +315,14 @@ class Epoch:
                 log.warning("this worker no longer owns %s, so its outcome does not count", receipt["id"])
             elif receipt.get("log_failed"):
                 log.warning("the last log lines of %s were not stored", receipt["id"])
+        states = {receipt["id"]: receipt["state"] for receipt in receipts}
         with self.changed:
             for report in batch:
-                del self.slots[report.entry["id"], report.entry["token"]]
+                job, reason = report.entry["id"], report.entry.get("message", "see its errors")
+                # The handler cannot log that its process was killed, that its output is too large, or that the job is too old.
+                if states.get(job) in ("discarded", "indeterminate") and not report.is_logged:
+                    self.pool.errors.append(f"{job} is {states[job]}: {reason}")
+                del self.slots[job, report.entry["token"]]
             self.changed.notify_all()
 
     # The lease and the claims
