@@ -554,7 +554,7 @@ struct Checker: Sendable {
             case .signalled(let signal): signal != 9 && !(signal == 15 && end.wasRequested)
             // 69: the broker or database was unavailable for longer than a process waits at its start.
             case .exited(let code):
-                !(code == 69 && !end.wasReady) && !(code == 0 && end.wasRequested) && !end.isForLease
+                !(code == 69 && !end.wasReady) && !(code == 0 && end.wasRequested)
             }
         }
         var findings: [Finding] = others.prefix(5).map { end in

@@ -26,8 +26,6 @@ final class Supervisor: Sendable {
         let wasRequested: Bool
         /// If it ended with status 69: whether it was ready before. Only a failed start may end with this status.
         var wasReady = false
-        /// Whether Python's worker has ended because it could not stop its handlers before the end of its lease.
-        var isForLease = false
         /// If it ended with an error status: the last line of its log.
         var lastLine: Substring?
     }
@@ -120,16 +118,11 @@ final class Supervisor: Sendable {
             let status = await child.exitStatus()
             let log = if case .exited(1...) = status { (try? readText(logFile)) ?? "" } else { "" }
             let wasReady = status == .exited(69) && log.contains("\(process) serves")
-            let isForLease =
-                status == .exited(70)
-                && log.split(separator: "\(process) is worker").dropFirst().last?
-                    .contains(/its lease ends|the supervisor has stopped|after the lease was lost/) == true
             state.withLock { state in
                 state.ends.append(
                     Exit(
                         at: clock.now, process: "\(name).\(state.generation)", status: status,
                         wasRequested: state.isExitRequested || state.isClosing, wasReady: wasReady,
-                        isForLease: isForLease,
                         lastLine: log.suffix(1000).split(separator: "\n").last))
             }
             if state.withLock({ $0.isClosing }) { return }

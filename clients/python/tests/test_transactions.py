@@ -14,8 +14,9 @@ import asyncpg
 import psycopg
 import pytest
 import sqlalchemy
+from opentelemetry.sdk.trace import TracerProvider
 from psycopg_pool import ConnectionPool
-from rig import Rig, record
+from rig import PATIENCE, Rig, record
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
@@ -123,6 +124,23 @@ def test_a_connection_that_cannot_hold_the_job_is_refused(rig: Rig, driver: str)
                 await send(rig, "asyncpg" if driver in DRIVERS else "psycopg", transaction, "refused")
 
     asyncio.run(main())
+
+
+@each_driver
+def test_a_handler_continues_the_trace_of_the_transaction(rig: Rig, driver: str) -> None:
+    trace = rig.fleet.type(f"{rig.subsystem}.trace.v1")
+    method = trace.send_async if driver in ASYNC_DRIVERS else trace.send
+
+    async def main() -> list[Handle[Any]]:
+        async with connect(driver, rig.servers.database_url) as (transaction, commit):
+            first = await finish(method({}, key=f"{driver} first", transaction=transaction))
+            second = await finish(method({}, key=f"{driver} second", transaction=transaction, after=[first.id]))
+            await finish(commit())
+        return [first, second]
+
+    with TracerProvider().get_tracer("test").start_as_current_span("send") as span:
+        jobs = asyncio.run(main())
+    assert [job.result(PATIENCE) for job in jobs] == [span.get_span_context().trace_id] * 2
 
 
 def test_engines_pools_and_other_databases_are_refused(rig: Rig) -> None:

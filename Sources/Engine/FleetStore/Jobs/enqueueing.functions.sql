@@ -13,14 +13,14 @@ create or replace function gaia.enqueue(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null, expires_at timestamptz default null
+    run text default null, expires_at timestamptz default null, traceparent text default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
 declare
     answer text := gaia.enqueue_known(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
-        group_failure, debounce, debounce_max, run, expires_at);
+        group_failure, debounce, debounce_max, run, expires_at, traceparent);
     refusal record;
 begin
     -- We check only now that the type is known, so that a malformed type gets its more precise error. Raising rolls back the new job.
@@ -69,7 +69,7 @@ create or replace function gaia.enqueue_known(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null, expires_at timestamptz default null
+    run text default null, expires_at timestamptz default null, traceparent text default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
@@ -92,8 +92,8 @@ begin
     if payload is null or jsonb_typeof(payload) <> 'object' then
         raise exception 'the payload of a job must be a JSON object' using errcode = 'invalid_parameter_value';
     end if;
-    if greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject)) > 255 then
-        raise exception 'reply_to, correlation_id and subject can have at most 255 bytes each'
+    if greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject), octet_length(traceparent)) > 255 then
+        raise exception 'reply_to, correlation_id, subject and traceparent can have at most 255 bytes each'
             using errcode = 'invalid_parameter_value';
     end if;
     if max_attempts is null or max_attempts not between 0 and 1000 or delay is null
@@ -126,11 +126,11 @@ begin
     loop
         insert into gaia.job (
             subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
-            not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
+            not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at, traceparent)
         values (
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
             'sql', now() + delay, deadline, backoff, priority, group_name, group_failure is not distinct from 'skip', debounce,
-            debounce_max, run, expires_at)
+            debounce_max, run, expires_at, traceparent)
         on conflict on constraint job_pkey do nothing
         returning true, finished_at is not null into made, has_ended;
         exit when made;

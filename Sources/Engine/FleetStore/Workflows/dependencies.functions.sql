@@ -150,7 +150,7 @@ create or replace function gaia.enqueue_after(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null, expires_at timestamptz default null
+    run text default null, expires_at timestamptz default null, traceparent text default null
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 -- Force index lookups, as FleetStore.keyed does: the caller's session may have planned these statements when the tables were empty.
@@ -184,7 +184,7 @@ begin
     end if;
     answer := gaia.enqueue(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
-        group_failure, debounce, debounce_max, run, expires_at);
+        group_failure, debounce, debounce_max, run, expires_at, traceparent);
     if after = '[]' then
         return answer;
     elsif debounce is not null then

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from . import traces
 from .connection import to_json
 from .options import NewJob
 
@@ -99,12 +100,13 @@ def _explaining_errors() -> Iterator[None]:
 
 def _parameter(job: NewJob) -> str:
     """The whole job is one text. So neither the driver nor the application's codecs convert its values."""
-    return to_json(job.document).decode()
+    return to_json(job.document | {"traceparent": traces.traceparent()}).decode()
 
 
 def _statement(job: NewJob, placeholder: str) -> str:
     function = "gaia.enqueue_after" if "after" in job.document else "gaia.enqueue"
     arguments = ", ".join(_argument(name, value) for name, value in job.document.items())
+    arguments += ", traceparent => job ->> 'traceparent'"
     return f"select {function}({arguments}) from (select cast(cast({placeholder} as text) as jsonb) as job) given"
 
 
