@@ -2,14 +2,17 @@
 
 import os
 import signal
+import threading
+import time
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import urllib3
 from rig import PATIENCE, Process, Rig, ended, free_port, record, until
 
-from gaia_fleet import Handle
+from gaia_fleet import Handle, pool
 
 
 def start(rig: Rig, *options: str) -> Process:
@@ -216,3 +219,78 @@ def test_a_worker_reloads_changed_code_also_after_a_syntax_error(rig: Rig) -> No
     assert rig.send("app", key="new").result(PATIENCE) == 2
     worker.terminate()
     assert worker.wait(PATIENCE) == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("how", "kind"), [("segfault", "session"), ("exit", "daemon"), ("hang", "daemon")])
+def test_an_orphan_ends_before_its_job_and_not_with_another_process(rig: Rig, how: str, kind: str) -> None:
+    start(rig, "--process-per-job")
+    rig.send("bad", {"how": "hang", "program": "daemon"}, key="other")
+    rig.wait_for("other")
+    assert ended(rig.send("brief", {"how": how, "program": kind}))[0] == "discarded"
+    assert [is_alive(program(rig, key)) for key in ("k", "other")] == [False, True]
+
+
+@pytest.mark.long
+def test_the_zombies_of_orphans_do_not_pile_up(rig: Rig) -> None:
+    start(rig)
+    pid = rig.send("bad", {"how": "orphans"}).result(PATIENCE)
+    until(lambda: pid in children(rig, "left"))
+
+
+@pytest.mark.long
+def test_an_abandoned_thread_ends_its_process_and_does_not_outlive_a_failure(rig: Rig) -> None:
+    start(rig)
+    pid = rig.send("abandon").result(PATIENCE)
+    until(lambda: not is_alive(pid))
+    pid = rig.send("bad", {"how": "return"}, key="next").result(PATIENCE)
+    assert ended(rig.send("abandon", {"fails": True}, key="fails"))[0] == "discarded"
+    assert not is_alive(pid)
+
+
+@pytest.mark.long
+def test_a_failed_fork_is_tried_again_and_harms_no_job(rig: Rig) -> None:
+    worker = start(rig, "--process-per-job")
+    until(lambda: children(rig))
+    rig.open("no-fork")
+    good = rig.send("once", {"how": "checks"})
+    wait_for_log(rig, worker, "will try again: no more processes")
+    (rig.folder / "no-fork").unlink()
+    rig.send("echo", key="later").result(PATIENCE)
+    rig.open()
+    assert ended(good) == ("succeeded", 1, [])
+
+
+@pytest.mark.long
+def test_a_handler_that_replaces_its_process_has_crashed(rig: Rig) -> None:
+    start(rig, "--process-per-job")
+    assert ended(rig.send("bad", {"how": "exec"})) == ("discarded", 1, ["crash"])
+
+
+@pytest.mark.long
+def test_many_stopped_jobs_share_one_scan_of_the_processes(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = Mock(events=threading.Event().wait, begun=bytearray(5))
+    children = pool.Pool(server, pool.Limits(slots=5, processes=0, jobs_per_process=9, memory_bytes=None, grace_seconds=9))
+    process = pool.Process(Mock(), kill_at=float("inf"), pid=1, heard_at=time.monotonic())
+    children.processes.append(process)
+    process.slots = {number: pool.Slot({"id": "a", "token": 1}, pool.Rules({}, False, 9), 0) for number in range(5)}
+    monkeypatch.setattr(os, "listdir", scan := Mock(return_value=[]))
+    children.receive(process, [(number, "release", {}, {}, True, False) for number in range(5)], None, False)
+    assert scan.call_count == 1
+    for slot in process.slots.values():
+        slot.held = Mock()
+    children.sweep()
+    assert scan.call_count == 2
+
+
+@pytest.mark.long
+def test_a_payload_that_is_too_deep_for_pickle_never_reaches_a_worker(rig: Rig) -> None:
+    start(rig)
+    good = rig.send("once", {"how": "checks"})
+    rig.wait_for("start")
+    payload = '{"a":' + "[" * 600 + "]" * 600 + "}"
+    rig.sql("select gaia.enqueue(%s, %s::jsonb, 'deep')", f"{rig.subsystem}.context.v1", payload)
+    codes = "select errors->0->>'code' from gaia.job where subsystem = %s and key = 'deep' and state = 'discarded'"
+    assert until(lambda: rig.sql(codes, rig.subsystem)) == [("invalid-json",)]
+    rig.open()
+    assert ended(good) == ("succeeded", 1, [])

@@ -8,7 +8,7 @@ import resource
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import timedelta
@@ -34,7 +34,14 @@ class Lives(Hooks):
         (FOLDER / f"{os.getpid()}.left").touch()
 
 
+def fork(real: Callable[[], int] = os.fork) -> int:
+    if is_open("no-fork"):
+        raise BlockingIOError("no more processes")
+    return real()
+
+
 fleet.hooks.append(Lives())
+os.fork = fork
 
 
 def start_program(key: str, **options: Any) -> None:
@@ -42,7 +49,9 @@ def start_program(key: str, **options: Any) -> None:
 
 
 def misbehave(params: dict[str, Any], job: PlainJob) -> int:
-    if params.get("program"):
+    if params.get("program") == "daemon":
+        subprocess.run(["sh", "-c", f"sleep 600 & echo $! > {job.key}.pid"], cwd=FOLDER, start_new_session=True, check=True)
+    elif params.get("program"):
         start_program(job.key, start_new_session=params["program"] == "session")
     note(job.key)
     match params["how"]:
@@ -58,6 +67,12 @@ def misbehave(params: dict[str, Any], job: PlainJob) -> int:
             ctypes.string_at(0)
         case "exit":
             os._exit(0)
+        case "exec":
+            os.execvp("sleep", ["sleep", "600"])
+        case "orphans":
+            own = subprocess.Popen(["sh", "-c", "exit 7"])
+            subprocess.run(["sh", "-c", "for i in $(seq 101); do (true &); done"], check=True)
+            assert own.wait() == 7
         case "leak":
             leaked.append(b"x" * (150 << 20))
         case "raise":
@@ -91,3 +106,11 @@ async def async_context(params: dict[str, Any], job: Job) -> str:
     before = customer.get()
     customer.set(job.key)
     return before
+
+
+@fleet.job(f"{SUBSYSTEM}.abandon.v1", attempts=1, timeout=timedelta(seconds=3))
+async def abandon(params: dict[str, Any], job: Job) -> int:
+    await asyncio.wait([asyncio.create_task(asyncio.to_thread(time.sleep, 600))], timeout=0.5)
+    if params.get("fails"):
+        raise TimeoutError
+    return os.getpid()

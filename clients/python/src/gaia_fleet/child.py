@@ -29,11 +29,12 @@ from .attempt import Attempt, JobLog, Outcome, Reason
 from .connection import log, to_json
 from .fleet import Fleet
 from .hooks import around
-from .system import or_exit, start_thread
+from .system import children, or_exit, start_thread
 
 T = TypeVar("T")
 TICK_SECONDS = 0.2  # How often progress and log lines go to the supervisor.
 BLOCKED_SECONDS = 1
+ORPHANS_MAX = 100  # Only its exit frees a process of their zombies. To reap them could take the status of a subprocess.
 NO_JOB = -1  # In place of the slot of a job, if other code blocks the event loop.
 _job_log = JobLog()
 
@@ -70,6 +71,7 @@ class Child:
         self.loop: asyncio.AbstractEventLoop | None = None
         self.loop_thread = 0
         self.blocker: int | None = None
+        self.must_retire = False
         self.lock = threading.Lock()  # It guards the socket and the members below.
         self.jobs: dict[int, Running] = {}
         self.updates: list[object] = []
@@ -185,9 +187,11 @@ class Child:
             error = job.attempt.error
             os._exit(error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else int(error is not None))
         is_stopped = job.attempt.stopped.done()
-        if is_stopped and (threads := [one for one in job.threads.copy() if not one.done()]):
-            threads[0].add_done_callback(lambda _: or_exit(self.finish, job, outcome))
-            return
+        if threads := [one for one in job.threads.copy() if not one.done()]:
+            self.must_retire = True  # They may never end, and would fill the executor.
+            if is_stopped or outcome.verb != "complete":  # The next attempt must not run beside them.
+                threads[0].add_done_callback(lambda _: or_exit(self.finish, job, outcome))
+                return
         with self.lock:
             del self.jobs[job.slot]
             self.plain_count -= not job.attempt.definition.is_async
@@ -200,13 +204,18 @@ class Child:
     def send(self) -> None:
         updates, self.updates = self.updates, []
         with suppress(ConnectionError):  # The supervisor has ended, and so the fork server kills this process.
-            self.supervisor.sendall(to_json({"updates": updates, "blocker": self.blocker}) + b"\n")
+            self.supervisor.sendall(
+                to_json({"updates": updates, "blocker": self.blocker, "must_retire": self.must_retire}) + b"\n"
+            )
 
     def tick(self) -> None:
         """Sends a message even without news, so that the supervisor notices if a handler keeps Python's global lock."""
         last, since = None, 0.0
         while True:
             time.sleep(TICK_SECONDS)
+            with suppress(OSError):  # Handlers can use up the file descriptors. The next tick looks again.
+                if len(children()) > ORPHANS_MAX:
+                    self.must_retire = True
             callback = self.current_callback()
             if callback is not last:
                 last, since, self.blocker = callback, time.monotonic(), None

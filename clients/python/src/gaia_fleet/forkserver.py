@@ -55,7 +55,7 @@ class ForkServer:
         return json.loads(self._lines.readline() or "null")
 
     def events(self) -> Iterator[Any]:
-        """`started` for each fork in order, and `ended` for each child."""
+        """`started` or `failed` for each fork in order, and `ended` for each child."""
         with suppress(ConnectionError):
             yield from map(json.loads, self._lines)
 
@@ -101,6 +101,8 @@ class _Server:
     def __init__(self, fleet: Fleet, supervisor: socket.socket, begun: mmap.mmap) -> None:
         self.fleet, self.supervisor, self.begun = fleet, supervisor, begun
         self.children: dict[int, bool] = {}  # For each, whether it was killed because the lease ends.
+        self.helpers = system.children()  # The import has started these. All others are programs of dead children.
+        system.adopt_orphans()
         self.kill_at = math.inf
         self.signals, self.signal_writer = socket.socketpair()
         self.signal_writer.setblocking(False)
@@ -122,6 +124,7 @@ class _Server:
                 system.kill_with_programs(pid)
             for pid in self.children:
                 os.waitpid(pid, 0)
+            system.kill_children(spared=self.helpers)
 
     def serve(self) -> None:
         seconds = min(max(self.kill_at - time.monotonic(), 0), 60)
@@ -144,7 +147,12 @@ class _Server:
 
     def fork(self, descriptor: int) -> None:
         _flush()
-        if (pid := os.fork()) == 0:
+        try:
+            pid = os.fork()
+        except OSError as error:
+            os.close(descriptor)
+            return self.tell(event="failed", error=str(error))
+        if pid == 0:
             _exit_after(partial(self.become_child, descriptor))
         os.close(descriptor)
         self.children[pid] = False
@@ -153,6 +161,7 @@ class _Server:
     def become_child(self, descriptor: int) -> None:
         os.setsid()
         system.die_with_parent(True)
+        system.adopt_orphans()
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         for inherited in (self.supervisor, self.signals, self.signal_writer):
@@ -172,6 +181,7 @@ class _Server:
                     system.kill_group(pid)  # The search for other programs would cost more than a short job.
                 else:
                     system.kill_with_programs(pid)
+                system.kill_children(spared=self.helpers | set(self.children))
                 self.tell(event="ended", pid=pid, status=os.waitstatus_to_exitcode(status), is_for_lease=is_for_lease)
 
     def tell(self, **event: Any) -> None:

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
+from functools import cache
 from queue import SimpleQueue
 from typing import Any
 
@@ -32,6 +33,7 @@ RESTART_SECONDS = 1  # The pause after a child has failed to start.
 SILENT_SECONDS = 1  # After this time without a message, a handler is taken to hold Python's global lock.
 SUSPECTS_MAX = 10_000
 _RELEASE = Outcome("release", {})
+Scan = Callable[[], list[system.Process]]  # It reads /proc when it is first called.
 
 
 @dataclass(frozen=True)
@@ -226,26 +228,30 @@ class Pool:
 
     def sweep(self) -> None:
         """Checks all time limits."""
-        now = time.monotonic()
+        now, scan = time.monotonic(), cache(system.processes)
         for process in self.processes:
             for slot in list(process.slots.values()):
-                self.check_job(process, slot, now)
+                self.check_job(process, slot, now, scan)
             if any(slot.is_hung for slot in process.slots.values()):
                 self.retire(process)
                 if not any(self.can_finish(process, slot, now) for slot in process.slots.values()):
                     self.kill(process, "a handler does not stop")
-            if now >= process.kill_at:
+            if now >= process.kill_at and process.slots and not process.has_ended.is_set():
+                log.error("killing process %d, because a handler has closed its socket, for example with os.exec", process.pid)
+                process.kill_at = math.inf
+                system.kill_with_programs(process.pid)  # Without `is_killed`, this counts as a crash.
+            elif now >= process.kill_at:
                 self.kill(process, "it has not exited in time" if process.heard_at else "it has not started in time")
         self.swept_at = now
         self.dispatch()
 
-    def check_job(self, process: Process, slot: Slot, now: float) -> None:
+    def check_job(self, process: Process, slot: Slot, now: float, scan: Scan) -> None:
         blocker = process.slots.get(process.blocker) if process.blocker is not None and process.is_blocked_for(slot) else None
         if blocker:
             slot.timeout_at += now - self.swept_at  # The fault of another job does not use its time.
         if now >= min(slot.deadline_at, slot.timeout_at):
             self.stop(slot, "deadline" if now >= slot.deadline_at else "timeout")
-        if slot.held and not system.programs(process.pid, time.monotonic() - slot.started_at):
+        if slot.held and not system.programs(process.pid, scan(), time.monotonic() - slot.started_at):
             self.finish(slot, slot.held)
         elif not slot.is_hung and (slot.held or now - slot.stopped_at > self.limits.grace_seconds):
             slot.is_hung = True
@@ -284,8 +290,11 @@ class Pool:
                 self.retire(process)
         self.on_outcome(slot, outcome)
 
-    def receive(self, process: Process, updates: list[Any], blocker: int | None) -> None:
+    def receive(self, process: Process, updates: list[Any], blocker: int | None, must_retire: bool) -> None:
         is_new, process.heard_at, process.blocker = not process.heard_at, time.monotonic(), blocker
+        scan = cache(system.processes)
+        if must_retire and process.jobs and not process.is_retiring:
+            self.retire(process)
         for number, verb, members, lines, is_stopped, is_logged in updates:
             slot = process.slots[number]
             if lines:
@@ -293,7 +302,7 @@ class Pool:
                 slot.lines_logged = lines["log_offset"] + len(lines["log"])
             if verb == "progress":
                 slot.progress = members
-            elif is_stopped and system.programs(process.pid, time.monotonic() - slot.started_at):
+            elif is_stopped and system.programs(process.pid, scan(), time.monotonic() - slot.started_at):
                 slot.held, slot.is_hung = Outcome(verb, members, is_logged), False
             else:
                 self.finish(slot, Outcome(verb, members, is_logged))
@@ -334,10 +343,14 @@ class Pool:
     def read_events(self) -> None:
         for event in self.server.events():
             with self.changed:
+                pid = event["pid"] if event["event"] == "ended" else 0
+                process = next(one for one in self.processes if one.pid == pid and not one.has_ended.is_set())
                 if event["event"] == "started":
-                    next(process for process in self.processes if not process.pid).pid = event["pid"]
+                    process.pid = event["pid"]
+                elif event["event"] == "failed":
+                    log.error("cannot start a process, and will try again: %s", event["error"])
+                    self.note_end(process, 0)
                 else:
-                    process = next(one for one in self.processes if one.pid == event["pid"] and not one.has_ended.is_set())
                     process.is_killed |= event["is_for_lease"]
                     self.note_end(process, event["status"])
                 self.changed.notify_all()

@@ -6,7 +6,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -14,6 +14,7 @@ from .connection import log
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _PR_SET_PDEATHSIG = 1
+_PR_SET_CHILD_SUBREAPER = 36
 
 
 def start_thread(function: Callable[..., None], *arguments: Any) -> threading.Thread:
@@ -32,9 +33,36 @@ def or_exit(function: Callable[..., None], *arguments: Any) -> None:
 
 
 def die_with_parent(is_wanted: bool) -> None:
-    number = signal.SIGKILL if is_wanted else 0
-    if sys.platform == "linux" and ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, number) != 0:
-        raise OSError(ctypes.get_errno(), "cannot tie a process to its parent")
+    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL if is_wanted else 0, "cannot tie a process to its parent")
+
+
+def adopt_orphans() -> None:
+    """A descendant whose parent ends becomes a child of this process's main thread, and not of init."""
+    _prctl(_PR_SET_CHILD_SUBREAPER, 1, "cannot adopt the programs of handlers")
+
+
+def _prctl(option: int, value: int, problem: str) -> None:
+    if sys.platform == "linux" and ctypes.CDLL(None, use_errno=True).prctl(option, value) != 0:
+        raise OSError(ctypes.get_errno(), problem)
+
+
+def children() -> set[int]:
+    """The processes that the main thread has started or adopted, with the zombies."""
+    try:
+        with open(f"/proc/self/task/{os.getpid()}/children", "rb") as file:
+            return set(map(int, file.read().split()))
+    except FileNotFoundError:
+        return set()
+
+
+def kill_children(spared: set[int]) -> None:
+    """Kills and reaps them, and then the orphans that they leave. It waits at most a second, because a disk can hold one up."""
+    end = time.monotonic() + 1
+    while (pids := children() - spared) and time.monotonic() < end:
+        for pid in pids:
+            if not os.waitpid(pid, os.WNOHANG)[0] and not _send(os.kill, pid, signal.SIGKILL):
+                spared = spared | {pid}
+        time.sleep(0.001)
 
 
 def describe_exit(status: int) -> str:
@@ -49,9 +77,9 @@ def resident_bytes(pid: int) -> int:
         return 0
 
 
-def programs(leader: int, seconds: float = float("inf")) -> list[int]:
+def programs(leader: int, among: list["Process"], seconds: float = float("inf")) -> list[int]:
     """The processes that the leader of a session has started in the last `seconds`, and what those have started."""
-    others = [process for process in _processes() if process.pid != leader]
+    others = [process for process in among if process.pid != leader]
     family = {leader} | {process.pid for process in others if process.session == leader}
     while more := {process.pid for process in others if process.parent in family} - family:
         family |= more
@@ -60,7 +88,7 @@ def programs(leader: int, seconds: float = float("inf")) -> list[int]:
 
 def kill_with_programs(leader: int) -> None:
     _send(os.killpg, leader, signal.SIGSTOP)  # So that it starts nothing while we look.
-    for pid in programs(leader):
+    for pid in programs(leader, processes()):
         _send(os.kill, pid, signal.SIGKILL)
     _send(os.kill, leader, signal.SIGKILL)  # A new process has no group of its own yet.
     kill_group(leader)
@@ -70,23 +98,26 @@ def kill_group(leader: int) -> None:
     _send(os.killpg, leader, signal.SIGKILL)
 
 
-def _send(kill: Callable[[int, int], None], pid: int, number: int) -> None:
+def _send(kill: Callable[[int, int], None], pid: int, number: int) -> bool:
     try:
         kill(pid, number)
     except ProcessLookupError:
-        return
+        return False
     except PermissionError:
         log.warning("cannot kill process %d, which a handler has started as another user", pid)
+        return False
+    return True
 
 
-class _Process(NamedTuple):
+class Process(NamedTuple):
     pid: int
     parent: int
     session: int
     age_seconds: float
 
 
-def _processes() -> Iterator[_Process]:
+def processes() -> list[Process]:
+    found: list[Process] = []
     if sys.platform == "linux":
         now, ticks = time.clock_gettime(time.CLOCK_BOOTTIME), os.sysconf("SC_CLK_TCK")
         for name in filter(str.isdecimal, os.listdir("/proc")):
@@ -94,4 +125,5 @@ def _processes() -> Iterator[_Process]:
             with suppress(FileNotFoundError, ProcessLookupError, PermissionError), open(f"/proc/{name}/stat", "rb") as file:
                 fields = file.read().rpartition(b")")[2].split()  # See proc_pid_stat(5). These begin with the state.
                 if fields and fields[0] != b"Z":
-                    yield _Process(int(name), int(fields[1]), int(fields[3]), now - (int(fields[19]) + 1) / ticks)
+                    found.append(Process(int(name), int(fields[1]), int(fields[3]), now - (int(fields[19]) + 1) / ticks))
+    return found
