@@ -16,9 +16,9 @@ _SETTINGS = ("URL", "TOKEN", "RETRY_FOR")
 
 
 def _make_fleet() -> Fleet:
-    given = getattr(settings, "GAIA_FLEET", {})
+    given = getattr(settings, "FLEET", {})
     if not isinstance(given, dict) or not given.keys() <= set(_SETTINGS):
-        raise ImproperlyConfigured(f"the setting GAIA_FLEET must be a dict, and can have only the keys {', '.join(_SETTINGS)}")
+        raise ImproperlyConfigured(f"the setting FLEET must be a dict, and can have only the keys {', '.join(_SETTINGS)}")
     return Fleet(**{name.lower(): value for name, value in given.items()}, hooks=[ConnectionHooks()])
 
 

@@ -7,7 +7,7 @@ SUBSYSTEM, _url = os.environ["TEST_SUBSYSTEM"], urlsplit(os.environ["TEST_DATABA
 _tasks = [] if django.VERSION >= (6, 0) else ["django_tasks"]
 
 INSTALLED_APPS = ["gaia_fleet.django", *_tasks, "shop"]
-GAIA_FLEET = {"URL": os.environ["TEST_URL"], "TOKEN": os.environ["TEST_TOKEN"]}
+FLEET = {"URL": os.environ["TEST_URL"], "TOKEN": os.environ["TEST_TOKEN"]}
 TASKS = {"default": {"BACKEND": "gaia_fleet.django.backend.FleetBackend", "QUEUES": [SUBSYSTEM], "OPTIONS": {"ATTEMPTS": 2}}}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 DATABASES = {
