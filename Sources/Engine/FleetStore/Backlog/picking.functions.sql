@@ -72,9 +72,8 @@ declare
 begin
     update gaia.backlog
     set state = 'taken', taken_at = moment, take_number = number, is_replaceable = false,
-        worker = slot.worker, epoch = slot.epoch, request = slot.request
-    from unnest(keys, workers, epochs, requests) as slot (key, worker, epoch, request)
-    where backlog.key = slot.key and subsystem = the_subsystem;
+        (worker, epoch, request) = (select workers[nth], epochs[nth], requests[nth] from array_position(keys, key) nth)
+    where key = any (keys) and subsystem = the_subsystem;
 end $$;
 
 -- Lists the types that have an open lane: ready jobs of a subject whose limit is not used up. It needs one index lookup for each type.
