@@ -150,7 +150,7 @@ create or replace function gaia.claim_pulled(
 language plpgsql as $$
 declare
     begun record;
-    -- The subsystems that may have a ready job. `offering` is sorted by name, for locking. `turns` is the order in which we pick.
+    -- The subsystems that may have a ready job. We lock them in the order of `offering` (by name), and pick in the order of `turns`.
     offering text[];
     turns text[];
     built_in text[];

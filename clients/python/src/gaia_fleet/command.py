@@ -50,7 +50,7 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
     add, per_process = worker.add_argument, worker.add_mutually_exclusive_group().add_argument
     add("--slots", type=partial(_number, 100), default=10, help="how many jobs run at once, from 1 to 100 (10)")
     add("--processes", type=partial(_number, 100), default=1, help="how many processes share these jobs (1)")
-    per_process("--max-jobs", type=partial(_number, 10**9), default=math.inf, help="replace a process after so many jobs")
+    per_process("--max-jobs", type=partial(_number, 10**9), default=math.inf, help="replace a process after this many jobs")
     per_process("--process-per-job", action="store_true", help="give each job a new process")
     add("--max-memory", type=_bytes, help="replace a process whose resident memory is above this, such as 500MiB")
     add("--grace", type=_seconds, default="5s", help="how long a handler can take to stop before it is killed (5s)")
