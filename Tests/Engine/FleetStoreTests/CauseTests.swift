@@ -83,7 +83,7 @@ struct CauseTests {
             try await ledger.pool.script(
                 "update gaia.discarded_job set at = at - interval '150 minutes' where key = 'key-1'")
             #expect(try await store.discardedGroups(subgroupsMax: 3).map(\.subgroups.count) == [0, 0, 0])
-            try await ledger.pool.script("select gaia.assign_subgroups()")
+            while try await ledger.lines("select gaia.assign_subgroups()::text") == ["true"] {}
             let groups = try await store.discardedGroups(subgroupsMax: 3)
             #expect(groups.map { "\($0.host) \($0.count)" } == ["a.example 7", "b.example:8080 4", " 1"])
             #expect(groups[0].subgroups.map(\.count) == [5, 2] && groups[0].trend.suffix(3) == [1, 0, 6])
@@ -102,7 +102,7 @@ struct CauseTests {
             #expect(try await store.discardedGroups(of: "test.do.v1").map(\.count) == [4, 2, 1])
 
             try await ledger.pool.script("delete from gaia.discarded_job")
-            _ = try await store.foldCauses()
+            while try await store.foldCauses() {}
             #expect(try await ledger.lines("select name from gaia.cause_count").isEmpty)
         }
     }
@@ -118,7 +118,7 @@ struct CauseTests {
                 update gaia.job
                 set state = 'discarded', finished_at = now(), errors = jsonb_build_array(gaia.error_of('test', 'k', 'deadline', 0, null))
                 """)
-            _ = try await ledger.store.foldCauses()
+            while try await ledger.store.foldCauses() {}
             #expect(try await ledger.store.discardedGroups().map { "\($0.host) \($0.count)" } == [" 1"])
             #expect(try await ledger.lines("select length(type)::text from gaia.history_entry") == ["120"])
         }
@@ -129,7 +129,7 @@ struct CauseTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let store = ledger.store
             try await discard(ledger, "k", 4, host: "a.example", "no room")
-            _ = try await store.foldCauses()
+            while try await store.foldCauses() {}
             try await ledger.pool.script(
                 """
                 select gaia.declare_people('test.do.v1', 'id', list => 'to');
@@ -142,7 +142,7 @@ struct CauseTests {
                 let groups = try await store.discardedGroups().map { "\($0.count) \($0.host) \($0.message)" }
                 #expect(groups == ["2 a.example no room", "1  (erased)"])
                 #expect(try await store.recentFailures().jobsByType == ["test.do.v1": 3])
-                _ = try await store.foldCauses()
+                while try await store.foldCauses() {}
             }
         }
     }
