@@ -145,7 +145,7 @@ let featureTargets: [Target] = [
         ], hasTexts: true),
     features.tests("LiveTests", ["FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("PullWorkersFeature", feature + ["CurlClient"], hasTexts: true),
+    features.library("PullWorkersFeature", feature + ["CurlClient", "GAIAFleetClient"], hasTexts: true),
     features.tests("PullWorkersTests", ["PullWorkersFeature", "SessionsFeature", "FleetStore", "WebTestKit"]),
 
     features.library(
@@ -452,7 +452,7 @@ let package = Package(
             [
                 "GAIAFleet", "FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", metrics, lifecycle,
             ]),
-        api.library("GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", log, lifecycle]),
+        api.library("GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", "CurlClient", log, lifecycle]),
         api.library("GAIAFleetTesting", ["FleetModel", "GAIAFleetClient"]),
         api.library(
             "GAIAFleetSubsystems",
@@ -470,7 +470,7 @@ let package = Package(
             ]),
         api.tests(
             "GAIAFleetClientTests",
-            ["GAIAFleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
+            ["GAIAFleetClient", "FleetChaos", "WebTestKit"]),
         api.tests(
             "GAIAFleetTestingTests",
             ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetStore", "FleetTestKit", "TestSupport"]),
@@ -481,7 +481,8 @@ let package = Package(
             "FleetHost",
             process + [
                 "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP",
-                "GAIAFleetMonitoring", "FleetObservability", "FleetTracing", "FleetWeb", "FleetProfiler", "FleetWorker",
+                "GAIAFleetClient", "GAIAFleetMonitoring", "FleetObservability", "FleetTracing", "FleetWeb",
+                "FleetProfiler", "FleetWorker",
                 "CurlClient", "Digests", arguments, tracing,
             ] + hummingbird),
 

@@ -27,14 +27,16 @@ extension FleetClient {
     /// - Parameters:
     ///   - settings: has `amqp.url` and `amqp.password_file`.
     ///   - name: the producer's name in the ledger and in RabbitMQ's management UI.
+    ///   - web: only for what reads or changes the ledger. A request there is repeated for `timeout`.
     ///   - middleware: called around each `send`.
     ///   - timeout: how long `send` waits for each step: the first connection, the broker's confirm, the dispatcher's answer.
     ///   - logger: gets the client's log lines.
     /// - Throws: ``ConfigurationError`` if a setting is missing or invalid.
     public init(
-        _ settings: FleetConfiguration, name: String, middleware: [any JobMiddleware] = [],
+        _ settings: FleetConfiguration, name: String, web: WebAccess? = .environment,
+        middleware: [any JobMiddleware] = [],
         timeout: Duration = .seconds(30), logger: Logger
     ) throws(ConfigurationError) {
-        self.init(try settings.amqp(name), middleware: middleware, timeout: timeout, logger: logger)
+        self.init(try settings.amqp(name), web: web, middleware: middleware, timeout: timeout, logger: logger)
     }
 }

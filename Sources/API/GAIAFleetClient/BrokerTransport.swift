@@ -35,12 +35,14 @@ package final class BrokerTransport: JobTransport {
     private let producer: JobProducer
     private let queue: ReplyQueue
     private let pending: PendingReplies
+    private let requests: WebTransport
     private let name: String
     private let timeout: Duration
     private let logger: Logger
 
     /// - Parameter timeout: how long to wait for the broker's confirms.
-    package init(_ configuration: AMQPConfiguration, timeout: Duration, logger: Logger) {
+    package init(_ configuration: AMQPConfiguration, web: WebAccess? = nil, timeout: Duration, logger: Logger) {
+        requests = WebTransport(web, timeout: timeout)
         let pending = PendingReplies()
         self.pending = pending
         producer = JobProducer(configuration, publishTimeout: timeout, logger: logger)
@@ -100,6 +102,32 @@ package final class BrokerTransport: JobTransport {
             // Cancellation ends the sleep and then the loop.
             try? await Task.sleep(for: RetryLoop(cap: .seconds(10)).pause(afterFailure: failures))
         }
+    }
+
+    // MARK: The ledger
+
+    package func web<Value>(_ body: (WebConnection) async throws -> Value) async throws -> Value {
+        try await requests.use(body)
+    }
+
+    package func result(of job: JobIdentity) -> PendingResult {
+        { [requests] limit in
+            // A longer limit would overflow the clock.
+            let end = ContinuousClock.now + min(limit, JobDocument.delayMax)
+            return try await requests.use { try await $0.result(of: job, until: end)?.document }
+        }
+    }
+
+    /// The result cannot come to the reply queue. After a reconnect we would publish the job again, even if it was rolled back.
+    package func send(_ document: JobDocument, in transaction: (String, String) async throws -> Void) async throws
+        -> PendingResult
+    {
+        var job = RawJSON(unchecked: document.line)
+        if let traceparent = document.job.traceparent {
+            job = try job.setting(RawJSON(encoding: ["traceparent": traceparent], as: "the trace context"))
+        }
+        try await transaction("select gaia.enqueue_json($1)", job.text)
+        return result(of: document.job.identity)
     }
 
     // MARK: Sending

@@ -3,7 +3,8 @@ import AMQPClient
 @_exported import Logging
 @_exported import ServiceLifecycle
 
-/// Sends jobs and waits for their results. It needs the broker, but no database.
+/// Sends jobs and waits for their results. It needs the broker, but no database. To read, cancel or retry jobs, it also needs
+/// ``WebAccess``.
 ///
 /// ```swift
 /// let greeting = try await FleetClient(url: url).withConnection { client in
@@ -31,11 +32,12 @@ public struct FleetClient: Service {
     ///   - middleware: called around each `send`.
     ///   - timeout: how long `send` waits for each step: the first connection, the broker's confirm, the dispatcher's answer.
     package init(
-        _ configuration: AMQPConfiguration, middleware: [any JobMiddleware] = [], timeout: Duration = .seconds(30),
+        _ configuration: AMQPConfiguration, web: WebAccess? = nil, middleware: [any JobMiddleware] = [],
+        timeout: Duration = .seconds(30),
         logger: Logger = Logger(label: "gaia.client")
     ) {
         self.init(
-            transport: BrokerTransport(configuration, timeout: timeout, logger: logger),
+            transport: BrokerTransport(configuration, web: web, timeout: timeout, logger: logger),
             name: configuration.connectionName, middleware: middleware)
     }
 
@@ -44,17 +46,18 @@ public struct FleetClient: Service {
     /// - Parameters:
     ///   - url: the broker, such as `amqp://user:password@localhost:5672/gaia`.
     ///   - name: the producer's name in the ledger and in RabbitMQ's management UI.
+    ///   - web: only for what reads or changes the ledger. A request there is repeated for `timeout`.
     ///   - middleware: called around each `send`.
     ///   - timeout: how long `send` waits for each step: the first connection, the broker's confirm, the dispatcher's answer.
     ///   - logger: gets the client's log lines.
     /// - Throws: if the URL is not valid.
     public init(
-        url: String, name: String = "gaia client", middleware: [any JobMiddleware] = [],
+        url: String, name: String = "gaia client", web: WebAccess? = .environment, middleware: [any JobMiddleware] = [],
         timeout: Duration = .seconds(30), logger: Logger = Logger(label: "gaia.client")
     ) throws {
         var configuration = try AMQPConfiguration(url: url)
         configuration.connectionName = name
-        self.init(configuration, middleware: middleware, timeout: timeout, logger: logger)
+        self.init(configuration, web: web, middleware: middleware, timeout: timeout, logger: logger)
     }
 
     package init(transport: any JobTransport, name: String, middleware: [any JobMiddleware]) {
@@ -104,12 +107,44 @@ public struct FleetClient: Service {
             throw FleetClientError.invalid("\(jobs.count) jobs are too many; send at most \(Self.jobsMax) at a time")
         }
         if jobs.isEmpty { return [] }
+        return try await send(jobs, options, by: transport.send)
+    }
+
+    /// Enqueues a job in a transaction of your own PostgreSQL driver. The job exists only if you commit. Your tables must be in the
+    /// fleet's database, and the client need not run.
+    ///
+    /// ```swift
+    /// let handle = try await client.send(Greet(name: "Ada"), key: "greet-ada") { sql, job in
+    ///     try await connection.execute(sql, parameters: [job])
+    /// }
+    /// ```
+    ///
+    /// - Parameters:
+    ///   - parameters: the job's input.
+    ///   - key: the idempotency key.
+    ///   - options: when and how the job runs. A delay counts from now, not from the commit.
+    ///   - transaction: must execute `sql` on the connection of your transaction, with `job` as its only parameter, of the type `text`.
+    /// - Returns: a handle that asks `gaia web` for the result. Wait for that only after the commit.
+    /// - Throws: `invalid`, before anything is executed. If the database refuses the job, you get your driver's error: SQLSTATE 23505 if
+    ///   the key belongs to another job, and 22023 if the type is unknown.
+    @discardableResult
+    public func send<Parameters: JobParameters>(
+        _ parameters: Parameters, key: String, options: JobOptions = JobOptions(),
+        transaction: (_ sql: String, _ job: String) async throws -> Void
+    ) async throws -> JobHandle<Parameters> {
+        try await send([(parameters, key)], options) { [try await transport.send($0[0], in: transaction)] }[0]
+    }
+
+    private func send<Parameters: JobParameters>(
+        _ jobs: [(parameters: Parameters, key: String)], _ options: JobOptions,
+        by send: ([JobDocument]) async throws -> [PendingResult]
+    ) async throws -> [JobHandle<Parameters>] {
         let unsent = try jobs.map { try options.job($0.parameters, key: $0.key, producer: name) }
         var handles: [JobHandle<Parameters>] = []
         try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
             if let flaw = options.after.flaw(for: changed) { throw FleetClientError.invalid(flaw) }
-            let results = try await transport.send(try changed.map { try options.document($0) })
-            handles = zip(changed, results).map { JobHandle(identity: $0.identity, result: $1, transport: transport) }
+            let replies = try await send(try changed.map { try options.document($0) })
+            handles = zip(changed, replies).map { JobHandle($0.identity, reply: $1, transport: transport) }
         }
         return handles
     }
@@ -127,20 +162,16 @@ public struct FleetClient: Service {
         }
     }
 
-    /// Sends a signal to a job, and returns when the ledger has it. The job need not exist yet. It needs a running dispatcher.
-    ///
-    /// - Parameters:
-    ///   - name: the name that the handler waits for.
-    ///   - job: the job's subsystem and key.
-    ///   - payload: what the handler gets, with at most 256 KiB as JSON.
-    ///   - key: makes a repeat harmless. Without one, the job gets a signal of this name only once.
-    /// - Throws: ``FleetClientError``: `rejected` if the job has ended or the key belongs to another signal. After `unavailable`, send
-    ///   the same signal again.
-    public func signal(
-        _ name: String, to job: JobIdentity, payload: some Encodable = Bool?.none, key: String? = nil
-    ) async throws {
-        try await transport.signal(name, to: job, payload: payload, key: key)
+    /// The job of this type with this key, whoever has sent it. It need not exist yet.
+    public func handle<Parameters: JobParameters>(_ type: Parameters.Type, key: String) -> JobHandle<Parameters> {
+        JobHandle(JobIdentity(subsystem: Parameters.type.subsystem, key: key), transport: transport)
     }
+
+    /// A job whose type you do not know. Its output is JSON.
+    public func handle(_ job: JobIdentity) -> JobHandle<Any> { JobHandle(job, transport: transport) }
+
+    /// The run with this name. It need not exist yet.
+    public func handle(run name: String) -> RunHandle { RunHandle(name: name, transport: transport) }
 }
 
 /// Waits for the result message of a job, and returns its body. Nil if the time is over.
@@ -152,19 +183,36 @@ package protocol JobTransport: Sendable {
     func run() async throws
     /// - Returns: a result for each job, in the same order.
     func send(_ documents: [JobDocument]) async throws -> [PendingResult]
+    func send(_ document: JobDocument, in transaction: (String, String) async throws -> Void) async throws
+        -> PendingResult
     func put(schedule: JobDocument) async throws
     func send(_ signal: JobSignal) async throws
+    /// The result of a job that this client may not have sent.
+    func result(of job: JobIdentity) -> PendingResult
+    /// Sends requests to `gaia web`.
+    func web<Value>(_ body: (WebConnection) async throws -> Value) async throws -> Value
+}
+
+extension RawJSON {
+    /// - Parameter what: names the value in the error.
+    init(encoding value: some Encodable, as what: String) throws {
+        do { try self.init(PayloadCoding.encode(value)) } catch {
+            throw FleetClientError.invalid("\(what) cannot be written as JSON: \(error)")
+        }
+    }
 }
 
 extension JobTransport {
-    func signal(_ name: String, to job: JobIdentity, payload: some Encodable, key: String?) async throws {
-        let json: RawJSON
-        do { json = try RawJSON(PayloadCoding.encode(payload)) } catch {
-            throw FleetClientError.invalid("the payload of the signal '\(name)' cannot be written as JSON: \(error)")
+    /// - Parameter members: the body. Those that are nil are left out.
+    func request(_ method: String, _ path: String, _ members: [String: (any Encodable)?] = [:]) async throws -> RawJSON
+    {
+        var texts: [String] = []
+        for case (let name, let value?) in members {
+            let json = try RawJSON(encoding: value, as: "'\(name)'")
+            texts.append("\"\(name)\":\(json.text)")
         }
-        let signal = JobSignal(name, to: job, payload: json, key: key)
-        if let flaw = signal.flaw { throw FleetClientError.invalid(flaw) }
-        try await send(signal)
+        let body = members.isEmpty ? nil : Array("{\(texts.joined(separator: ","))}".utf8)
+        return try await web { try await $0.send(method, path, body: body) }
     }
 
     /// Runs while `body` runs. If the transport has failed, its error is thrown, because it is the cause of the body's error.

@@ -1,15 +1,76 @@
 import FleetModel
+import Synchronization
 
-/// A job that was sent. The client keeps its result for as long as you keep the handle, so you can wait late, and more than once.
-public struct JobHandle<Parameters: JobParameters>: Sendable {
+/// One job. Its methods throw ``FleetClientError``, or `CancellationError`.
+///
+/// The handle from `send` gets the job's result over the broker. It keeps that result, so you can wait late, and more than once. A
+/// handle of a job that was sent in a transaction, found by its key, or retried through the handle, asks `gaia web` instead. That
+/// needs ``WebAccess``, like ``status()``, ``cancel(reason:)`` and ``retry(payload:patch:repeating:confirm:)``.
+public final class JobHandle<Parameters>: Sendable {
     /// Subsystem and key, as `gaia job show` takes them.
     public let identity: JobIdentity
-    let result: PendingResult
-    let transport: any JobTransport
+    /// Nil if the result must be read from the ledger.
+    private let reply: Mutex<PendingResult?>
+    private let transport: any JobTransport
 
-    /// Sends a signal to the job: see ``FleetClient/signal(_:to:payload:key:)``.
+    init(_ identity: JobIdentity, reply: PendingResult? = nil, transport: any JobTransport) {
+        self.identity = identity
+        self.reply = Mutex(reply)
+        self.transport = transport
+    }
+
+    /// Sends a signal to the job, and returns when the ledger has it. The job need not exist yet. It needs a running dispatcher.
+    ///
+    /// - Parameters:
+    ///   - name: the name that the handler waits for.
+    ///   - payload: what the handler gets, with at most 256 KiB as JSON.
+    ///   - key: makes a repeat harmless. Without one, the job gets a signal of this name only once.
+    /// - Throws: `rejected` if the job has ended or the key belongs to another signal. After `unavailable`, send the same signal again.
     public func signal(_ name: String, payload: some Encodable = Bool?.none, key: String? = nil) async throws {
-        try await transport.signal(name, to: identity, payload: payload, key: key)
+        let json = try RawJSON(encoding: payload, as: "the payload of the signal '\(name)'")
+        let signal = JobSignal(name, to: identity, payload: json, key: key)
+        if let flaw = signal.flaw { throw FleetClientError.invalid(flaw) }
+        try await transport.send(signal)
+    }
+
+    /// What the ledger knows of the job. It needs the grant `read:` or `view`.
+    ///
+    /// - Returns: nil if the ledger does not have the job. That includes a job that is still only in its queue.
+    public func status() async throws -> JobStatus? {
+        guard let record = try await transport.web({ try await $0.record(of: identity) }) else { return nil }
+        guard let state = JobState(rawValue: record["state"]?.string ?? "") else {
+            throw FleetClientError.unreadable(identity, "its record has no known state")
+        }
+        return JobStatus(state: state, attempt: Int(record["attempt"]?.text ?? "") ?? 0, record: record)
+    }
+
+    /// Cancels the job, also if it is still in its queue. It needs the grant `cancel:`. A handler that runs can still succeed, so wait for
+    /// the job to see its outcome.
+    ///
+    /// - Parameter reason: is part of the job's result.
+    /// - Throws: `refused` if the job has ended.
+    public func cancel(reason: String? = nil) async throws {
+        _ = try await transport.request("DELETE", identity.path + (reason.map { "?reason=\($0.percentEncoded)" } ?? ""))
+    }
+
+    /// Runs a discarded, cancelled or indeterminate job again. It keeps its succeeded steps. It needs the grant `operate`.
+    ///
+    /// - Parameters:
+    ///   - payload: new parameters. This and `patch` also need the grants `enqueue:` and `read:`.
+    ///   - patch: instead of `payload`, an object whose members replace those of the parameters.
+    ///   - steps: succeeded steps that run again.
+    ///   - confirm: must be true if the retry repeats something that may have had its effect.
+    /// - Returns: the job's `state`, and the `plan` of the retry.
+    @discardableResult
+    public func retry(
+        payload: (any Encodable)? = nil, patch: (any Encodable)? = nil, repeating steps: [String] = [],
+        confirm: Bool = false
+    ) async throws -> RawJSON {
+        let answer = try await transport.request(
+            "POST", identity.path + "/retry", ["payload": payload, "patch": patch, "repeat": steps, "confirm": confirm])
+        // The reply has the earlier result.
+        reply.withLock { $0 = nil }
+        return answer
     }
 
     /// Waits until the job has ended, and returns its output as JSON. A timeout or a cancelled task ends only the wait, not the job.
@@ -17,9 +78,20 @@ public struct JobHandle<Parameters: JobParameters>: Sendable {
     /// - Throws: ``FleetClientError`` if the job did not succeed, its output is removed, or the time is over; `CancellationError`.
     @discardableResult
     public func output(within limit: Duration) async throws -> RawJSON {
+        let result = reply.withLock { $0 } ?? transport.result(of: identity)
         guard let body = try await result(limit) else { throw FleetClientError.timedOut(identity) }
         return try ResultMessage(body, of: identity).output
     }
+}
+
+/// What the ledger knows of a job.
+public struct JobStatus: Sendable {
+    /// The job's state.
+    public let state: JobState
+    /// How many attempts it has used.
+    public let attempt: Int
+    /// All that `gaia job show --json` prints, such as its `progress`, `steps` and `errors`.
+    public let record: RawJSON
 }
 
 extension JobHandle where Parameters: JobWithOutput {
@@ -49,11 +121,13 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
     case invalid(String)
     /// The fleet has not confirmed these jobs, for these reasons. It has the other jobs of the call.
     case notSent([JobIdentity: String])
-    /// The broker or the dispatcher did not answer, or the client has stopped.
+    /// The broker, the dispatcher or `gaia web` did not answer, or the client has stopped.
     case unavailable(String)
     /// The fleet cannot run the job, so do not send it again unchanged. `reason` is a word such as `conflict` or `unknown-type`. If a
     /// wait throws this, the message is in `gaia.dead`. If `send` throws it, the fleet can have other jobs of the call.
     case rejected(JobIdentity, reason: String, message: String)
+    /// `gaia web` has refused the request, for example because the token lacks a grant. docs/reference/errors.md lists the codes.
+    case refused(code: String, message: String)
     /// The job has ended as `discarded`, `cancelled` or `indeterminate`. Code and message are those of its last error.
     case failed(JobIdentity, JobState, code: String, message: String)
     /// The job has succeeded earlier, and retention has removed its output. It does not run again.
@@ -66,7 +140,7 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
     /// What went wrong, for people.
     public var description: String {
         switch self {
-        case .invalid(let text), .unavailable(let text): text
+        case .invalid(let text), .unavailable(let text), .refused(_, let text): text
         case .notSent(let reasons):
             "the fleet has not confirmed \(reasons.count) of the jobs; you can send them again with the same keys"
                 + (reasons.min { $0.key < $1.key }.map { ". \($0.key): \($0.value)" } ?? "")

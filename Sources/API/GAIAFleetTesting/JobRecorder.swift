@@ -14,6 +14,7 @@ import Synchronization
 /// is not recorded either, and its result is the rejection `conflict`.
 ///
 /// Priorities and groups are checked and recorded. They have no effect here: no job waits for another of its group, or replaces one.
+/// A job that is sent in a transaction is recorded, and no SQL is executed. There is no ledger, so `status`, `cancel` and `retry` throw.
 public struct JobRecorder: Sendable {
     /// It checks jobs and calls middleware like any other client. You do not have to run it.
     public let client: FleetClient
@@ -102,6 +103,21 @@ private final class RecordingTransport: JobTransport {
             }
             return { _ in try await self.result(of: first)?.document }
         }
+    }
+
+    func send(_ document: JobDocument, in _: (String, String) async throws -> Void) -> PendingResult {
+        send([document])[0]
+    }
+
+    func result(of job: JobIdentity) -> PendingResult {
+        { _ in
+            guard let document = self.state.withLock({ $0.byIdentity[job] }) else { return nil }
+            return try await self.result(of: document)?.document
+        }
+    }
+
+    func web<Value>(_: (WebConnection) async throws -> Value) throws -> Value {
+        throw FleetClientError.invalid("a JobRecorder has no ledger; test 'status', 'cancel' and 'retry' with a fleet")
     }
 
     /// - Returns: the first job with this key.

@@ -1,8 +1,8 @@
 import CurlClient
-import FleetHost
 import FleetModel
 import FleetStore
 import Foundation
+import GAIAFleetClient
 
 /// The client side of the pull protocol, for `gaia mcp`, benchmarks and fault injection.
 ///
@@ -16,36 +16,24 @@ package struct PullClient: Sendable {
         package let jobs: [JSONValue]
     }
 
-    /// The server answered with an error.
-    package struct Failure: Error, CustomStringConvertible {
-        package let status: Int
-        package let code: PullRefusal.Code?
-        package let description: String
+    package typealias Failure = WebConnection.Failure
 
-        /// Whether the worker must stop its jobs and register again.
-        package var isLeaseLost: Bool { code == .staleEpoch || code == .unknownWorker }
-    }
+    package var web: WebConnection
 
-    private let urls: [String]
-    private let token: String
-    private let curl: CurlMulti
-    /// How long to repeat a request; nil for as long as its task runs.
-    package var patience: Duration?
-    /// How long one try can take, in addition to the time that a claim waits.
-    package var timeout: Duration = .seconds(10)
-
-    /// - Parameter urls: the addresses of one or more `gaia web` processes. Each repeat goes to the next one.
+    /// - Parameters:
+    ///   - urls: the addresses of one or more `gaia web` processes.
+    ///   - patience: how long to repeat a request; nil for as long as its task runs.
     package init(urls: [String], token: String, curl: CurlMulti, patience: Duration? = nil) {
-        precondition(!urls.isEmpty, "a client needs an address")
-        self.urls = urls.map { $0.hasSuffix("/") ? String($0.dropLast()) : $0 }
-        (self.token, self.curl, self.patience) = (token, curl, patience)
+        web = WebConnection(urls: urls, token: token, curl: curl, patience: patience, timeout: .seconds(10)) { error in
+            (error as? Failure).map { !$0.isTemporary || $0.code == .tooManyWorkers } ?? false
+        }
     }
 
     package func register(_ profile: PullProfile) async throws -> Registration {
         let answer = try await send("/v1/workers", Array(try JSONEncoder().encode(profile)))
         guard let worker = answer["worker"]?.int, let epoch = answer["epoch"]?.int, let lease = answer["lease_ms"]?.int,
             let heartbeat = answer["heartbeat_ms"]?.int
-        else { throw Failure(status: 200, code: nil, description: "the server is not gaia web; check its address") }
+        else { throw CurlError(.badAnswer, "the server is not gaia web; check its address") }
         return Registration(
             owner: WorkerEpoch(worker: Int64(worker), epoch: Int32(clamping: epoch)), lease: .milliseconds(lease),
             heartbeat: .milliseconds(heartbeat), jobs: answer["jobs"]?.array ?? [])
@@ -100,34 +88,14 @@ package struct PullClient: Sendable {
     /// - Parameter method: nil for POST, or for GET if there is no body.
     package func send(_ path: String, _ body: [UInt8]?, method: String? = nil, wait: Int = 0) async throws -> JSONValue
     {
-        var tries = 0
-        var headers = [
-            (name: "Authorization", value: "Bearer \(token)"), (name: "Content-Type", value: "application/json"),
-        ]
-        // The requests of a worker are fenced by its epoch and its tokens.
-        if !path.hasPrefix("/v1/workers") { headers.append((ChangeID.header, ChangeID().description)) }
-        return try await RetryLoop(cap: .seconds(1), limit: patience)(
-            isHopeless: {
-                ($0 as? Failure).map {
-                    $0.status < 500 && (![408, 429].contains($0.status) || $0.code == .tooManyWorkers)
-                } ?? false
-            },
-            {
-                let url = urls[tries % urls.count] + path + (wait > 0 ? "?wait=\(wait)" : "")
-                tries += 1
-                let response = try await curl.perform(
-                    CurlRequest(
-                        method: method ?? (body == nil ? "GET" : "POST"), url: url, headers: headers, body: body,
-                        timeout: timeout + .seconds(wait)))
-                guard response.isFromFleet, let json = try? JSONValue(response.body) else {
-                    throw Failure(
-                        status: 502, code: nil,
-                        description: "\(path) got the status \(response.status), but no answer from gaia web")
-                }
-                if (200..<300).contains(response.status) { return json }
-                throw Failure(
-                    status: response.status, code: json["code"]?.string.flatMap(PullRefusal.Code.init),
-                    description: json["detail"]?.string ?? "\(path) got the status \(response.status)")
-            })
+        let answer = try await web.send(method ?? (body == nil ? "GET" : "POST"), path, body: body, wait: wait)
+        return try JSONValue(Array(answer.text.utf8))
     }
+}
+
+extension WebConnection.Failure {
+    package var code: PullRefusal.Code? { problem?["code"]?.string.flatMap(PullRefusal.Code.init) }
+
+    /// Whether the worker must stop its jobs and register again.
+    package var isLeaseLost: Bool { code == .staleEpoch || code == .unknownWorker }
 }

@@ -24,7 +24,7 @@ package struct ChaosSession: Sendable {
     package func run() async throws {
         var client = PullClient(urls: urls, token: token, curl: curl)
         // If one `gaia web` hangs, a renewal can still reach the other within the lease.
-        client.timeout = ChaosOptions.lease / 2
+        client.web.timeout = ChaosOptions.lease / 2
         var profile = PullProfile(name: name, host: "chaos", subsystems: Self.subsystems)
         (profile.slots, profile.lesson) = (20, String(name.prefix { $0 != "." }))
         let loop = PullLoop(client, profile) { try await handle($0, $1) }

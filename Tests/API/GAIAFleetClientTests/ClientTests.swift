@@ -83,7 +83,7 @@ struct ClientTests {
         try await TestFleet.use(dispatchers: 1, definitions: [definition]) { fleet in
             try await RestrictedUsers.use(fleet.place, subsystems: ["test"]) { users in
                 try await client(try users.amqp(.producer)).withConnection { client in
-                    for _ in 1...2 { try await client.signal("name", to: identity("k"), payload: "ada ") }
+                    for _ in 1...2 { try await client.handle(identity("k")).signal("name", payload: "ada ") }
                     let handle = try await client.send(work(""), key: "k")
                     try await handle.signal("go")
                     #expect(try await handle.value(within: testTimeout).text == "ada null")

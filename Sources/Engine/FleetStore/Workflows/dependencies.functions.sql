@@ -202,6 +202,44 @@ begin
     return answer;
 end $$;
 
+-- Enqueues a job that is given as in the HTTP API, with the further member `traceparent`. The Swift and Python libraries call this in the
+-- application's transaction. One text is a parameter that every driver can pass unchanged. Answers and errors are those of gaia.enqueue.
+--   select gaia.enqueue_json('{"type": "api.request.v1", "key": "order-17", "payload": {"url": "http://…"}, "delay_ms": 5000}');
+create or replace function gaia.enqueue_json(document text) returns text
+language plpgsql as $$
+declare
+    ms constant interval := '1 millisecond';
+    job record;
+    unknown_member text;
+    delay interval;
+begin
+    select * into job from jsonb_to_record(document::jsonb) as given (
+        type text, key text, payload jsonb, after jsonb, delay_ms int8, deadline_ms int8, expires_at timestamptz, expires_in_ms int8,
+        reply_to text, correlation_id text, subject text, max_attempts integer, backoff text, priority integer, "group" text,
+        group_failure text, debounce_ms int8, debounce_max_ms int8, run text, traceparent text);
+    select name into unknown_member from jsonb_object_keys(document::jsonb) name where not to_jsonb(job) ? name limit 1;
+    if found then
+        raise exception 'a job in a transaction cannot have the member %', unknown_member using errcode = 'invalid_parameter_value';
+    end if;
+    if job.expires_at is not null and job.expires_in_ms is not null then
+        raise exception 'give either expires_at or expires_in_ms' using errcode = 'invalid_parameter_value';
+    end if;
+    job.expires_at := coalesce(job.expires_at, clock_timestamp() + job.expires_in_ms * ms);
+    -- gaia.enqueue counts a delay from the start of the transaction, which can be long ago.
+    delay := coalesce(job.delay_ms, 0) * ms + case when job.delay_ms > 0 then clock_timestamp() - now() else '0' end;
+    -- Most roles have no right to call gaia.enqueue_after, so a job without `after` must not go through it.
+    if job.after is null then
+        return gaia.enqueue(
+            job.type, job.payload, job.key, delay, job.reply_to, job.correlation_id, job.subject, coalesce(job.max_attempts, 0),
+            job.deadline_ms * ms, job.backoff, coalesce(job.priority, 0), job."group", job.group_failure, job.debounce_ms * ms,
+            job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent);
+    end if;
+    return gaia.enqueue_after(
+        job.after, job.type, job.payload, job.key, delay, job.reply_to, job.correlation_id, job.subject, coalesce(job.max_attempts, 0),
+        job.deadline_ms * ms, job.backoff, coalesce(job.priority, 0), job."group", job.group_failure, job.debounce_ms * ms,
+        job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent);
+end $$;
+
 -- Enqueues `jobs`, a JSON list, for the running parent job `the_key`. If `next_key` names a follow-up job, that job waits for them too.
 -- A new job without a subject gets its parent's, so that they are erased together. One without a run joins its parent's, unless debounced.
 -- The new jobs wait until the parent succeeds or waits in a step. With `is_call`, or if the parent is undoing its steps, they do not.

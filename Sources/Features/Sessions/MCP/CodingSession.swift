@@ -98,7 +98,7 @@ actor CodingSession {
         guard let owner = registration?.owner else { return }
         registration = nil
         var client = self.client
-        (client.patience, client.timeout) = (Duration.zero, Self.leaveLimit)
+        (client.web.patience, client.web.timeout) = (Duration.zero, Self.leaveLimit)
         do { try await client.send(.leave, as: owner) } catch {
             logger.warning("the session could not leave; it ends with its lease: \(error)")
         }

@@ -33,7 +33,7 @@ def enqueue(job: NewJob, transaction: Any) -> None:
             raise ValueError(_OTHER_DATABASE)
         _refuse_autocommit(transaction.connection.dbapi_connection.autocommit, "use another isolation level than AUTOCOMMIT")
         with _explaining_errors():
-            transaction.execute(text(_statement(job, ":job")), {"job": _parameter(job)}).close()
+            transaction.execute(text(_statement(":job")), {"job": _parameter(job)}).close()
         return
     if hasattr(transaction, "in_atomic_block"):  # A connection of Django, or its proxy.
         if transaction.vendor != "postgresql":
@@ -44,7 +44,7 @@ def enqueue(job: NewJob, transaction: Any) -> None:
     else:
         raise _wrong_kind(transaction)
     with _explaining_errors(), transaction.cursor() as cursor:
-        cursor.execute(_statement(job, "%s"), [_parameter(job)])
+        cursor.execute(_statement("%s"), [_parameter(job)])
 
 
 async def enqueue_async(job: NewJob, transaction: Any) -> None:
@@ -55,11 +55,11 @@ async def enqueue_async(job: NewJob, transaction: Any) -> None:
     elif _is_a(transaction, "asyncpg", "Connection"):
         _refuse_autocommit(not transaction.is_in_transaction(), "send inside `async with connection.transaction():`")
         with _explaining_errors():
-            await transaction.execute(_statement(job, "$1"), _parameter(job))
+            await transaction.execute(_statement("$1"), _parameter(job))
     elif _is_a(transaction, "psycopg", "AsyncConnection"):
         _refuse_autocommit(_commits_at_once(transaction), "send inside `async with connection.transaction():`")
         with _explaining_errors():
-            await transaction.execute(_statement(job, "%s"), [_parameter(job)])
+            await transaction.execute(_statement("%s"), [_parameter(job)])
     else:
         raise _wrong_kind(transaction)
 
@@ -98,37 +98,17 @@ def _explaining_errors() -> Iterator[None]:
         raise
 
 
+def _statement(placeholder: str) -> str:
+    return f"select gaia.enqueue_json({placeholder})"
+
+
 def _parameter(job: NewJob) -> str:
     """The whole job is one text. So neither the driver nor the application's codecs convert its values."""
-    return to_json(job.document | {"traceparent": traces.traceparent()}).decode()
-
-
-def _statement(job: NewJob, placeholder: str) -> str:
-    function = "gaia.enqueue_after" if "after" in job.document else "gaia.enqueue"
-    arguments = ", ".join(_argument(name, value) for name, value in job.document.items())
-    arguments += ", traceparent => job ->> 'traceparent'"
-    return f"select {function}({arguments}) from (select cast(cast({placeholder} as text) as jsonb) as job) given"
-
-
-def _argument(name: str, value: object) -> str:
-    """The SQL that passes one member of the job to the function. `options.members` has checked the name."""
-    member = f"(job ->> '{name}')"
-    if name in ("payload", "after"):
-        return f"{name} => job -> '{name}'"
-    if name == "expires_at":
-        return f"expires_at => {member}::timestamptz"
-    if name not in _RANGES:
-        if not isinstance(value, str):
+    for name, value in job.document.items():
+        if name in _RANGES:
+            least, most = _RANGES[name]
+            if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
+                raise ValueError(f"'{name}' must be a whole number from {least} to {most}")
+        elif name not in ("payload", "after") and not isinstance(value, str):
             raise ValueError(f"'{name}' must be a string")
-        return f"{'group_name' if name == 'group' else name} => {member}"
-    least, most = _RANGES[name]
-    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
-        raise ValueError(f"'{name}' must be a whole number from {least} to {most}")
-    if not name.endswith("_ms"):
-        return f"{name} => {member}::integer"
-    duration = f"{member}::bigint * interval '1 millisecond'"
-    if name == "expires_in_ms":
-        return f"expires_at => clock_timestamp() + {duration}"
-    if name == "delay_ms" and value > 0:  # The function counts from the start of the transaction, which can be long ago.
-        return f"delay => clock_timestamp() - now() + {duration}"
-    return f"{name.removesuffix('_ms')} => {duration}"
+    return to_json(job.document | {"traceparent": traces.traceparent()}).decode()
