@@ -74,7 +74,7 @@ http:
   unfinished_jobs: 100000
   # The longest time that a request can wait for a job.
   wait_ms: 60000
-  # The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected.
+  # The largest request body. It must be larger than limits.payload_bytes and limits.output_bytes.
   body_bytes: 4194304
 
 # HTTP endpoints for the health and metrics of a worker or dispatcher (docs/how-to/monitoring.md).
@@ -170,7 +170,7 @@ start:
 limits:
   # The largest payload of a job.
   payload_bytes: 1048576
-  # The largest output of a job.
+  # The largest output of a job or a step.
   output_bytes: 1048576
 
 dispatcher:

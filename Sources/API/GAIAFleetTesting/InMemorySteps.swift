@@ -137,15 +137,14 @@ package struct InMemorySteps: Sendable {
     }
 
     private func flaw(in write: StepWrite, step name: String) -> String? {
-        if let flaw = StepLimit.flaw(inName: name) { return flaw }
-        var (size, time) = (0, Duration.zero)
+        if let flaw = write.flaw(step: name, outputBytesMax: SharedSettings().outputBytesMax) { return flaw }
+        var time = Duration.zero
         switch write {
-        case .record(let output, _): size = output.utf8.count
         case .sleep(let span): time = span
         case .signal(let signal, let span):
             if let flaw = StepLimit.flaw(inName: signal) { return flaw }
             time = span ?? .zero
-        case .start, .forget, .fail, .call: break
+        case .record, .start, .forget, .fail, .call: break
         }
         let step = steps[ExactText(name)]
         let flaw: String? =
@@ -157,15 +156,13 @@ package struct InMemorySteps: Sendable {
                 nil
             } else if write.kind != .step, !isRepeatable {
                 "cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead"
-            } else if size > StepLimit.outputBytes {
-                "has a result of \(size) bytes, and the limit is \(StepLimit.outputBytes); store it elsewhere, and return a reference"
             } else if time < .zero || time > .days(3_660) {
                 "needs a time from 0 to 10 years"
             } else if step != nil {
                 nil
             } else if count >= StepLimit.steps {
                 "is one more than the limit of \(StepLimit.steps) steps for a job; go on in a new job"
-            } else if bytes + size > StepLimit.totalBytes {
+            } else if bytes + write.outputBytes > StepLimit.totalBytes {
                 "exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; store them elsewhere, and return references"
             } else {
                 nil

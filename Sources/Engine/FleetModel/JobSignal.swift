@@ -23,8 +23,8 @@ package struct JobSignal: Sendable, Equatable {
         }
         if Job.flaw(inKey: key) != nil { return "the signal '\(name)' needs a key of 1 to 200 bytes of printable text" }
         let bytes = payload.text.utf8.count
-        guard bytes > StepLimit.outputBytes else { return nil }
-        return "the signal '\(name)' has a payload of \(bytes) bytes, and the limit is \(StepLimit.outputBytes); "
+        guard bytes > StepLimit.signalBytes else { return nil }
+        return "the signal '\(name)' has a payload of \(bytes) bytes, and the limit is \(StepLimit.signalBytes); "
             + "send a reference instead"
     }
 

@@ -4,7 +4,7 @@ package struct SharedSettings: SettingGroup {
     package var startWait: Duration = .seconds(60)
     /// The largest payload of a job.
     package var payloadBytesMax = 1 << 20
-    /// The largest output of a job.
+    /// The largest output of a job or a step.
     package var outputBytesMax = 1 << 20
 
     package init() {}
@@ -14,7 +14,7 @@ package struct SharedSettings: SettingGroup {
             "start.wait_ms", \.startWait, 0...3_600_000,
             "How long a process waits for the broker and the database when it starts. Then it exits with status 69."),
         .number("limits.payload_bytes", \.payloadBytesMax, 1...16_777_216, "The largest payload of a job."),
-        .number("limits.output_bytes", \.outputBytesMax, 1...16_777_216, "The largest output of a job."),
+        .number("limits.output_bytes", \.outputBytesMax, 1...16_777_216, "The largest output of a job or a step."),
     ]
 }
 

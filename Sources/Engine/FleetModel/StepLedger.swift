@@ -1,10 +1,10 @@
 /// The limits of the steps of one job, as in `gaia.step_limits`.
 package enum StepLimit {
     package static let steps = 10_000
-    /// The result of one step, and the payload of one signal.
-    package static let outputBytes = 256 << 10
-    /// All results together. The signals that the job has not read have the same limit.
-    package static let totalBytes = 4 << 20
+    /// All results together. One result can have `limits.output_bytes`.
+    package static let totalBytes = 32 << 20
+    /// The payload of one signal.
+    package static let signalBytes = 256 << 10
     /// The signals that the job has not read.
     package static let signals = 1_000
     package static let callDepth = 100
@@ -43,6 +43,17 @@ package enum StepWrite: Sendable, Equatable {
         case .signal: .signal
         case .call: .call
         }
+    }
+
+    /// The size of the result that it records.
+    package var outputBytes: Int { if case .record(let output, _) = self { output.utf8.count } else { 0 } }
+
+    /// Checks the step's name and the size of its result. Returns what is wrong, or nil.
+    package func flaw(step name: String, outputBytesMax: Int) -> String? {
+        if let flaw = StepLimit.flaw(inName: name) { return flaw }
+        guard outputBytes > outputBytesMax else { return nil }
+        return "the step '\(name)' has a result of \(outputBytes) bytes, and the limit is \(outputBytesMax) "
+            + "(limits.output_bytes); store it elsewhere, and return a reference"
     }
 
     /// Whether this answer says that the step has ended. The attempts and the age of the job then start again.

@@ -163,7 +163,7 @@ public final class Worker: Service {
             ? LivenessLock(store: store, database: database, lease: configuration.lease, logger: logger) : nil
         locks = LockClient(store: store, logger: logger)
         workflows = LedgerWorkflows(store: store)
-        steps = StepStore(store)
+        steps = StepStore(store, shared: configuration.shared)
         limits = LimitClient(store: store, worker: configuration.name, logger: logger)
     }
 

@@ -87,6 +87,6 @@ package struct HTTPSettings: SettingGroup {
         .duration("http.wait_ms", \.waitMax, 1...60_000, "The longest time that a request can wait for a job."),
         .number(
             "http.body_bytes", \.bodyBytesMax, 1_024...268_435_456,
-            "The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected."),
+            "The largest request body. It must be larger than limits.payload_bytes and limits.output_bytes."),
     ]
 }

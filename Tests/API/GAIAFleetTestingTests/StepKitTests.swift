@@ -101,6 +101,7 @@ struct StepKitTests {
         func record(_ output: String) -> StepWrite { .record(output: output, took: .zero) }
         func text(bytes: Int) -> String { "\"\(String(repeating: "x", count: bytes - 2))\"" }
         func call(_ members: String) -> StepWrite { .call(document: #"{"type":"test.order.v1",\#(members)}"#) }
+        let bytesMax = SharedSettings().outputBytesMax
         var writes: [(String, StepWrite)] = [
             ("a", record("1")), ("a", record("1")), ("a", record("2")), ("a", .start()), ("a", .forget()),
             ("a", .sleep(.zero)), ("b", .forget()), ("b", .start()), ("b", .start()), ("b", .forget()), ("b", .start()),
@@ -111,9 +112,9 @@ struct StepKitTests {
             ("three", .signal("go", within: nil)), ("three", .signal("go", within: .zero)),
             ("bad", .signal("x/y", within: nil)), ("self", call(#""payload":{"days":3}"#)),
             ("cycle", call(#""key":"k","payload":{}"#)), ("child", call(#""payload":{}"#)),
-            ("child", call(#""payload":{}"#)), ("large", record(text(bytes: StepLimit.outputBytes + 1))),
+            ("child", call(#""payload":{}"#)), ("large", record(text(bytes: bytesMax + 1))),
         ]
-        writes += (1...17).map { ("part-\($0)", record(text(bytes: StepLimit.outputBytes))) }
+        writes += (0...StepLimit.totalBytes / bytesMax).map { ("part-\($0)", record(text(bytes: bytesMax))) }
         let (began, done) = (Gate(), Gate())
         let definition = JobDefinition(Order.self, isRepeatable: isRepeatable) { (_, _) -> String in
             began.open()

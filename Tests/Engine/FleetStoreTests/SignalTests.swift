@@ -89,7 +89,7 @@ struct SignalTests {
             #expect(try await bench.send("stop", to: "k", key: "go") == "key_conflict")
             #expect(try await bench.send("a/b", to: "k") == "invalid_signal")
             #expect(try await bench.send("go", to: "k", key: "\0") == "invalid_signal")
-            let large = "\"" + String(repeating: "a", count: StepLimit.outputBytes) + "\""
+            let large = "\"" + String(repeating: "a", count: StepLimit.signalBytes) + "\""
             #expect(try await bench.send("large", to: "k", large) == "invalid_signal")
             await #expect(throws: SignalRefusal.self) {
                 try await bench.ledger.store.signal(JobSignal("go", to: JobIdentity(subsystem: "nowhere", key: "k")))

@@ -107,14 +107,14 @@ struct StepLedgerTests {
     @Test("A step beyond a limit, or of another kind, is refused with its name")
     func limits() async throws {
         try await Ledger.with { ledger in
-            let limits = [StepLimit.steps, StepLimit.outputBytes, StepLimit.totalBytes, StepLimit.signals]
+            let limits = [StepLimit.steps, 16 << 20, StepLimit.totalBytes, StepLimit.signalBytes, StepLimit.signals]
             #expect(
                 try await ledger.lines("select gaia.step_limits()::text") == [
                     "(\(limits.map(String.init).joined(separator: ",")),\(StepLimit.callDepth))"
                 ])
             let attempt = try await Attempt("k", in: ledger)
             try await attempt.write("begun", .start())
-            let large = Self.record(String(repeating: "1", count: StepLimit.outputBytes + 1))
+            let large = Self.record(String(repeating: "1", count: SharedSettings().outputBytesMax + 1))
             #expect(try await attempt.refusal("a", large).hasPrefix("the step 'a' has a result of"))
             #expect(try await attempt.refusal("begun", .sleep(.zero)).contains("give it another name"))
             for time in [Duration.seconds(-1), .days(4_000)] {

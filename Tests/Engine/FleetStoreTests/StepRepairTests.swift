@@ -29,7 +29,7 @@ struct StepRepairTests {
                 _ = try await store.resolve(job, as: .succeeded(output: nil), reason: "", step: "c")
             }
             await expectRefusal(saying: "the limit is") {
-                let large = "\"\(String(repeating: "x", count: StepLimit.outputBytes))\""
+                let large = "\"\(String(repeating: "x", count: 16 << 20))\""
                 _ = try await store.resolve(job, as: .succeeded(output: large), reason: "", step: "a")
             }
             #expect(try await store.resolve(job, as: .succeeded(output: "7"), reason: "", step: "a") == nil)

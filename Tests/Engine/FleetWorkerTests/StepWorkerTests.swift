@@ -51,6 +51,33 @@ struct StepWorkerTests {
         }
     }
 
+    @Test("A step and a call can return what a job can, and an at-most-once step with more waits for an operator")
+    func largeResults() async throws {
+        let ship = JobDefinition(Ship.self) { (_: Ship, _: JobContext) -> String in
+            String(repeating: "x", count: 1_999_998)
+        }
+        let order = JobDefinition(Order.self) { (order: Order, context: JobContext) async throws -> Bool in
+            let text: String = try await context.step("ask", isRepeatable: context.key != "once") { () -> String in
+                String(repeating: "x", count: order.price)
+            }
+            let label: String = try await context.call("ship", Ship(order, 1, Approval(by: "ada")))
+            return text.utf8.count == label.utf8.count
+        }
+        try await TestFleet.use(
+            dispatchers: 1, definitions: [order, ship], configure: { $0.outputBytesMax = 2_000_000 }
+        ) { fleet in
+            try await fleet.enqueue([Job(Order(price: 1_999_998), key: "fits")])
+            let fitting = try await fleet.mailbox.result(of: "fits")
+            #expect(fitting.outcome == "succeeded")
+            for (key, outcome) in [("large", "discarded"), ("once", "indeterminate")] {
+                try await fleet.enqueue([Job(Order(price: 1_999_999), key: key, replyTo: fleet.mailbox.replyQueue)])
+                let reply = try await fleet.mailbox.reply(key)
+                #expect(reply.outcome == outcome)
+                #expect(reply.document["data"]?["error"]?["message"]?.string?.contains("limits.output_bytes") == true)
+            }
+        }
+    }
+
     @Test("The example of docs/how-to/steps.md charges once, and uses one attempt", arguments: [false, true])
     func example(isFair: Bool) async throws {
         let bank = Bank()

@@ -209,6 +209,18 @@ struct PullBacklogTests {
         }
     }
 
+    @Test("Claims that share a statement stop at 32 MB, and the largest job can be claimed")
+    func sharedSize() async throws {
+        try await withSubsystem { pull in
+            try await pull.offer(["a", "b"])
+            try await pull.ledger.pool.script("update gaia.job set step_bytes = \(2 * StepLimit.totalBytes)")
+            let callers = [try await pull.worker("first"), try await pull.worker("second")]
+            let answers = try await pull.store.claim(together: callers.map { PullRequest($0, id: "r", jobsMax: 1) })
+            #expect(answers.compactMap { $0?.jobs.count }.sorted() == [0, 1])
+            #expect(try await pull.keys(pull.worker("third")).count == 1)
+        }
+    }
+
     @Test("The subsystems of a worker take turns")
     func subsystems() async throws {
         try await withSubsystem { pull in

@@ -133,12 +133,28 @@ struct PullStepTests {
         }
     }
 
+    @Test("A step can return what a job can", .long)
+    func largeResults() async throws {
+        try await PullFleet.use(settings: ["GAIA_LIMITS_OUTPUT_BYTES": "3000000"]) { pull in
+            let (worker, job) = try await pull.working()
+            let text = String(repeating: "x", count: 2_999_998)
+            for name in ["a", "b"] {
+                let state = try await worker.step("record", name, job, #", "output": "\#(text)""#).state
+                #expect(state == "succeeded")
+            }
+            let refusal = try await worker.step("record", "c", job, #", "output": "x\#(text)""#)
+            #expect(refusal.word == "step.invalid" && refusal.isProblem(422, "limits.output_bytes"))
+            let again = try await pull.post("", #"{"name": "w", "host": "here", "continues": true}"#)
+            #expect(again.json["jobs"]?.array?.count == 0, "a registration leaves out jobs with large steps")
+        }
+    }
+
     @Test("Bad input gets an error that names the step, and writes nothing", .long)
     func badInput() async throws {
         try await PullFleet.use { pull in
             let (worker, job) = try await pull.working()
             try await worker.step("record", "first", job, #", "output": 1"#)
-            let large = String(repeating: "x", count: StepLimit.outputBytes)
+            let large = String(repeating: "x", count: SharedSettings().outputBytesMax)
             func child(_ more: String) -> String { #", "job": {"type": "demo.greet.v1", \#(more)}"# }
             let cases: [(action: String, name: String, more: String, code: String)] = [
                 ("record", "first", #", "output": 2"#, "step.repeated"),

@@ -283,6 +283,15 @@ class Trouble:
             sys.exit(1)
 
 
+@fleet.job(f"{SUBSYSTEM}.answers.v1")
+async def answers(params: dict[str, list[int]], job: Job) -> list[int]:
+    """Records texts of these sizes at the same time, and reads them again in its next attempt."""
+    async with asyncio.TaskGroup() as group:
+        texts = [group.create_task(job.step(str(n), lambda count: "x" * count, size)) for n, size in enumerate(params["sizes"])]
+    await job.sleep("pause", timedelta(milliseconds=50))
+    return [len(text.result()) for text in texts]
+
+
 @fleet.job(f"{SUBSYSTEM}.trouble.v1", attempts=1)
 def trouble(params: Trouble, job: PlainJob) -> Any:
     match params.how:

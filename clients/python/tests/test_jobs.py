@@ -136,6 +136,17 @@ def test_a_batch_runs_each_job_once_although_some_outputs_are_too_large(rig: Rig
     assert sorted(map(int, rig.events())) == list(range(300))
 
 
+@pytest.mark.long
+def test_a_step_can_return_what_a_job_can(rig: Rig) -> None:
+    rig.worker()
+    largest = (1 << 20) - 2  # JSON adds two quotes.
+    assert rig.send("answers", {"sizes": [largest] * 12}, key="fits").result(PATIENCE) == [largest] * 12
+    for size in (largest + 1, 10_000_000):
+        with pytest.raises(JobError, match=r"step '0'.*limits\.output_bytes") as error:
+            rig.send("answers", {"sizes": [size]}, key=str(size)).result(PATIENCE)
+        assert (error.value.state, error.value.code) == ("discarded", "step.invalid")
+
+
 def test_text_that_is_not_ascii_counts_with_its_size_in_utf_8(rig: Rig) -> None:
     rig.worker()
     text = {"text": "я" * 400_000, "damaged": "\ud800"}

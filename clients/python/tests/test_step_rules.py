@@ -262,3 +262,25 @@ def test_a_time_limit_around_something_else_is_allowed() -> None:
 
     answer = {"state": "succeeded", "output": 7}
     assert attempt(handler, lambda _: answer) == Outcome("complete", {"output": 7})
+
+
+def test_a_step_can_return_what_a_job_can(monkeypatch: pytest.MonkeyPatch) -> None:
+    def end(how: str, size: int, count: int = 1) -> tuple[str, str | None]:
+        async def handler(job: Job) -> Any:
+            text = "x" * (size - 2)
+            for number in range(0 if how == "job" else count):
+                await getattr(job, how)(f"ask-{number}", lambda: text)
+            return text
+
+        result = testing.run(declare(handler), {})
+        if result.error and result.state == "discarded":
+            assert ("limits.output_bytes" if count == 1 else "results of a job") in result.error.message
+        return result.state, result.error.code if result.error else None
+
+    limit = 1 << 20
+    assert end("job", limit) == end("step", limit, 32) == end("step_at_most_once", limit) == ("succeeded", None)
+    assert end("job", limit + 1) == ("discarded", "output.too-large")
+    assert end("step", limit + 1) == end("step", limit, 33) == ("discarded", "step.invalid")
+    assert end("step_at_most_once", limit + 1) == ("indeterminate", "step.indeterminate")
+    monkeypatch.setenv("GAIA_LIMITS_OUTPUT_BYTES", str(16 * limit))
+    assert end("step", 16 * limit) == ("succeeded", None)

@@ -7,7 +7,7 @@ package final class LedgerSteps: StepLedger {
     private let store: StepStore
     private let claim: ClaimID
     private let grace: Duration
-    private let lastCall = Mutex<Task<StepAnswer, any Error>?>(nil)
+    private let lastAlone = Mutex<Task<StepAnswer, any Error>?>(nil)
 
     /// How long a statement is repeated while the database does not answer.
     private static let patience: Duration = .seconds(30)
@@ -31,11 +31,11 @@ package final class LedgerSteps: StepLedger {
                 }
             }
         }
-        // Calls share no statement, and all lock this job. Side by side, they would keep all connections of the worker busy.
+        // Calls and large results share no statement, and all lock this job. Side by side, they would keep all connections busy.
         let task =
-            write.kind != .call
+            !write.isSentAlone
             ? send(after: nil)
-            : lastCall.withLock { last in
+            : lastAlone.withLock { last in
                 let task = send(after: last)
                 last = task
                 return task

@@ -145,9 +145,7 @@ extension FleetStore {
     package func steps(
         of job: JobRecord, for access: JobAccess, named name: String? = nil, after: Int = 0, atMost count: Int = 500
     ) async throws -> (steps: [StepRecord], next: Int?) {
-        let page: [PostgresValue] = [
-            .optional(name), .int64(Int64(after)), .limit(count), .limit(StepLimit.totalBytes / 4),
-        ]
+        let page: [PostgresValue] = [.optional(name), .int64(Int64(after)), .limit(count), .limit(1 << 20)]
         let rows = try await pool.execute(SQL.stepPage, job.identity.values + page)
         let steps = try rows.map { try StepRecord($0, of: job, for: access) }
         let left = try rows.first?.get("total", as: Int.self) ?? 0

@@ -9,11 +9,12 @@ package final class StepStore: Sendable {
 
     private let store: FleetStore
     private let statement: PostgresStatement
+    private let outputBytesMax: Int
     private let merger = RequestMerger<Request, Row>()
 
     /// - Parameter statement: replaces `SQL.writeSteps`, to check the sender of each write too.
-    package init(_ store: FleetStore, statement: PostgresStatement? = nil) {
-        (self.store, self.statement) = (store, statement ?? SQL.writeSteps)
+    package init(_ store: FleetStore, statement: PostgresStatement? = nil, shared: SharedSettings = SharedSettings()) {
+        (self.store, self.statement, outputBytesMax) = (store, statement ?? SQL.writeSteps, shared.outputBytesMax)
     }
 
     /// The steps of a job that have ended, by the UTF-8 of their names.
@@ -38,10 +39,10 @@ package final class StepStore: Sendable {
     ///
     /// - Parameter sender: its further arguments. It gets each as an array of texts.
     package func send(_ write: StepWrite, step name: String, of claim: ClaimID, sender: [String]) async throws -> Row {
-        if let flaw = StepLimit.flaw(inName: name) { return ("invalid", flaw) }
+        if let flaw = write.flaw(step: name, outputBytesMax: outputBytesMax) { return ("invalid", flaw) }
         let request = (claim, name, write, sender)
         return try await Task {
-            if write.kind == .call { return try await retryingOnce { try await self.writeAlone(request) } }
+            if write.isSentAlone { return try await retryingOnce { try await self.writeAlone(request) } }
             return try await merger.send(request, together: writeTogether, alone: writeAlone)
         }.value
     }
@@ -79,6 +80,11 @@ package final class StepStore: Sendable {
         ]
         return requests.map(\.claim).values + writes + senders
     }
+}
+
+extension StepWrite {
+    /// A call must lock its child. Large results would make a batch huge, and hold up the steps of other jobs.
+    var isSentAlone: Bool { kind == .call || outputBytes > 256 << 10 }
 }
 
 extension StepAnswer {

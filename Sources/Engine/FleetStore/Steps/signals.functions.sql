@@ -6,6 +6,7 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp set enab
 #variable_conflict use_variable
 declare
     limits constant record := gaia.step_limits();
+    unread_bytes_max constant integer := 4 << 20;
     the_subsystem constant text := split_part(job, '/', 1);
     the_key constant text := substr(job, strpos(job, '/') + 1);
     flaw constant text := coalesce(gaia.flaw_in_step_name(name), 'the signal ''' || name || ''' ' || case
@@ -13,8 +14,8 @@ declare
         when not exists (select from gaia.known_subsystem where known_subsystem.name = the_subsystem)
             then format('is for the subsystem ''%s'', which does not exist; write SUBSYSTEM/KEY', the_subsystem)
         when octet_length(key) not between 1 and 200 or key ~ '[\x01-\x1f\x7f]' then 'needs a key of 1 to 200 bytes of printable text'
-        when octet_length(the_payload) > limits.output_bytes then format(
-            'has a payload of %s bytes, and the limit is %s; send a reference instead', octet_length(the_payload), limits.output_bytes)
+        when octet_length(the_payload) > limits.signal_bytes then format(
+            'has a payload of %s bytes, and the limit is %s; send a reference instead', octet_length(the_payload), limits.signal_bytes)
         end);
     known gaia.signal;
     receiver gaia.job;
@@ -45,10 +46,10 @@ begin
     elsif receiver.debounce is not null then
         raise exception 'the signal ''%'' was not sent: % is debounced, so another job can run in its place', name, job
             using errcode = 'object_not_in_prerequisite_state', hint = 'send signals only to jobs without a debounce';
-    elsif (select count(*) > limits.signals or sum(octet_length(signal.payload)) > limits.total_bytes
+    elsif (select count(*) > limits.signals or sum(octet_length(signal.payload)) > unread_bytes_max
         from gaia.signal where signal.key = the_key and signal.subsystem = the_subsystem and signal.read_by is null) then
         raise exception 'the signal ''%'' was not sent: % can keep at most % signals with % bytes that it has not read',
-            name, job, limits.signals, limits.total_bytes
+            name, job, limits.signals, unread_bytes_max
             using errcode = 'program_limit_exceeded', hint = 'send it again when the job has read some';
     end if;
     perform gaia.wake_later(the_subsystem, the_key);

@@ -6,12 +6,15 @@
 -- Returns the limits on one job's steps, signals and calls. `StepLimit` in Swift has the same numbers. We use plpgsql, because PostgreSQL
 -- would plan a `language sql` function again for every step.
 create or replace function gaia.step_limits(
-    out steps integer, out output_bytes integer, out total_bytes integer, out signals integer, out call_depth integer)
+    out steps integer, out output_bytes integer, out total_bytes integer, out signal_bytes integer, out signals integer,
+    out call_depth integer)
 language plpgsql immutable as $$
 begin
     steps := 10000;
-    output_bytes := 256 << 10;
-    total_bytes := 4 << 20;
+    -- The ledger does not know the setting limits.output_bytes, so `StepStore` checks it. This is its highest value.
+    output_bytes := 16 << 20;
+    total_bytes := 32 << 20;
+    signal_bytes := 256 << 10;
     signals := 1000;
     call_depth := 100;
 end $$;
@@ -56,7 +59,7 @@ begin
         when verb = 'sleep' and time_ms is null or time_ms < 0 or the_kind <> 'step' and time_ms > gaia.to_ms('3660 days')
             then 'needs a time from 0 to 10 years'
         -- A step that has begun must be able to finish, so we let it exceed the job's size limit. We refuse only beyond twice the limit.
-        when not is_new and (bytes = 0 or locked.step_bytes <= 2 * limits.total_bytes) then null
+        when not is_new and (bytes = 0 or locked.step_bytes + bytes <= 2 * limits.total_bytes) then null
         when stored.number is null and locked.steps >= limits.steps
             then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
         when locked.step_bytes + bytes > limits.total_bytes then format(

@@ -39,7 +39,9 @@ final class ContextAPI: Sendable {
     /// The first and the longest pause between two tries to get a lock or a permit.
     private static let pauses = Duration.milliseconds(20) ... .milliseconds(250)
 
-    init(_ web: WebContext) { (self.web, steps) = (web, StepStore(web.store, statement: SQL.pullSteps)) }
+    init(_ web: WebContext) {
+        (self.web, steps) = (web, StepStore(web.store, statement: SQL.pullSteps, shared: web.configuration.shared))
+    }
 
     /// Ends all waits for locks and permits.
     func beginShutdown() { isClosing.store(true, ordering: .relaxed) }

@@ -16,7 +16,7 @@ private enum StepAction: String, CaseIterable {
         return switch self {
         case .record:
             step.described("Records the result of a step.").adding(optional: [
-                "output": .any("At most 256 KiB of JSON."),
+                "output": .any("Any JSON, at most `limits.output_bytes`."),
                 "took_ms": .integer("How long the step took.", in: 0...Int(JobDocument.delayMax.milliseconds)),
             ]).acceptingNull
         case .start:

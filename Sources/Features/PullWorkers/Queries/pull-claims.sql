@@ -11,8 +11,8 @@ select * from gaia.claim_pulled($1, $2, $3, $4, $5, $6, $7, $8);
 -- name: pullJobs
 -- The jobs that requests have claimed, as `ClaimedJob` in openapi.json.
 -- A worker that registers again passes no request, and gets all its jobs. But one token must not start a job twice, or an at-most-once
--- step. So claims are left out that may have ended in a lost commit, or have begun such a step. A renewal lists those claims, and the
--- worker releases them.
+-- step. So claims are left out that may have ended in a lost commit, or have begun such a step. To bound the answer, we also leave out
+-- claims with more than 4 MB of steps. A renewal lists all those claims, and the worker releases them.
 -- A step is left out if it has called a job that the worker cannot read. If the worker makes that call again, the error names the grant.
 -- $1 workers, $2 epochs, $3 requests, $4 what each can read, separated by spaces
 select coalesce((
@@ -35,7 +35,8 @@ select coalesce((
         select subsystem || '/' || key || gaia.revision_suffix(revisions, '') as job_key,
             string_to_array(readable_words, ' ') || subsystem as readable) derived
     where worker = given.worker and epoch = given.epoch
-      and case when given.request is null then steps_started = 0 and not gaia.may_have_ended(token) else request = given.request end), '{}')
+      and case when given.request is null then steps_started = 0 and step_bytes <= 4 << 20 and not gaia.may_have_ended(token)
+          else request = given.request end), '{}')
 from unnest($1::int8[], $2::int4[], $3::text[], $4::text[]) with ordinality as given (worker, epoch, request, readable_words, number), (
     select jsonb_object_agg(name, claim_limit_ms) as claim_limits, array_agg(name) filter (where is_built_in) as built_in
     from gaia.pull_subsystem

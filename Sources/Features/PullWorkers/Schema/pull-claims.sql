@@ -92,7 +92,8 @@ begin
 end $$;
 
 -- Claims the jobs that these requests have picked in this transaction, and settles those that it cannot claim. A response that has reached
--- 4 MB gets no further job. Returns whether a job that fitted could not be claimed, so that another pick is worth a try.
+-- 4 MB gets no further job, and none gets one when all together have reached 32 MB. So the first job always fits, however large it is.
+-- Returns whether a job that fitted could not be claimed, so that another pick is worth a try.
 create or replace function gaia.claim_picked(workers bigint[], requests text[]) returns boolean
 language plpgsql as $$
 declare
@@ -105,14 +106,19 @@ begin
         from (
             select subsystem, array_agg(key) filter (where fits) as keys, array_agg(key) as all_keys, array_agg(taken_at) as taken_ats
             from (
-                select subsystem, key, taken_at, 4 << 20 > coalesce(sum((
-                    -- The 100 bytes are for the name, the kind and the state of a step.
-                    select octet_length(payload) + step_bytes + 100 * steps from gaia.job
-                    where subsystem = entry.subsystem and key = entry.key)) over earlier_jobs, 0) as fits
-                from unnest(workers, requests) as given (worker, request), gaia.picked_for(given.worker, given.request) entry
-                where taken_at >= now()
-                window earlier_jobs as (partition by given.worker order by taken_at, turn rows between unbounded preceding and 1 preceding)
-            ) sized
+                select *, fits_response and 32 << 20 > coalesce(sum(bytes) filter (where fits_response) over all_earlier, 0) as fits
+                from (
+                    select subsystem, key, taken_at, turn, bytes, 4 << 20 > coalesce(sum(bytes) over earlier, 0) as fits_response
+                    from unnest(workers, requests) as given (worker, request), gaia.picked_for(given.worker, given.request) entry
+                    left join lateral (
+                        -- The 100 bytes are for the name, the kind and the state of a step.
+                        select octet_length(payload) + step_bytes + 100 * steps as bytes from gaia.job_by_key(entry.subsystem, entry.key)
+                    ) job on true
+                    where taken_at >= now()
+                    window earlier as (partition by given.worker order by taken_at, turn rows between unbounded preceding and 1 preceding)
+                ) sized
+                window all_earlier as (order by taken_at, turn rows between unbounded preceding and 1 preceding)
+            ) chosen
             group by subsystem
         ) batch
         left join gaia.pull_subsystem on pull_subsystem.name = batch.subsystem

@@ -240,7 +240,13 @@ class PlainJob(JobFacts):
             data = values.encode(kind, output, "result", values.RESULT_DEPTH_MAX)
         except Exception as error:
             raise StepError("step.invalid", f"the result of the step '{name}' cannot be recorded: {error}") from error
-        step = self._write("record", name, output=data, took_ms=round((time.monotonic() - started) * 1000))
+        try:
+            step = self._write("record", name, output=data, took_ms=round((time.monotonic() - started) * 1000))
+        except StepError as error:
+            if error.code != "too_large":  # With that code, the server or a gateway has not even read the request.
+                raise
+            reason = f"the result of the step '{name}' must fit limits.output_bytes and a request: {error}"
+            raise StepError("step.invalid", reason) from error
         self._started.pop(name, None)
         self._thrown.pop(name, None)
         return step

@@ -1,6 +1,7 @@
 """Runs handlers without servers, with the worker's own rules for parameters, steps and errors."""
 
 import asyncio
+import os
 import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,15 +13,16 @@ from functools import partial
 from typing import Any, Generic, TypedDict, TypeVar, Unpack, cast
 
 from . import runner, threads, values
-from .attempt import Attempt, Outcome
-from .connection import Connection
-from .errors import JobError, Stopped
+from .attempt import Attempt, Outcome, failed
+from .connection import Connection, to_json
+from .errors import JobError, StepError, Stopped
 from .fleet import Fleet, JobType
 from .job import Upstream
 
 P = TypeVar("P")
 R = TypeVar("R")
 CLAIMS_MAX = 1000
+STEP_BYTES_MAX = 32 << 20  # The results of all steps of a job.
 _NEVER = object()  # The answer of a child that does not end.
 
 
@@ -143,6 +145,12 @@ def _add(jobs: list[dict[str, Any]], job: dict[str, Any]) -> str:
     return "queued"
 
 
+def _excess(output: Any) -> str | None:
+    """Says by how much the output of a job or a step is too large, if it is."""
+    size, limit = len(to_json(output)), int(os.environ.get("GAIA_LIMITS_OUTPUT_BYTES") or 1 << 20)
+    return f"{size} bytes, and the limit is {limit} (limits.output_bytes)" if size > limit else None
+
+
 @dataclass
 class _Ledger:
     """Does for one job what the server does."""
@@ -163,6 +171,7 @@ class _Ledger:
         self.children: dict[str, dict[str, Any]] = {}  # The called jobs, by the name of their step.
         self.result: Result[Any] = Result(f"{self.job_type.name.partition('.')[0]}/{self.key}", self.job_type.output)
         self.started: set[str] = set()
+        self.step_bytes = 0
         self.lock = threading.Lock()
 
     def payload(self, parameters: object) -> Any:
@@ -182,6 +191,8 @@ class _Ledger:
             outcome = await self.run_attempt(attempt, start)
             if isinstance(attempt.error, KeyboardInterrupt):
                 raise attempt.error
+            if outcome.verb == "complete" and (excess := _excess(outcome.members["output"])):
+                outcome = failed("permanent" if definition.repeatable else "unsafe", "output.too-large", f"it has {excess}")
             can_go_on = outcome.verb == "suspend" and not self.started and await self.run_children(start)
             if not can_go_on and self.settle(outcome, attempt):
                 return result
@@ -263,6 +274,8 @@ class _Ledger:
         if action == "fail":
             error = {member: body[member] for member in ("kind", "code", "message", "class") if member in body}
             return {"state": "unchanged"} if name in self.result.steps else {"state": "failed", "error": error}
+        if action == "record":
+            self.count(name, body["output"])
         if action in ("record", "forget"):
             self.started.discard(name)
             return {"state": "succeeded", "output": body["output"]} if action == "record" else {"state": "forgotten"}
@@ -278,6 +291,14 @@ class _Ledger:
             return {"state": "waiting"}
         self.result.skipped_time += timedelta(milliseconds=body["within_ms"])
         return {"state": "timed-out", "error": {"code": "signal.timed-out", "message": f"no signal came for '{name}'"}}
+
+    def count(self, name: str, output: Any) -> None:
+        if excess := _excess(output):
+            raise StepError("step.invalid", f"the step '{name}' has a result of {excess}")
+        total = self.step_bytes + len(to_json(output))
+        if total > STEP_BYTES_MAX * (2 if name in self.started else 1):  # A step that has begun must be able to finish.
+            raise StepError("step.invalid", f"the step '{name}' exceeds the {STEP_BYTES_MAX} bytes for the results of a job")
+        self.step_bytes = total
 
     def call(self, name: str, job: dict[str, Any]) -> dict[str, Any]:
         if name not in self.answers:
