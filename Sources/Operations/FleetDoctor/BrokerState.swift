@@ -83,7 +83,7 @@ struct BrokerState: Sendable {
 }
 
 /// How long a consumer can hold a delivery before the broker takes it back.
-enum ConsumerTimeout: Sendable, Equatable {
+enum ConsumerTimeout: Sendable, Comparable {
     case after(Duration)
     case never
 

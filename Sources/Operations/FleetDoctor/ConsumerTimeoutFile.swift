@@ -36,16 +36,6 @@ extension ConsumerTimeout {
     }
 }
 
-extension ConsumerTimeout: Comparable {
-    static func < (left: ConsumerTimeout, right: ConsumerTimeout) -> Bool {
-        switch (left, right) {
-        case (.after(let left), .after(let right)): left < right
-        case (.after, .never): true
-        case (.never, _): false
-        }
-    }
-}
-
 /// Whether a host name or address means this machine.
 func isLoopback(_ host: String) -> Bool {
     let bare = host.filter { $0 != "[" && $0 != "]" }
