@@ -10,7 +10,7 @@ struct BrokerState: Sendable {
     /// Existing exchanges by name: those of the fleet, or all of them if the management plugin answers.
     var exchanges: [String: Exchange] = [:]
     var queues: [String: Queue] = [:]
-    var bindings: Set<Binding>?
+    var bindings: [AMQPBinding]?
     var consumers: [Consumer]?
     /// Users with permissions in this virtual host. Nil unless the management user is an administrator.
     var users: [User]?
@@ -37,12 +37,6 @@ struct BrokerState: Sendable {
         var traits: QueueTraits?
     }
 
-    struct Binding: Sendable, Hashable {
-        var exchange: String
-        var queue: String
-        var routingKey: String
-    }
-
     struct Consumer: Sendable {
         var queue: String
         var user: String
@@ -59,26 +53,13 @@ struct BrokerState: Sendable {
 
     struct Server: Sendable {
         var version: String
-        var nodes: [Node]
+        var nodes: [ManagementDocument.Node]
         /// Stable feature flags that are disabled. Nil if the management user cannot read them.
         var disabledFlags: [String]?
         /// How far its clock is ahead of this machine's clock; nil if its answer had no date.
         var clockAhead: Duration?
         /// Nil if it is unknown: RabbitMQ does not show it to clients.
         var consumerTimeout: ConsumerTimeout?
-    }
-
-    struct Node: Sendable {
-        var name: String
-        var isRunning = true
-        var hasMemoryAlarm = false
-        var hasDiskAlarm = false
-        var memoryUsed: Double?
-        var memoryLimit: Double?
-        var diskFree: Double?
-        var diskFreeLimit: Double?
-        /// Nodes that it has lost contact with.
-        var partitions: [String] = []
     }
 }
 

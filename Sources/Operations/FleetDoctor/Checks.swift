@@ -34,7 +34,7 @@ final class Checks {
         var broker = BrokerSnapshot(queues: queues, alarm: deployment.broker?.alarm)
         if let nodes = deployment.broker?.server?.nodes.filter(\.isRunning) {
             broker.alarms = nodes.flatMap {
-                ResourceAlarm.all(of: $0.name, memory: $0.hasMemoryAlarm, disk: $0.hasDiskAlarm)
+                ResourceAlarm.all(of: $0.name, memory: $0.memAlarm, disk: $0.diskFreeAlarm)
             }
         }
         let server = deployment.database?.server

@@ -8,17 +8,15 @@ enum ManagementDocument {
 
     struct Node: Sendable, Decodable {
         let name: String
-        let running: Bool?
-        let memAlarm: Bool?
-        let diskFreeAlarm: Bool?
+        var running, memAlarm, diskFreeAlarm: Bool?
         /// These contain text until the broker has measured a number.
-        let memUsed: JSONValue?
-        let memLimit: JSONValue?
-        let diskFree: JSONValue?
-        let diskFreeLimit: JSONValue?
-        let partitions: [String]?
+        var memUsed, memLimit, diskFree, diskFreeLimit: JSONValue?
+        /// Nodes that it has lost contact with.
+        var partitions: [String]?
         /// Paths on the node's machine; missing files are marked with `(not found)`.
-        let configFiles: [String]?
+        var configFiles: [String]?
+
+        var isRunning: Bool { running ?? true }
     }
 
     struct Exchange: Sendable, Decodable {

@@ -54,12 +54,11 @@ struct ManagementProbe: Sendable {
 
     // MARK: The virtual host
 
-    private func readBindings(_ client: ManagementClient) async throws -> Set<BrokerState.Binding> {
+    private func readBindings(_ client: ManagementClient) async throws -> [AMQPBinding] {
         let bindings: [ManagementDocument.Binding] = try await client.get("bindings/\(host)").content
-        return Set(
-            bindings.filter { $0.destinationType == "queue" }.map {
-                BrokerState.Binding(exchange: $0.source, queue: $0.destination, routingKey: $0.routingKey)
-            })
+        return bindings.filter { $0.destinationType == "queue" }.map {
+            AMQPBinding(queue: $0.destination, exchange: $0.source, routingKey: $0.routingKey)
+        }
     }
 
     private func readConsumers(_ client: ManagementClient) async throws -> [BrokerState.Consumer] {
@@ -108,7 +107,7 @@ struct ManagementProbe: Sendable {
                     + "rabbitmqctl eval 'application:get_env(rabbit, consumer_timeout).'")
         }
         return BrokerState.Server(
-            version: overview.content.rabbitmqVersion, nodes: nodes.map(BrokerState.Node.init),
+            version: overview.content.rabbitmqVersion, nodes: nodes,
             disabledFlags: flags?.filter { $0.stability != "experimental" && $0.state == "disabled" }.map(\.name),
             clockAhead: overview.date.map {
                 ClockReading(shown: $0...$0.addingTimeInterval(1), asked: overview.asked, answered: overview.answered)
@@ -121,20 +120,10 @@ struct ManagementProbe: Sendable {
     private func readConsumerTimeout(_ nodes: [ManagementDocument.Node]) -> ConsumerTimeout? {
         guard isLoopback(address.host) else { return nil }
         var found: [ConsumerTimeout] = []
-        for node in nodes where node.running != false {
+        for node in nodes where node.isRunning {
             guard let timeout = ConsumerTimeout(readingFrom: node.configFiles ?? []) else { return nil }
             found.append(timeout)
         }
         return found.min()
-    }
-}
-
-extension BrokerState.Node {
-    init(_ document: ManagementDocument.Node) {
-        self.init(
-            name: document.name, isRunning: document.running ?? true, hasMemoryAlarm: document.memAlarm ?? false,
-            hasDiskAlarm: document.diskFreeAlarm ?? false, memoryUsed: document.memUsed?.double,
-            memoryLimit: document.memLimit?.double, diskFree: document.diskFree?.double,
-            diskFreeLimit: document.diskFreeLimit?.double, partitions: document.partitions ?? [])
     }
 }

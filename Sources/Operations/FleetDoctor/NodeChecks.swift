@@ -29,7 +29,7 @@ extension Checks {
 
     // MARK: Nodes
 
-    private func node(_ node: BrokerState.Node) {
+    private func node(_ node: ManagementDocument.Node) {
         let place = "node \(node.name)"
         guard node.isRunning else {
             return add(
@@ -37,21 +37,20 @@ extension Checks {
                 remedy: "start it; to remove it for good: \(shell: "rabbitmqctl forget_cluster_node \(node.name)")",
                 advice: "start it, or remove it from the cluster")
         }
-        if !node.partitions.isEmpty {
+        if let partitions = node.partitions, !partitions.isEmpty {
             add(
-                .clusterPartition, place,
-                "The node has lost contact with \(node.partitions.joined(separator: ", ")).",
+                .clusterPartition, place, "The node has lost contact with \(partitions.joined(separator: ", ")).",
                 remedy:
                     "fix the network; with cluster_partition_handling = pause_minority the cluster recovers by itself")
         }
-        if !node.hasMemoryAlarm, let used = node.memoryUsed, let limit = node.memoryLimit, limit > 0,
+        if node.memAlarm != true, let used = node.memUsed?.double, let limit = node.memLimit?.double, limit > 0,
             used > limit * thresholds.memoryShareMax
         {
             add(
                 .memoryHigh, place, "The node uses \(megabytes(used)) of \(megabytes(limit)) of memory.",
                 remedy: "add memory, or raise vm_memory_high_watermark; look for growing queues")
         }
-        if !node.hasDiskAlarm, let free = node.diskFree, let limit = node.diskFreeLimit,
+        if node.diskFreeAlarm != true, let free = node.diskFree?.double, let limit = node.diskFreeLimit?.double,
             free < limit + Double(thresholds.diskHeadroomBytesMin)
         {
             add(

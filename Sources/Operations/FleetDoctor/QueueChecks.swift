@@ -71,7 +71,7 @@ extension Checks {
     /// RabbitMQ gives a quorum queue up to five members.
     private static let membersMax = 5
 
-    private func members(_ traits: QueueTraits, _ place: String, _ nodes: [BrokerState.Node]) {
+    private func members(_ traits: QueueTraits, _ place: String, _ nodes: [ManagementDocument.Node]) {
         guard let members = traits.members else { return }
         let wanted = min(nodes.count, Self.membersMax)
         guard members.count < wanted else { return }

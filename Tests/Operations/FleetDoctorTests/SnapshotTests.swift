@@ -22,7 +22,8 @@ struct SnapshotTests {
         }
 
         /// A change to the broker's first node.
-        static func node(_ fault: Fault, _ make: @escaping @Sendable (inout BrokerState.Node) -> Void) -> Change {
+        static func node(_ fault: Fault, _ make: @escaping @Sendable (inout ManagementDocument.Node) -> Void) -> Change
+        {
             Change(fault) { deployment in
                 guard var node = deployment.broker?.server?.nodes.first else { return }
                 make(&node)
@@ -42,10 +43,10 @@ struct SnapshotTests {
     static let changes: [Change] = [
         Change(.brokerVersion) { $0.broker?.server?.version = "3.9.27" },
         Change(.featureFlag) { $0.broker?.server?.disabledFlags = ["quorum_queue"] },
-        .node(.memoryHigh) { ($0.memoryUsed, $0.memoryLimit) = (91e6, 100e6) },
-        .node(.diskLow) { ($0.diskFree, $0.diskFreeLimit) = (2.9e9, 2e9) },
-        .node(.diskAlarm) { ($0.hasDiskAlarm, $0.diskFree) = (true, nil) },
-        .node(.nodeDown) { $0.isRunning = false },
+        .node(.memoryHigh) { ($0.memUsed, $0.memLimit) = (JSONValue.number(91e6), JSONValue.number(100e6)) },
+        .node(.diskLow) { ($0.diskFree, $0.diskFreeLimit) = (JSONValue.number(2.9e9), JSONValue.number(2e9)) },
+        .node(.diskAlarm) { ($0.diskFreeAlarm, $0.diskFree) = (true, nil) },
+        .node(.nodeDown) { $0.running = false },
         .node(.clusterPartition) { $0.partitions = ["rabbit@two"] },
         Change(.queueSingleMember) { $0.broker?.queues["gaia.jobs.api"]?.traits?.members = ["rabbit@one"] },
         Change(.queueMembersFew) {
@@ -226,12 +227,10 @@ struct SnapshotTests {
                 traits: QueueTraits(
                     kind: "quorum", arguments: arguments, policy: ["max-length": .number(1_000)], members: nodes))
         }
-        broker.bindings = Set(
-            needs.topology.bindings.map { binding in
-                .init(exchange: binding.exchange, queue: binding.queue, routingKey: binding.routingKey)
-            })
+        broker.bindings = needs.topology.bindings
         broker.server = .init(
-            version: "3.10.8", nodes: nodes.map { BrokerState.Node(name: $0) }, disabledFlags: [], clockAhead: .zero,
+            version: "3.10.8", nodes: nodes.map { ManagementDocument.Node(name: $0) }, disabledFlags: [],
+            clockAhead: .zero,
             consumerTimeout: .byDefault)
         var overview = FleetOverview()
         overview.leader = .init(name: "dispatcher", term: 1, sinceSeconds: 1)
