@@ -1,6 +1,7 @@
 import FleetModel
 
-/// The answers of the management plugin, with only the fields that we need.
+/// The answers of the management plugin, with only the fields that we need. Tables are a ``JSONValue``, because RabbitMQ writes an
+/// empty one as an empty list.
 enum ManagementDocument {
     struct Overview: Sendable, Decodable {
         let rabbitmqVersion: String
@@ -23,14 +24,14 @@ enum ManagementDocument {
         let name: String
         let type: String
         let durable: Bool
-        let arguments: LenientTable
+        let arguments: JSONValue
     }
 
     struct Queue: Sendable, Decodable {
         let name: String
         let type: String?
-        let arguments: LenientTable
-        let effectivePolicyDefinition: LenientTable?
+        let arguments: JSONValue
+        let effectivePolicyDefinition: JSONValue?
         let members: [String]?
     }
 
@@ -44,12 +45,18 @@ enum ManagementDocument {
     struct Consumer: Sendable, Decodable {
         struct Queue: Sendable, Decodable { let name: String }
         let queue: Queue
-        let channelDetails: LenientTable
+        let channelDetails: JSONValue
     }
 
     struct User: Sendable, Decodable {
         let name: String
-        let tags: LenientWords
+        /// A list, or the comma-separated text of older versions.
+        let tags: JSONValue
+
+        var tagNames: [String] {
+            if let text = tags.string { return text.split(separator: ",").map { String($0) } }
+            return (tags.array ?? []).compactMap(\.string).filter { !$0.isEmpty }
+        }
     }
 
     struct Permission: Sendable, Decodable {

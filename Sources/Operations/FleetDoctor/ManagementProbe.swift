@@ -24,7 +24,7 @@ struct ManagementProbe: Sendable {
             state.server = try await readServer(client, &notes)
             let exchanges: [ManagementDocument.Exchange] = try await client.get("exchanges/\(host)").content
             for exchange in exchanges {
-                let alternate = exchange.arguments.values["alternate-exchange"]?.string
+                let alternate = exchange.arguments["alternate-exchange"]?.string
                 state.exchanges[exchange.name] = BrokerState.Exchange(
                     traits: .init(kind: exchange.type, isDurable: exchange.durable, alternate: alternate))
             }
@@ -41,8 +41,8 @@ struct ManagementProbe: Sendable {
                 }
                 // Ignore a queue that was created after AMQP was asked: its counts are unknown.
                 state.queues[queue.name]?.traits = QueueTraits(
-                    kind: queue.type ?? "classic", arguments: queue.arguments.values,
-                    policy: queue.effectivePolicyDefinition?.values ?? [:], members: queue.members)
+                    kind: queue.type ?? "classic", arguments: queue.arguments.members ?? [:],
+                    policy: queue.effectivePolicyDefinition?.members ?? [:], members: queue.members)
             }
             state.users = try await readUsers(client, &notes)
             state.acceptsGuest = try await client.accepts(user: "guest", password: "guest")
@@ -64,7 +64,7 @@ struct ManagementProbe: Sendable {
     private func readConsumers(_ client: ManagementClient) async throws -> [BrokerState.Consumer] {
         let consumers: [ManagementDocument.Consumer] = try await client.get("consumers/\(host)").content
         return consumers.compactMap { consumer in
-            consumer.channelDetails.values["user"]?.string.map {
+            consumer.channelDetails["user"]?.string.map {
                 BrokerState.Consumer(queue: consumer.queue.name, user: $0)
             }
         }
@@ -78,7 +78,7 @@ struct ManagementProbe: Sendable {
             let users: [ManagementDocument.User] = try await client.get("users").content
             let permissions: [ManagementDocument.Permission] = try await client.get("vhosts/\(host)/permissions")
                 .content
-            let tags = Dictionary(users.map { ($0.name, $0.tags.words) }, uniquingKeysWith: { $1 })
+            let tags = Dictionary(users.map { ($0.name, $0.tagNames) }, uniquingKeysWith: { $1 })
             return permissions.map {
                 BrokerState.User(
                     name: $0.user, tags: tags[$0.user] ?? [], configure: $0.configure, write: $0.write, read: $0.read)
