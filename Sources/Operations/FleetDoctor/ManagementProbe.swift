@@ -22,15 +22,14 @@ struct ManagementProbe: Sendable {
         state.management = address
         try await ManagementClient.with(address) { client in
             state.server = try await readServer(client, &notes)
-            let exchanges: [ManagementDocument.Exchange] = try await client.get("exchanges/\(host)").content
+            let exchanges: [ManagementDocument.Exchange] = try await client.get("exchanges/\(host)")
             for exchange in exchanges {
                 let alternate = exchange.arguments["alternate-exchange"]?.string
                 state.exchanges[exchange.name] = BrokerState.Exchange(
                     traits: .init(kind: exchange.type, isDurable: exchange.durable, alternate: alternate))
             }
             let queues: [ManagementDocument.Queue] = try await client.get(
-                "queues/\(host)?columns=name,type,arguments,effective_policy_definition,members"
-            ).content
+                "queues/\(host)?columns=name,type,arguments,effective_policy_definition,members")
             state.bindings = try await readBindings(client)
             let consumers = try await readConsumers(client)
             state.consumers = consumers
@@ -55,14 +54,14 @@ struct ManagementProbe: Sendable {
     // MARK: The virtual host
 
     private func readBindings(_ client: ManagementClient) async throws -> [AMQPBinding] {
-        let bindings: [ManagementDocument.Binding] = try await client.get("bindings/\(host)").content
+        let bindings: [ManagementDocument.Binding] = try await client.get("bindings/\(host)")
         return bindings.filter { $0.destinationType == "queue" }.map {
             AMQPBinding(queue: $0.destination, exchange: $0.source, routingKey: $0.routingKey)
         }
     }
 
     private func readConsumers(_ client: ManagementClient) async throws -> [BrokerState.Consumer] {
-        let consumers: [ManagementDocument.Consumer] = try await client.get("consumers/\(host)").content
+        let consumers: [ManagementDocument.Consumer] = try await client.get("consumers/\(host)")
         return consumers.compactMap { consumer in
             consumer.channelDetails["user"]?.string.map {
                 BrokerState.Consumer(queue: consumer.queue.name, user: $0)
@@ -75,9 +74,8 @@ struct ManagementProbe: Sendable {
         _ client: ManagementClient, _ notChecked: inout [String]
     ) async throws -> [BrokerState.User]? {
         do {
-            let users: [ManagementDocument.User] = try await client.get("users").content
+            let users: [ManagementDocument.User] = try await client.get("users")
             let permissions: [ManagementDocument.Permission] = try await client.get("vhosts/\(host)/permissions")
-                .content
             let tags = Dictionary(users.map { ($0.name, $0.tagNames) }, uniquingKeysWith: { $1 })
             return permissions.map {
                 BrokerState.User(
@@ -94,10 +92,12 @@ struct ManagementProbe: Sendable {
     private func readServer(
         _ client: ManagementClient, _ notChecked: inout [String]
     ) async throws -> BrokerState.Server {
-        let overview: ManagementClient.Answer<ManagementDocument.Overview> = try await client.get("overview")
-        let nodes: [ManagementDocument.Node] = try await client.get("nodes").content
+        let asked = Date()
+        let (overview, date): (ManagementDocument.Overview, Date?) = try await client.getWithDate("overview")
+        let answered = Date()
+        let nodes: [ManagementDocument.Node] = try await client.get("nodes")
         var flags: [ManagementDocument.FeatureFlag]?
-        do { flags = try await client.get("feature-flags").content } catch ManagementError.denied(let user) {
+        do { flags = try await client.get("feature-flags") } catch ManagementError.denied(let user) {
             notChecked.append("feature flags: to check them, \(user) needs the tag administrator")
         }
         let timeout = readConsumerTimeout(nodes)
@@ -107,12 +107,9 @@ struct ManagementProbe: Sendable {
                     + "rabbitmqctl eval 'application:get_env(rabbit, consumer_timeout).'")
         }
         return BrokerState.Server(
-            version: overview.content.rabbitmqVersion, nodes: nodes,
+            version: overview.rabbitmqVersion, nodes: nodes,
             disabledFlags: flags?.filter { $0.stability != "experimental" && $0.state == "disabled" }.map(\.name),
-            clockAhead: overview.date.map {
-                ClockReading(shown: $0...$0.addingTimeInterval(1), asked: overview.asked, answered: overview.answered)
-                    .ahead
-            },
+            clockAhead: date.map { ClockReading(shown: $0...($0 + 1), asked: asked, answered: answered).ahead },
             consumerTimeout: timeout)
     }
 

@@ -20,8 +20,7 @@ struct BrokerStats: Sendable {
             return try await ManagementClient.with(management) { client in
                 let host = amqp.virtualHost.percentEncoded
                 let queues: [Queue] = try await client.get("queues/\(host)?columns=name,messages_unacknowledged")
-                    .content
-                let nodes: [Node] = try await client.get("nodes?columns=name,mem_alarm,disk_free_alarm").content
+                let nodes: [Node] = try await client.get("nodes?columns=name,mem_alarm,disk_free_alarm")
                 return BrokerStats(
                     unacknowledged: queues.reduce(into: [:]) { $0[$1.name] = $1.messagesUnacknowledged },
                     alarms: nodes.flatMap {

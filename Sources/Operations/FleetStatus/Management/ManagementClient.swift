@@ -19,23 +19,18 @@ package struct ManagementClient: Sendable {
         return try await withCleanup({ try await body(client) }, cleanup: http.close)
     }
 
-    /// An answer with its `Date` header, and when the request started and ended.
-    package struct Answer<Content: Sendable>: Sendable {
-        package var content: Content
-        /// Precise to the second.
-        package var date: Date?
-        package var asked: Date
-        package var answered: Date
-    }
-
     /// A property such as `memUsed` is read from the member `mem_used`.
     ///
     /// - Parameter path: the escaped path under `/api/`.
     /// - Throws: ``ManagementError``.
-    package func get<Content: Decodable & Sendable>(_ path: String) async throws -> Answer<Content> {
-        let asked = Date()
+    package func get<Content: Decodable & Sendable>(_ path: String) async throws -> Content {
+        let (content, _): (Content, Date?) = try await getWithDate(path)
+        return content
+    }
+
+    /// Also returns the header `Date`, which is precise to the second.
+    package func getWithDate<Content: Decodable & Sendable>(_ path: String) async throws -> (Content, Date?) {
         let response = try await send(path, user: address.user, password: address.password)
-        let answered = Date()
         switch response.status {
         case 200: break
         case 401, 403: throw ManagementError.denied(user: address.user)
@@ -43,10 +38,10 @@ package struct ManagementClient: Sendable {
         }
         let decoder = JSONDecoder()
         decoder.keyDecodingStrategy = .convertFromSnakeCase
+        let seconds = response.header("Date").flatMap { CurlResponse.unixSeconds(httpDate: $0) }
+        let date = seconds.map { Date(timeIntervalSince1970: Double($0)) }
         do {
-            let content = try decoder.decode(Content.self, from: Data(response.body))
-            return Answer(
-                content: content, date: response.header("Date").flatMap(Self.date), asked: asked, answered: answered)
+            return (try decoder.decode(Content.self, from: Data(response.body)), date)
         } catch {
             throw ManagementError.failed("the answer of /api/\(path) cannot be parsed: \(error)")
         }
@@ -67,11 +62,6 @@ package struct ManagementClient: Sendable {
         } catch {
             throw ManagementError.failed("\(error)")
         }
-    }
-
-    /// Parses a date such as `Mon, 30 Nov 2026 12:00:00 GMT`.
-    private static func date(_ text: String) -> Date? {
-        CurlResponse.unixSeconds(httpDate: text).map { Date(timeIntervalSince1970: Double($0)) }
     }
 }
 
