@@ -205,39 +205,25 @@ extension PrivateCluster {
 
 extension PrivateCluster {
     /// A member of a quorum queue.
-    package struct QuorumMember: Sendable, Hashable, Decodable {
+    package struct QuorumMember: Sendable, Hashable {
         package let node: String
         /// `leader`, `follower`, or why the node has no member, such as `noproc` or `nodedown` with the node's name.
         package let state: String
         /// The index of the last committed log entry that the node knows; nil if unknown.
         package let commitIndex: Int?
-
-        private enum CodingKeys: String, CodingKey {
-            case node = "Node Name"
-            case state = "Raft State"
-            case commitIndex = "Commit Index"
-        }
-
-        package init(from decoder: any Decoder) throws {
-            let container = try decoder.container(keyedBy: CodingKeys.self)
-            node = try container.decode(String.self, forKey: .node)
-            // An Erlang tuple is written as an array.
-            state =
-                try (try? container.decode(String.self, forKey: .state))
-                ?? container.decode([String].self, forKey: .state).joined(separator: " ")
-            // It is a text if the node has no number.
-            commitIndex = try? container.decode(Int.self, forKey: .commitIndex)
-        }
     }
 
     /// The members of a quorum queue, as reported by the first running node (`rabbitmq-queues quorum_status`).
     package func quorum(of queue: String) async throws -> [QuorumMember] {
         let text = try await anyNode().tool(
             "rabbitmq-queues", ["quorum_status", queue, "--vhost", "/", "--formatter", "json"])
-        do {
-            return try JSONDecoder().decode([QuorumMember].self, from: Data(text.utf8))
-        } catch {
-            throw StackError(.refused, "rabbitmq-queues quorum_status printed unexpected output: \(text)")
+        let unexpected = StackError(.refused, "rabbitmq-queues quorum_status printed unexpected output: \(text)")
+        guard let rows = (try? JSONValue(Array(text.utf8)))?.array else { throw unexpected }
+        return try rows.map { row -> QuorumMember in
+            guard let node = row["Node Name"]?.string, let state = row["Raft State"] else { throw unexpected }
+            // An Erlang tuple is written as an array. The index is a text if the node has no number.
+            let words: [String] = (state.array ?? [state]).compactMap(\.string)
+            return QuorumMember(node: node, state: words.joined(separator: " "), commitIndex: row["Commit Index"]?.int)
         }
     }
 
