@@ -35,13 +35,3 @@ func startThread(_ name: String, _ body: @escaping @Sendable () -> Void) throws 
 
 /// The system's message for an error number.
 func errorText(_ code: Int32) -> String { String(cString: strerror(code)) }
-
-extension Duration {
-    /// Whole milliseconds, rounded up, as poll(2) takes them.
-    var pollMilliseconds: Int32 {
-        let (seconds, attoseconds) = components
-        let milliseconds = seconds.multipliedReportingOverflow(by: 1000)
-        guard !milliseconds.overflow, milliseconds.partialValue < Int64(Int32.max) - 1000 else { return Int32.max }
-        return Int32(max(0, milliseconds.partialValue + (attoseconds + 999_999_999_999_999) / 1_000_000_000_000_000))
-    }
-}

@@ -1,6 +1,7 @@
 import CLinux
 import FoundationEssentials
 import Glibc
+import SystemThreads
 
 /// Identifies a process by its id, its start time and the boot id of the system. The id alone is not enough, since the system
 /// reuses it.
@@ -63,10 +64,10 @@ struct ProcessIdentity: Sendable, Hashable, Codable {
     func awaitEnd(within limit: Duration) throws -> Bool {
         try withDescriptor { descriptor in
             guard let descriptor else { return true }
-            let deadline = ContinuousClock.now + limit
+            let deadline = MonotonicInstant.now + limit
             while true {
                 var entry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-                let count = poll(&entry, 1, (deadline - .now).pollMilliseconds)
+                let count = poll(&entry, 1, deadline.millisecondsLeft)
                 if count > 0 { return true }
                 if count == 0 { return false }
                 guard errno == EINTR else { throw systemError("Cannot wait for \(name)") }
