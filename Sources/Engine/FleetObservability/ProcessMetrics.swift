@@ -13,41 +13,26 @@ package enum ProcessMetrics {
                     "process_cpu_seconds_total", .counter, help: "CPU time, user and system.",
                     value: seconds.reduce(0, +)))
         }
-        if let pages = field(1, of: "/proc/self/statm") {
-            samples.append(
-                MetricSample(
-                    "process_resident_memory_bytes", .gauge, help: "Resident memory, including shared pages.",
-                    value: Double(pages * sysconf(Int32(_SC_PAGESIZE)))))
+        // What the kernel does not tell is left out.
+        func gauge(_ name: String, _ help: String, _ value: Double?) {
+            if let value { samples.append(MetricSample(name, .gauge, help: help, value: value)) }
         }
-        if let bytes = field(22, of: "/proc/self/stat") {
-            samples.append(
-                MetricSample(
-                    "process_virtual_memory_bytes", .gauge, help: "Virtual memory, used or not.", value: Double(bytes)))
-        }
-        samples.append(
-            MetricSample(
-                "process_start_time_seconds", .gauge, help: "When the process started, in seconds since 1970.",
-                value: began))
+        let resident = field(1, of: "/proc/self/statm").map { $0 * Double(sysconf(Int32(_SC_PAGESIZE))) }
+        gauge("process_resident_memory_bytes", "Resident memory, including shared pages.", resident)
+        gauge("process_virtual_memory_bytes", "Virtual memory, used or not.", field(22, of: "/proc/self/stat"))
+        gauge("process_start_time_seconds", "When the process started, in seconds since 1970.", began)
         var limit = rlimit()
         if getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit) == 0 {
-            samples.append(
-                MetricSample(
-                    "process_max_fds", .gauge, help: "Maximum number of file descriptors.",
-                    value: Double(limit.rlim_cur)))
+            gauge("process_max_fds", "Maximum number of file descriptors.", Double(limit.rlim_cur))
         }
-        if let threads = field(19, of: "/proc/self/stat") {
-            samples.append(MetricSample("process_threads", .gauge, help: "Threads.", value: Double(threads)))
-        }
-        if let count = descriptors() {
-            samples.append(
-                MetricSample("process_open_fds", .gauge, help: "Open file descriptors.", value: Double(count)))
-        }
+        gauge("process_threads", "Threads.", field(19, of: "/proc/self/stat"))
+        gauge("process_open_fds", "Open file descriptors.", descriptors().map { Double($0) })
         return samples
     }
 
     /// The current time minus the age of the process. Computed once, so it does not change when the clock is set.
     private static let began: Double = {
-        let ticks = Double(field(21, of: "/proc/self/stat") ?? 0) / Double(sysconf(Int32(_SC_CLK_TCK)))
+        let ticks = (field(21, of: "/proc/self/stat") ?? 0) / Double(sysconf(Int32(_SC_CLK_TCK)))
         var uptime = timespec()
         clock_gettime(CLOCK_BOOTTIME, &uptime)
         var now = timespec()
@@ -57,7 +42,7 @@ package enum ProcessMetrics {
     }()
 
     /// The number at an index, starting at 0. The command's name is removed first, because it can contain spaces.
-    private static func field(_ place: Int, of path: String) -> Int? {
+    private static func field(_ place: Int, of path: String) -> Double? {
         guard let file = fopen(path, "re") else { return nil }
         defer { fclose(file) }
         var line = [UInt8](repeating: 0, count: 1_024)
@@ -65,7 +50,7 @@ package enum ProcessMetrics {
         let fields: [Substring] =
             text.lastIndex(of: ")").map { ["", ""] + text[text.index(after: $0)...].split(separator: " ") }
             ?? text.split(separator: " ")
-        return fields.indices.contains(place) ? Int(fields[place]) : nil
+        return fields.indices.contains(place) ? Double(fields[place]) : nil
     }
 
     private static func descriptors() -> Int? {
