@@ -41,14 +41,8 @@ package struct TraceContext: Sendable, Equatable {
     }
 
     private static func number<Number: FixedWidthInteger>(_ digits: ArraySlice<UInt8>, _: Number.Type) -> Number? {
-        var number: Number = 0
-        for digit in digits {
-            switch digit {
-            case UInt8(ascii: "0")...UInt8(ascii: "9"): number = number << 4 | Number(digit - UInt8(ascii: "0"))
-            case UInt8(ascii: "a")...UInt8(ascii: "f"): number = number << 4 | Number(digit - UInt8(ascii: "a") + 10)
-            default: return nil
-            }
-        }
-        return number
+        // The standard allows neither upper case nor a sign.
+        guard digits.allSatisfy({ "0123456789abcdef".utf8.contains($0) }) else { return nil }
+        return Number(String(decoding: digits, as: UTF8.self), radix: 16)
     }
 }
