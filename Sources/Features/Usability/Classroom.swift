@@ -32,11 +32,6 @@ struct Classroom: Sendable {
         let kind: String
         let question, answer, target: String?
         let durationMs: Int?
-
-        enum CodingKeys: String, CodingKey {
-            case at, kind, question, answer, target
-            case durationMs = "duration_ms"
-        }
     }
 
     struct Reason: Sendable, Decodable {
@@ -206,6 +201,8 @@ extension PostgresRow {
     /// A column with a JSON array; empty for null.
     fileprivate func list<Element: Decodable>(_ column: Int) throws -> [Element] {
         guard let json = try get(column, as: String?.self) else { return [] }
-        return try JSONDecoder().decode([Element].self, from: Data(json.utf8))
+        let decoder = JSONDecoder()
+        decoder.keyDecodingStrategy = .convertFromSnakeCase
+        return try decoder.decode([Element].self, from: Data(json.utf8))
     }
 }
