@@ -78,10 +78,7 @@ package final class Fleet: Sendable {
         return String(log.components(separatedBy: said)[1].prefix { !$0.isWhitespace })
     }
 
-    /// Sends SIGKILL, so the process cannot clean up.
-    package func kill(_ name: String) throws { try processes[name]?.signal(SIGKILL) }
-
-    /// Sends SIGKILL and waits until the process has ended.
+    /// Sends SIGKILL, so the process cannot clean up, and waits until it has ended.
     package func killAndWait(_ name: String) async throws {
         guard let process = running.withLock({ $0.removeValue(forKey: name) }) else {
             throw ProcessFailure(.internalError, "there is no process \(name)")
@@ -107,9 +104,7 @@ package final class Fleet: Sendable {
     }
 
     /// The name of a process that ended unexpectedly, if there is one.
-    package func ended(except expected: Set<String> = []) -> String? {
-        processes.first { !expected.contains($0.key) && !$0.value.isRunning }?.key
-    }
+    package func ended() -> String? { processes.first { !$0.value.isRunning }?.key }
 
     /// Sends SIGTERM to the named processes, or to all, and waits until they have ended.
     package func stop(_ names: [String]? = nil) async throws {

@@ -111,11 +111,11 @@ struct DemoRun: Sendable {
                     "only \(results.distinct) of \(jobs) results arrived within \(timeout); see the logs in \(fleet.logs)"
                 )
             }
-            if let name = fleet.ended(except: killed ? ["worker-1"] : []) {
+            if let name = fleet.ended() {
                 throw ProcessFailure(.workFailed, "\(name) ended unexpectedly; see its log: \(fleet.logFile(of: name))")
             }
             if !killed, results.distinct >= jobs / 2 {
-                try fleet.kill("worker-1")
+                try await fleet.killAndWait("worker-1")
                 try fleet.start("worker", name: "worker-3")
                 killed = true
                 Progress.shared.clear()
