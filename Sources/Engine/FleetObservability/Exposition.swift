@@ -22,22 +22,12 @@ package enum ExpositionFormat: Sendable, CaseIterable {
 }
 
 enum Exposition {
-    /// All series with the same name.
-    struct Family {
-        let kind: MetricKind
-        let help: String?
-        var rows: [Row]
-    }
-
-    struct Row {
-        let labels: [MetricLabel]
-        let value: SeriesValue
-    }
-
-    static func text(_ families: [String: Family], _ format: ExpositionFormat) -> String {
+    static func text(_ samples: [MetricSample], _ format: ExpositionFormat) -> String {
         var text = ""
         let isOpen = format == .openMetrics
-        for (name, family) in families.sorted(by: { $0.key < $1.key }) {
+        for (name, rows) in Dictionary(grouping: samples, by: \.name).sorted(by: { $0.key < $1.key }) {
+            // All series with the same name are a family. The first one describes it.
+            let family = rows[0]
             // In OpenMetrics, the name of a counter's family has no `_total`. Only its samples have it.
             let title = isOpen && family.kind == .counter && name.hasSuffix("_total") ? String(name.dropLast(6)) : name
             // OpenMetrics does not allow counters whose samples do not end with `_total`.
@@ -48,7 +38,7 @@ enum Exposition {
             }
             if let help = family.help { text += "# HELP \(title) \(escaped(help, quotes: isOpen))\n" }
             if !isOpen { text += "# TYPE \(title) \(kind)\n" }
-            for row in family.rows.sorted(by: { $0.labels.lexicographicallyPrecedes($1.labels) }) {
+            for row in rows.sorted(by: { $0.labels.lexicographicallyPrecedes($1.labels) }) {
                 write(name, row, to: &text)
             }
         }
@@ -59,7 +49,7 @@ enum Exposition {
         ["seconds", "bytes", "ratio"].first { title.hasSuffix("_" + $0) }
     }
 
-    private static func write(_ name: String, _ row: Row, to text: inout String) {
+    private static func write(_ name: String, _ row: MetricSample, to text: inout String) {
         switch row.value {
         case .number(let value): text += "\(name)\(braces(row.labels)) \(number(value))\n"
         case .histogram(let bounds, let counts, let count, let sum):

@@ -90,21 +90,17 @@ package final class MetricsRegistry: MetricsFactory {
         let (families, help, collectors, refused) = state.withLock {
             ($0.families, $0.help, $0.collectors, $0.refused)
         }
-        var output: [String: Exposition.Family] = [:]
-        for (name, family) in families {
-            output[name] = Exposition.Family(
-                kind: family.kind, help: help[name],
-                rows: family.series.map { Exposition.Row(labels: $0.key, value: $0.value.value) })
+        let recorded = families.flatMap { name, family -> [MetricSample] in
+            family.series.map { labels, series in
+                MetricSample(name: name, kind: family.kind, help: help[name], labels: labels, value: series.value)
+            }
         }
         let own = MetricSample(
             "gaia_metrics_refused_total", .counter,
             help: "Series that are not shown: there are too many, or the name belongs to another kind of metric.",
             value: Double(refused))
-        for sample in collectors.flatMap({ $0() }) + [own] {
-            output[sample.name, default: Exposition.Family(kind: sample.kind, help: sample.help, rows: [])].rows.append(
-                Exposition.Row(labels: sample.labels, value: .number(sample.value)))
-        }
-        return Exposition.text(output, format)
+        let collected: [MetricSample] = collectors.flatMap { $0() }
+        return Exposition.text(recorded + collected + [own], format)
     }
 }
 
@@ -116,14 +112,16 @@ package enum MetricKind: String, Sendable {
     case histogram
 }
 
-/// A value from a collector. See ``MetricsRegistry/collect(_:)``.
+/// The value of one series at one time. Collectors return them: see ``MetricsRegistry/collect(_:)``.
 package struct MetricSample: Sendable {
     let name: String
     let kind: MetricKind
-    let help: String
+    let help: String?
     let labels: [MetricLabel]
-    let value: Double
+    let value: SeriesValue
+}
 
+extension MetricSample {
     package init(
         _ name: String, _ kind: MetricKind, help: String, _ labels: [(String, String)] = [], value: Double
     ) {
@@ -131,7 +129,7 @@ package struct MetricSample: Sendable {
         self.kind = kind
         self.help = help
         self.labels = MetricLabel.sorted(labels)
-        self.value = value
+        self.value = .number(value)
     }
 }
 
