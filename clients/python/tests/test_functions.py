@@ -15,12 +15,13 @@ from unittest import mock
 
 import handlers
 import pytest
+import sqlalchemy
 from handlers import Order
 from rig import PATIENCE, Rig, ended, until
 
 from gaia_fleet import Failure, Fleet, Job, PlainJob, Schedule, runner, testing
 from gaia_fleet.attempt import Attempt, Outcome
-from gaia_fleet.job import THREADS_PER_JOB
+from gaia_fleet.branches import THREADS_PER_JOB
 
 
 async def as_a_worker(handler: Callable[..., Any]) -> Outcome:
@@ -165,6 +166,18 @@ def test_a_step_passes_on_keywords_of_any_name() -> None:
     assert testing.run(Fleet().job("shop.test.v1")(other), {}).output == ["n b True", "n b False"]
 
 
+def test_a_step_needs_only_the_return_annotation_of_its_body() -> None:
+    def first(rows: "OnlyForMypy") -> "list[Order]":  # type: ignore[name-defined]  # noqa: F821
+        return [Order(rows[0])]
+
+    def handler(params: dict[str, int], job: PlainJob) -> int:
+        job.progress(0.5, "half")
+        return job.step("first", first, [7])[0].id
+
+    result = testing.run(Fleet().job("shop.test.v1")(handler), {})
+    assert (result.output, result.progress) == (7, {"fraction": 0.5, "note": "half"})
+
+
 async def mistakes_that_mypy_must_find(job: Job, plain: PlainJob) -> None:
     """This never runs. `mypy --strict` fails if a line that it is told to ignore has no such error."""
 
@@ -180,6 +193,8 @@ async def mistakes_that_mypy_must_find(job: Job, plain: PlainJob) -> None:
     await job.step("a", charge_async, cents="7")  # type: ignore[call-overload]
     await job.step_at_most_once("a", charge, cent=7)  # type: ignore[call-overload]
     await handlers.order("no order", job)  # type: ignore[arg-type]
+    await handlers.order(params=Order(1), job=job)
+    await handlers.order(order=Order(1), job=job)  # type: ignore[call-arg]
 
 
 def test_a_job_is_still_a_function() -> None:
@@ -219,7 +234,8 @@ def test_declared_options_apply_to_every_way_of_sending_unless_it_has_its_own() 
 
     with testing.recording(fleet) as sent:
         mail.send({}, key="own", priority=0)
-        mail.send({}, key="sql", transaction=mock.Mock())
+        with sqlalchemy.create_engine("sqlite://").begin() as connection:
+            mail.send({}, key="sql", transaction=connection)
         asyncio.run(mail.send_async({}, key="async"))
         fleet.send([mail.new({}, key="batch")])
         mail.schedule({}, name="hourly", every="@hourly")
@@ -313,6 +329,7 @@ def test_a_cancelled_runner_stops_its_handler() -> None:
 
 DJANGO_TEST = """
 import django.test, pytest
+from django.db import connection, transaction
 from django.contrib.contenttypes.models import ContentType
 from gaia_fleet import Fleet, Job, PlainJob, testing
 
@@ -335,6 +352,18 @@ def test_plain():
     ContentType.objects.create(app_label="mine", model="row")
     assert (testing.run(child, {}).output, testing.run(parent, {}).output) == (1, [1, 1, 1])
 
+@pytest.mark.parametrize("_", [pytest.param(one, marks=pytest.mark.django_db(transaction=one)) for one in (False, True)])
+def test_recording(_):
+    with testing.recording(fleet) as sent:
+        for outer in ("kept", "dropped"):
+            with transaction.atomic():
+                child.send({}, key=outer, transaction=connection)
+                with transaction.atomic():
+                    child.send({}, key="inner", transaction=connection)
+                    transaction.set_rollback(True)
+                transaction.set_rollback(outer == "dropped")
+    assert [job["key"] for job in sent] == ["kept"]
+
 class TestAsync(django.test.TestCase):
     async def test_async(self):
         await ContentType.objects.acreate(app_label="mine", model="row")
@@ -342,7 +371,7 @@ class TestAsync(django.test.TestCase):
 """
 
 
-def test_the_runner_sees_the_rows_of_a_django_test(tmp_path: Path) -> None:
+def test_a_django_test_shares_its_rows_with_the_runner_and_its_rollbacks_with_a_recording(tmp_path: Path) -> None:
     database = {"ENGINE": "django.db.backends.sqlite3", "TEST": {"NAME": str(tmp_path / "db")}}
     (tmp_path / "settings.py").write_text(
         f"INSTALLED_APPS = ['django.contrib.contenttypes']\nDATABASES = {dict(default=database)}"
@@ -350,4 +379,4 @@ def test_the_runner_sees_the_rows_of_a_django_test(tmp_path: Path) -> None:
     (tmp_path / "test_rows.py").write_text(DJANGO_TEST)
     command = [sys.executable, "-m", "pytest", "-p", "pytest_django.plugin", "--ds=settings"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE)
-    assert "2 passed" in done.stdout, done.stdout + done.stderr
+    assert "4 passed" in done.stdout, done.stdout + done.stderr

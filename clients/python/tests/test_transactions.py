@@ -20,7 +20,7 @@ from rig import PATIENCE, Rig, record
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from gaia_fleet import FleetError, Handle
+from gaia_fleet import FleetError, Handle, testing
 
 DRIVERS = ["psycopg", "Connection", "Session", "scoped_session"]
 ASYNC_DRIVERS = ["async psycopg", "asyncpg", "AsyncConnection", "AsyncSession"]
@@ -124,6 +124,42 @@ def test_a_connection_that_cannot_hold_the_job_is_refused(rig: Rig, driver: str)
                 await send(rig, "asyncpg" if driver in DRIVERS else "psycopg", transaction, "refused")
 
     asyncio.run(main())
+
+
+@each_driver
+def test_a_recording_refuses_the_same_connections_and_follows_the_rollbacks_of_sqlalchemy(rig: Rig, driver: str) -> None:
+    async def main() -> None:
+        async with connect(driver, rig.servers.database_url, is_autocommit=True) as (transaction, _):
+            with pytest.raises(ValueError, match="not in a transaction"):
+                await send(rig, driver, transaction, "refused")
+            for method, wrong in [(driver, object()), ("asyncpg" if driver in DRIVERS else "psycopg", transaction)]:
+                with pytest.raises(TypeError, match="cannot use"):
+                    await send(rig, method, wrong, "refused")
+        async with connect(driver, rig.servers.database_url) as (transaction, commit):
+            await send(rig, driver, transaction, "kept")
+            if is_sqlalchemy:
+                savepoint = await finish(transaction.begin_nested())
+                await send(rig, driver, transaction, "inner")
+                await finish(savepoint.rollback())
+            await finish(commit())
+            if is_sqlalchemy:
+                await send(rig, driver, transaction, "kept")
+                await send(rig, driver, transaction, "dropped")
+
+    is_sqlalchemy = not driver.endswith(("psycopg", "asyncpg"))
+    with testing.recording(rig.fleet) as sent:
+        asyncio.run(main())
+    assert [job["key"] for job in sent] == ["kept"]
+
+
+def test_the_handle_of_a_job_in_a_transaction_knows_its_types(rig: Rig) -> None:
+    async def main() -> Handle[Any]:
+        async with connect("asyncpg", rig.servers.database_url) as (transaction, _):
+            echo = rig.fleet.type(f"{rig.subsystem}.echo.v1", int, parameters=dict[str, int])
+            return await echo.send_async({}, key="typed", transaction=transaction)
+
+    handle = asyncio.run(main())
+    assert (handle.output, handle.parameters, handle.sent) == (int, dict[str, int], None)
 
 
 @each_driver

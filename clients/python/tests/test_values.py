@@ -216,7 +216,7 @@ def test_a_value_arrives_as_it_was_sent(kind: Any, value: Any) -> None:
         (str | Path, Path("a"), "would arrive as str"),
         (float | None, math.nan, "NaN"),
         (float, 2**53 + 1, "is int"),
-        (datetime, NOON.replace(tzinfo=ZoneInfo("Europe/Berlin")), "time zone"),
+        (datetime, NOON.replace(tzinfo=ZoneInfo("Europe/Berlin")), r"time zone.*astimezone\(datetime.UTC\)"),
         (date, NOON, "it"),
         (Any, {"a": [(1, 2)]}, r"it\.a\.0 is tuple, but would arrive as list; declare"),
         (Any, {1: "a", "1": "b"}, r"dict\[int, str\]"),
@@ -333,6 +333,8 @@ def test_every_way_of_sending_refuses_before_it_sends() -> None:
     event, void = own.job("a.b.v1")(handler), Void(1)
     with testing.recording(own):
         handle = event.send(Charge(1), key="k")
+        [of_batch] = own.send([event.new(Charge(1), key="k")])
+    assert (of_batch.output, of_batch.parameters) == (handle.output, handle.parameters)
     ways: list[Callable[[], object]] = [
         lambda: event.new(void, key="k"),
         lambda: event.send(void, key="k"),

@@ -18,7 +18,7 @@ from handlers import Order, Receipt
 from rig import PATIENCE, ROOT
 
 import gaia_fleet
-from gaia_fleet import Fleet, Job, JobError, PlainJob, Upstream, testing, values
+from gaia_fleet import Fleet, Job, JobError, PlainJob, StepError, Upstream, testing, values
 
 
 @pytest.fixture(autouse=True)
@@ -176,10 +176,19 @@ def test_the_runner_skips_time_and_ends_jobs_as_the_fleet_does() -> None:
     assert testing.run(handlers.failing_step, {"how": "error"}).state == "indeterminate"
 
 
+def test_an_upstream_job_gives_its_output_as_a_type() -> None:
+    assert Upstream("shop/a", "succeeded", {"id": 3}).output_as(Order) == Order(3)
+    for job in (Upstream("shop/a", "succeeded", {}), Upstream("shop/a", "discarded")):
+        with pytest.raises(StepError, match="shop/a has"):
+            job.output_as(Order)
+
+
 def test_the_runner_has_children_upstream_jobs_and_a_recording() -> None:
     assert [job["key"] for job in testing.run(handlers.fan_out, {"parts": 2}).enqueued] == ["sum", "part-0", "part-1"]
     assert testing.run(handlers.add_up, {}, upstream=[Upstream("shop/a", "succeeded", {"n": 3})]).output == 3
     with testing.recording(handlers.fleet) as sent:
         for _ in range(2):
             handlers.order.send(Order(1), key="k")
+        handlers.fleet.handle("shop/a b/c").signal("approved", Order(2))
+    assert sent.signals == [("shop/a b/c", "approved", {"id": 2})]
     assert sent == [{"type": "shop.order.v1", "key": "k", "payload": {"id": 1}}]

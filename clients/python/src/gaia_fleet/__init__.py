@@ -3,7 +3,10 @@
 The modules, in the order in which to read them:
 
     fleet       declares job types, sends jobs, and waits for results
+    values      converts values to JSON and back, or refuses them
     job         what a handler can do: steps, waits, children, locks
+    steps       the rules of steps and waits
+    branches    runs the tasks of an async handler to their end
     threads     the threads for the blocking code of async handlers
     caught      the error of a step, as later attempts get it again
     timeouts    finds a time limit of asyncio around a wait
@@ -16,6 +19,7 @@ The modules, in the order in which to read them:
     forkserver  the process that imports the application, and forks the children
     child       a process that runs handlers
     testing     runs handlers without servers
+    recording   collects what a test sends
     django      an optional app for Django
 """
 

@@ -11,28 +11,39 @@ from functools import WRAPPER_ASSIGNMENTS, update_wrapper
 from typing import Any, Generic, Literal, ParamSpec, Protocol, TypeVar, Unpack, get_type_hints, overload
 from urllib.parse import quote
 
-from . import traces, values
+from . import traces, transaction, values
 from .attempt import Definition, JobFacts
 from .connection import Connection, in_thread
 from .errors import FleetError, JobError
 from .hooks import Hooks, around_send
 from .job import Job, PlainJob
 from .options import NewJob, Options, Schedule, members
-from .transaction import enqueue, enqueue_async
 
 A = ParamSpec("A")
 P = TypeVar("P")
 R = TypeVar("R")
 T = TypeVar("T")
+P_contra = TypeVar("P_contra", contravariant=True)
+J_contra = TypeVar("J_contra", contravariant=True)
+T_co = TypeVar("T_co", covariant=True)
+
+
+class _Handler(Protocol[P_contra, J_contra, A, T_co]):
+    """A handler must fit both forms. The first finds the type of its parameters, and the second keeps its argument names."""
+
+    @overload
+    def __call__(self, parameters: P_contra, job: J_contra, /) -> T_co: ...
+    @overload
+    def __call__(self, *arguments: A.args, **keywords: A.kwargs) -> T_co: ...
 
 
 class _Decorator(Protocol):
     @overload
     def __call__(
-        self, handler: Callable[[P, Job], Coroutine[Any, Any, R]], /
-    ) -> "JobFunction[P, R, [P, Job], Coroutine[Any, Any, R]]": ...
+        self, handler: _Handler[P, Job, A, Coroutine[Any, Any, R]], /
+    ) -> "JobFunction[P, R, A, Coroutine[Any, Any, R]]": ...
     @overload
-    def __call__(self, handler: Callable[[P, PlainJob], R], /) -> "JobFunction[P, R, [P, PlainJob], R]": ...
+    def __call__(self, handler: _Handler[P, PlainJob, A, R], /) -> "JobFunction[P, R, A, R]": ...
 
 
 class Fleet:
@@ -55,8 +66,7 @@ class Fleet:
         self.connection = Connection(url, token, retry_for.total_seconds())
         self.definitions: dict[str, Definition] = {}
         self._schedules: dict[str, NewJob] = {}
-        self.is_recording = False
-        """Set by `testing.recording`. Then the connection also gets the jobs that are sent in a transaction."""
+        self._transactions: Any = transaction  # `testing.recording` replaces this module, and the connection.
 
     def job(
         self,
@@ -89,7 +99,7 @@ class Fleet:
                 raise ValueError(f"the priority of {name} must be an int from -100 to 100")
             defaults["priority"] = priority
 
-        def declare(handler: Callable[..., Any]) -> JobFunction[Any, Any, ..., Any]:
+        def declare(handler: Any) -> JobFunction[Any, Any, Any, Any]:
             hints, arguments = get_type_hints(handler, include_extras=True), list(inspect.signature(handler).parameters)
             job = Job if inspect.iscoroutinefunction(handler) else PlainJob
             if len(arguments) != 2 or hints.get(arguments[1], job) not in (job, JobFacts):
@@ -148,7 +158,11 @@ class Fleet:
                 first = refused[0]
                 detail = f"{len(refused)} of {len(jobs)} jobs were not accepted, such as '{first['key']}': {first['message']}"
                 raise FleetError(207, first["code"], detail)
-        return [Handle(self, job.id, Any, job) for job in jobs]
+        return [self._handle(job) for job in jobs]
+
+    def _handle(self, job: NewJob, in_transaction: bool = False) -> "Handle[Any]":
+        """A handle can send its job again. For a job in a transaction it must not, because that can be rolled back."""
+        return Handle(self, job.id, job.output_type, None if in_transaction else job, job.parameters_type)
 
     def _post(self, body: dict[str, Any]) -> Any:
         return self.connection.request("POST", "/v1/jobs", body, traceparent=traces.traceparent())
@@ -166,27 +180,27 @@ class JobType(Generic[P, R]):
 
     def new(self, parameters: P, *, key: str, **options: Unpack[Options]) -> NewJob:
         """A job for `Fleet.send` or `Job.enqueue`."""
-        return NewJob(self.document(parameters, options) | {"key": key})
+        return NewJob(self.document(parameters, options) | {"key": key}, self.parameters, self.output)
 
     def send(self, parameters: P, *, key: str, transaction: object = None, **options: Unpack[Options]) -> "Handle[R]":
         """Sends a job. A repeat with the same `key` runs nothing. With `transaction`, the job exists only if you commit."""
         job = self.new(parameters, key=key, **options)
         with around_send(self.fleet.hooks, [job]):
-            if transaction is not None and not self.fleet.is_recording:
-                enqueue(job, transaction)
-                return Handle(self.fleet, job.id, self.output, parameters=self.parameters)
-            self.fleet._post(job.document)
-        return Handle(self.fleet, job.id, self.output, job, self.parameters)
+            if transaction is None:
+                self.fleet._post(job.document)
+            else:
+                self.fleet._transactions.enqueue(job, transaction)
+        return self.fleet._handle(job, in_transaction=transaction is not None)
 
     async def send_async(self, parameters: P, *, key: str, transaction: object = None, **options: Unpack[Options]) -> "Handle[R]":
         """Does what `send` does, without blocking the event loop. If you cancel it, the job can still be sent."""
         job = self.new(parameters, key=key, **options)
         with around_send(self.fleet.hooks, [job]):
-            if transaction is not None and not self.fleet.is_recording:
-                await enqueue_async(job, transaction)
-                return Handle(self.fleet, job.id, self.output)
-            await asyncio.wrap_future(in_thread(lambda: self.fleet._post(job.document)))
-        return Handle(self.fleet, job.id, self.output, job, self.parameters)
+            if transaction is None:
+                await asyncio.wrap_future(in_thread(lambda: self.fleet._post(job.document)))
+            else:
+                await self.fleet._transactions.enqueue_async(job, transaction)
+        return self.fleet._handle(job, in_transaction=transaction is not None)
 
     def schedule(
         self,
@@ -297,9 +311,8 @@ class Handle(Generic[R]):
 
         Succeeded steps run again only if `repeat` names them. Raises FleetError if it repeats something without `confirm`.
         """
-        payload = None if payload is None else values.encode(self.parameters, payload, "payload")
         body = {
-            "payload": payload,
+            "payload": None if payload is None else values.encode(self.parameters, payload, "payload"),
             "patch": values.encode(values.OWN_CLASS, patch, "patch"),
             "repeat": list(repeat),
             "confirm": confirm,

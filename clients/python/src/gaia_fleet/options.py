@@ -6,6 +6,8 @@ from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
+from .values import OWN_CLASS
+
 Dependency = str | dict[str, Any]
 """The id of a job that must succeed first, or the result of `always` or `on_failure`."""
 
@@ -44,6 +46,8 @@ class NewJob:
     """A job that is not sent yet. `JobType.new` makes one."""
 
     document: dict[str, Any]
+    parameters_type: Any = field(default=OWN_CLASS, repr=False, compare=False)
+    output_type: Any = field(default=Any, repr=False, compare=False)
 
     @property
     def id(self) -> str:

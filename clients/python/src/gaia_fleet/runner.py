@@ -48,7 +48,7 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
     except BaseException as error:
         raise Failure(caught.text(error), kind="permanent", code="payload.invalid") from error
     if isinstance(job, Job):
-        output, raised = await job._run(parameters)
+        output, raised = await job._branches.run(lambda: definition.handler(parameters, job))
         if raised is not None:
             raise raised
     else:
@@ -67,10 +67,10 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
 def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Outcome:
     """Logs an error if the job will not run again by itself, and a warning if it will be retried."""
     attempt.error = _cause(error)
-    outcome, plain = attempt.outcome_of(attempt.error), job._plain if isinstance(job, Job) else job
+    outcome = attempt.outcome_of(attempt.error)
     kind, reason = outcome.members.get("kind"), outcome.members.get("message", "it has stopped in an at-most-once step")
-    is_last = (1 if plain._has_progressed else job.attempt) >= attempt.claim["max_attempts"]
-    if kind == "unsafe" or plain._started:
+    is_last = (1 if job._steps.has_progressed else job.attempt) >= attempt.claim["max_attempts"]
+    if kind == "unsafe" or job._steps.started:
         log.error("%s is indeterminate, and waits for an operator: %s", job.id, reason, exc_info=error)
     elif (kind == "permanent" and not isinstance(attempt.error, Cancelled)) or (kind == "transient" and is_last):
         log.error("%s is discarded: %s", job.id, reason, exc_info=error)

@@ -4,8 +4,7 @@ import asyncio
 import os
 import sys
 import threading
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import asdict, dataclass, field
 from datetime import timedelta
@@ -14,11 +13,13 @@ from typing import Any, Generic, TypedDict, TypeVar, Unpack, cast
 
 from . import runner, threads, values
 from .attempt import Attempt, Outcome, failed
-from .connection import Connection, to_json
+from .connection import to_json
 from .errors import JobError, StepError, Stopped
-from .fleet import Fleet, JobType
+from .fleet import JobType
 from .job import Upstream
+from .recording import Sent, recording
 
+__all__ = ["Result", "Sent", "recording", "run", "run_async"]
 P = TypeVar("P")
 R = TypeVar("R")
 CLAIMS_MAX = 1000
@@ -37,10 +38,12 @@ class Result(Generic[R]):
     data: Any = None
     error: JobError | None = None
     steps: dict[str, dict[str, Any]] = field(default_factory=dict)
-    enqueued: list[dict[str, Any]] = field(default_factory=list)
+    enqueued: Sent = field(default_factory=Sent)
     """The children from `job.enqueue`, each key once. They do not run."""
     skipped_time: timedelta = timedelta(0)
     """The sleeps, and the timeouts of signals."""
+    progress: dict[str, Any] = field(default_factory=dict)
+    """The `fraction` and the `note` that the handler has reported last."""
 
     @property
     def output(self) -> R:
@@ -113,38 +116,6 @@ def _has_running_loop() -> bool:
     return True
 
 
-@contextmanager
-def recording(fleet: Fleet) -> Iterator[list[dict[str, Any]]]:
-    """Collects the jobs and schedules that your code sends, also in a transaction, each key once. They do not run."""
-    recorder, connection = _Recorder(), fleet.connection
-    was_recording, fleet.connection, fleet.is_recording = fleet.is_recording, recorder, True
-    try:
-        yield recorder.jobs
-    finally:
-        fleet.connection, fleet.is_recording = connection, was_recording
-
-
-class _Recorder(Connection):
-    def __init__(self) -> None:
-        super().__init__(None, None)
-        self.jobs: list[dict[str, Any]] = []
-
-    def request(self, method: str, path: str, body: Any = None, **_: Any) -> Any:
-        if (method, path) != ("POST", "/v1/jobs"):
-            raise NotImplementedError(f"a recording takes only jobs, not {method} {path}")
-        return {"jobs": [{"status": _add(self.jobs, job)} for job in body.get("jobs", [body])]}
-
-
-def _add(jobs: list[dict[str, Any]], job: dict[str, Any]) -> str:
-    for other in jobs:
-        if (other["type"].partition(".")[0], other["key"]) == (job["type"].partition(".")[0], job["key"]):
-            if (other["type"], other["payload"]) != (job["type"], job["payload"]):
-                raise AssertionError(f"two different jobs have the key '{job['key']}'")
-            return "duplicate"
-    jobs.append(job)
-    return "queued"
-
-
 def _excess(output: Any) -> str | None:
     """Says by how much the output of a job or a step is too large, if it is."""
     size, limit = len(to_json(output)), int(os.environ.get("GAIA_LIMITS_OUTPUT_BYTES") or 1 << 20)
@@ -189,6 +160,7 @@ class _Ledger:
             claim |= {"max_attempts": definition.description["max_attempts"] or 10}
             attempt = Attempt(claim, definition, self.request, threading.Event())
             outcome = await self.run_attempt(attempt, start)
+            result.progress = attempt.progress or result.progress
             if isinstance(attempt.error, KeyboardInterrupt):
                 raise attempt.error
             if outcome.verb == "complete" and (excess := _excess(outcome.members["output"])):
@@ -252,7 +224,7 @@ class _Ledger:
             if verb == "upstream":
                 return {"jobs": values.encode(Any, [asdict(job) for job in self.upstream], "upstream")}
             if verb == "enqueue":
-                return [_add(self.result.enqueued, job) for job in body["jobs"]]
+                return [self.result.enqueued.add(job) for job in body["jobs"]]
             if verb != "step":
                 return {"lock_token": body["token"]}
             step = self.step(body["action"], body["name"], body)

@@ -1,4 +1,4 @@
-"""Converts between Python values and JSON with Pydantic, and derives JSON Schemas from annotations.
+"""Converts between Python values and JSON with Pydantic.
 
 Every value that leaves this process passes through `encode`. It reads its own JSON again, as the receiver will,
 and refuses the value unless the same one comes back. No error quotes a value, because it can be a secret.
@@ -21,7 +21,8 @@ from typing import Any, NewType, cast, get_args, get_origin, get_type_hints, is_
 import pydantic
 import pydantic_core
 import typing_extensions
-from pydantic.json_schema import GenerateJsonSchema
+
+from . import schemas
 
 DEPTH_MAX = 200  # Pydantic reads no deeper JSON.
 RESULT_DEPTH_MAX = 97  # The fleet reads 100 levels, and the request with an output uses three of them.
@@ -67,8 +68,7 @@ def decode(kind: Any, data: Any, place: str) -> Any:
 
 def schema(kind: Any) -> dict[str, Any]:
     """Returns the JSON Schema of a type, in the form that the fleet understands."""
-    described = _adapter(kind).json_schema(schema_generator=_SchemaGenerator)
-    return dict(_inline(described, described.pop("$defs", {})))
+    return schemas.describe(_adapter(kind))
 
 
 def check(kind: Any) -> None:
@@ -153,7 +153,10 @@ def _compare(sent: Any, arrived: Any, place: str) -> None:
         raise ValueError(f"{place} is {_name(sent)}, but would arrive as {_name(arrived)}; {_advice(sent, arrived)}")
     if (members := _members(sent)) is None:
         if isinstance(sent, datetime | time) and sent.tzinfo and sent.tzinfo.utcoffset(None) is None:
-            raise ValueError(f"{place} would lose its time zone; convert it with astimezone(UTC), and send the zone beside it")
+            raise ValueError(
+                f"{place} would lose its time zone, because JSON keeps only the offset; send value.astimezone(datetime.UTC), "
+                "and if the handler needs local time, send the name of the zone as another member"
+            )
         if sent != arrived or (isinstance(sent, Decimal) and str(sent) != str(arrived)):
             raise ValueError(f"{place} would arrive with another value; {_advice(sent, arrived)}")
         return
@@ -233,7 +236,7 @@ def _build(kind: Any, spelling: str) -> pydantic.TypeAdapter[Any]:
     wrapped = cast(Any, NewType)("Value", kind)
     try:
         adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(wrapped, config=_CONFIG)
-        adapter.json_schema(schema_generator=_SchemaGenerator)  # Refuses types without JSON, such as Callable.
+        adapter.json_schema(schema_generator=schemas.Generator)  # Refuses types without JSON, such as Callable.
     except pydantic.PydanticUserError as error:
         reason = error.message.partition(". ")[0]
         raise TypeError(f"{kind} cannot be read from JSON ({reason}); use a dataclass, or a type that Pydantic knows") from error
@@ -266,51 +269,3 @@ def _add_twin(kind: Any) -> None:
         return handler.generate_schema(GenericAlias(twin, get_args(source)) if get_args(source) else twin)
 
     kind.__get_pydantic_core_schema__ = describe
-
-
-class _SchemaGenerator(GenerateJsonSchema):
-    def default_schema(self, schema: Any) -> dict[str, Any]:
-        """Leaves out the default. The fleet does not use it, and it can be a secret, or infinite."""
-        return self.generate_inner(schema["schema"])
-
-    def decimal_schema(self, schema: Any) -> dict[str, Any]:
-        """As a number of JSON, a Decimal would lose digits."""
-        return {"type": "string"}
-
-    def literal_schema(self, schema: Any) -> dict[str, Any]:
-        """The fleet knows `enum`, but not `const`."""
-        described = super().literal_schema(schema)
-        if "const" in described:
-            described["enum"] = [described.pop("const")]
-        return described
-
-    def tagged_union_schema(self, schema: Any) -> dict[str, Any]:
-        """The `discriminator` refers to definitions, which `_inline` removes."""
-        return {"anyOf": super().tagged_union_schema(schema)["oneOf"]}
-
-
-def _inline(node: Any, definitions: dict[str, Any]) -> Any:
-    """The fleet does not follow `$ref`. A type that contains itself allows anything at that place."""
-    if isinstance(node, list):
-        return [_inline(item, definitions) for item in node]
-    if not isinstance(node, dict):
-        return node
-    if isinstance(node.get("$ref"), str):
-        others = dict(definitions)
-        target = others.pop(node["$ref"].rpartition("/")[2], {})
-        return _inline(target | {name: item for name, item in node.items() if name != "$ref"}, others)
-    node = {name: _inline(item, definitions) for name, item in node.items()}
-    if isinstance(node.get("title"), str):
-        del node["title"]  # Otherwise `gaia types check` would object when you rename a class of a union.
-    return _without_null(node) if node.get("type") == "object" else node
-
-
-def _without_null(record: dict[str, Any]) -> dict[str, Any]:
-    """The fleet allows null for any optional member. It checks such a member, and gives it a field, only if it has one type."""
-    for name, member in record.get("properties", {}).items():
-        if isinstance(member, dict) and name not in record.get("required", []):
-            choices = [choice for choice in member.get("anyOf", []) if choice != {"type": "null"}]
-            if len(choices) == 1:
-                del member["anyOf"]
-                member.update(choices[0] | member)
-    return record
