@@ -119,7 +119,7 @@ def test_errors_end_a_job_as_in_a_swift_worker(rig: Rig) -> None:
     assert jobs["fail", "permanent"].result(PATIENCE) == "mended"
 
 
-@pytest.mark.parametrize("how", ["snooze", "throttled"])
+@pytest.mark.parametrize("how", ["snooze", pytest.param("throttled", marks=pytest.mark.long)])
 def test_a_pause_that_a_handler_asks_for_uses_no_attempt(rig: Rig, how: str) -> None:
     rig.worker()
     assert ended(rig.send("fail-step", {"how": how}))[:2] == ("succeeded", 1)
@@ -168,13 +168,15 @@ def test_a_wait_lets_the_steps_beside_it_finish(rig: Rig) -> None:
     assert len(rig.events()) == 41
 
 
-def test_a_job_reads_the_results_of_all_its_parts(rig: Rig) -> None:
+@pytest.mark.parametrize("parts", [3, pytest.param(510, marks=pytest.mark.long)])
+def test_a_job_reads_the_results_of_all_its_parts(rig: Rig, parts: int) -> None:
     rig.worker("--slots", "100")
-    rig.send("fan", {"parts": 510}, run=rig.subsystem)
-    assert rig.fleet.handle(f"{rig.subsystem}/sum").result(PATIENCE) == sum(range(510))
-    assert rig.fleet.run(rig.subsystem).show()["run"]["jobs"] == 512
+    rig.send("fan", {"parts": parts}, run=rig.subsystem)
+    assert rig.fleet.handle(f"{rig.subsystem}/sum").result(PATIENCE) == sum(range(parts))
+    assert rig.fleet.run(rig.subsystem).show()["run"]["jobs"] == parts + 2
 
 
+@pytest.mark.long
 def test_the_jobs_of_a_group_run_in_order(rig: Rig) -> None:
     jobs = [rig.send("echo", key=str(number), group="g") for number in range(10)]
     rig.worker()
@@ -182,7 +184,7 @@ def test_the_jobs_of_a_group_run_in_order(rig: Rig) -> None:
     assert rig.events() == [str(number) for number in range(10)]
 
 
-@pytest.mark.parametrize("by", ["lock", "permit"])
+@pytest.mark.parametrize("by", ["lock", pytest.param("permit", marks=pytest.mark.long)])
 def test_one_job_at_a_time_holds_a_lock_or_a_permit(rig: Rig, by: str) -> None:
     rig.gaia("limit", "set", rig.subsystem, "--concurrency", "1")
     rig.worker()
@@ -214,6 +216,7 @@ def test_a_handler_continues_the_trace_of_the_sender(rig: Rig) -> None:
     assert job.result(PATIENCE) == span.get_span_context().trace_id
 
 
+@pytest.mark.long
 def test_a_job_in_a_psycopg_transaction_exists_only_after_the_commit(rig: Rig) -> None:
     rig.worker()
     second = timedelta(seconds=1)

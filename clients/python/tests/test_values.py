@@ -307,7 +307,7 @@ def typed(has_unions: bool) -> st.SearchStrategy[Typed]:
 
 @pytest.mark.parametrize("has_unions", [False, True])
 @settings(
-    max_examples=1000 if "GAIA_TEST_LONG" in os.environ else 100,
+    max_examples=1000 if "GAIA_TEST_LONG" in os.environ else 25,
     deadline=None,
     database=None,
     suppress_health_check=list(HealthCheck),

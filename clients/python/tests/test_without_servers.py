@@ -132,12 +132,12 @@ def test_an_address_that_is_not_an_http_url_is_refused(url: str) -> None:
     ("path", "text", "status"),
     [
         ("nowhere:fleet", "no module 'nowhere'", 64),
-        ("nowhere.app:fleet", "no module 'nowhere.app'", 64),
-        ("app.py:fleet", "no module 'app.py'", 64),
-        ("./app:fleet", "MODULE:NAME", 64),
-        (":fleet", "MODULE:NAME", 64),
-        ("app:flet", "'app' has no 'flet'", 64),
-        ("app:fleet", "not a Fleet with handlers", 64),
+        pytest.param("nowhere.app:fleet", "no module 'nowhere.app'", 64, marks=pytest.mark.long),
+        pytest.param("app.py:fleet", "no module 'app.py'", 64, marks=pytest.mark.long),
+        pytest.param("./app:fleet", "MODULE:NAME", 64, marks=pytest.mark.long),
+        pytest.param(":fleet", "MODULE:NAME", 64, marks=pytest.mark.long),
+        pytest.param("app:flet", "'app' has no 'flet'", 64, marks=pytest.mark.long),
+        pytest.param("app:fleet", "not a Fleet with handlers", 64, marks=pytest.mark.long),
         ("broken:fleet", 'broken.py", line 1', 1),
     ],
 )
