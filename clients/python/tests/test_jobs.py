@@ -147,6 +147,7 @@ def test_a_step_can_return_what_a_job_can(rig: Rig) -> None:
         assert (error.value.state, error.value.code) == ("discarded", "step.invalid")
 
 
+@pytest.mark.long
 def test_text_that_is_not_ascii_counts_with_its_size_in_utf_8(rig: Rig) -> None:
     rig.worker()
     text = {"text": "я" * 400_000, "damaged": "\ud800"}
