@@ -174,6 +174,9 @@ extension DocumentFields {
         guard let kind = kinds.first(where: { $0.name == named }) else {
             throw InvalidJobDocument("'kind' must be one of \(kinds.map(\.name).joined(separator: ", "))")
         }
+        guard named == "throttled" || json("retry_after_ms") == nil else {
+            throw InvalidJobDocument("'retry_after_ms' needs the kind 'throttled'; or give the type a 'backoff'")
+        }
         return try JobFailure(kind, code: note("code") ?? "", message: required("message", note))
     }
 
@@ -245,5 +248,10 @@ extension PullProfile.TypeEntry {
         }
         attemptsMax = try entry.integer("max_attempts", 1...1_000)
         isRepeatable = try entry.flag("repeatable")
+        if let text = try entry.string("backoff") {
+            do { backoff = try Backoff(parsing: text).description } catch {
+                throw InvalidJobDocument("\(name): \(error.description)")
+            }
+        }
     }
 }

@@ -225,10 +225,10 @@ def test_a_job_and_its_methods_can_be_patched() -> None:
                 function(1)
 
 
-def test_declared_options_apply_to_every_way_of_sending_unless_it_has_its_own() -> None:
+def test_a_declared_priority_applies_to_every_way_of_sending_unless_it_has_its_own() -> None:
     fleet = Fleet()
 
-    @fleet.job("shop.mail.v1", backoff="fixed 5s", priority=7, schedule=Schedule("@daily"))
+    @fleet.job("shop.mail.v1", priority=7, schedule=Schedule("@daily"))
     def mail(params: dict[str, int], job: PlainJob) -> None:
         job.enqueue([mail.new({}, key="child")])
 
@@ -242,9 +242,32 @@ def test_declared_options_apply_to_every_way_of_sending_unless_it_has_its_own() 
         fleet.set_schedules()
     jobs = sent + testing.run(mail, {}).enqueued
     assert [job["key"] for job in jobs] == ["own", "sql", "async", "batch", "hourly", "shop.mail", "child"]
-    assert [(job["backoff"], job["priority"]) for job in jobs] == [("fixed 5s", 0)] + [("fixed 5s", 7)] * 6
+    assert [job["priority"] for job in jobs] == [0] + [7] * 6
     with pytest.raises(ValueError, match="two types"):
         fleet.job("shop.mail.v2", schedule=Schedule("@daily"))(mail)
+
+
+PATIENT = """
+import os
+from gaia_fleet import Fleet, PlainJob
+
+fleet = Fleet()
+
+@fleet.job(os.environ["TEST_SUBSYSTEM"] + ".fail.v1", backoff="fixed 10h")
+def fail(params: dict[str, int], job: PlainJob) -> None:
+    raise KeyError
+"""
+
+
+def test_a_declared_backoff_applies_to_the_jobs_of_any_sender_unless_they_have_their_own(rig: Rig) -> None:
+    (rig.folder / "app.py").write_text(PATIENT)
+    rig.worker(fleet="app:fleet", folder=rig.folder)
+    rig.send("fail", key="declared")
+    rig.send("fail", key="own", backoff="fixed 5h")
+    hours = "round(extract(epoch from not_before - now()) / 3600)"
+    query = f"select key, {hours} from gaia.job where subsystem = %s and state = 'retrying'"
+    until(lambda: len(rig.sql(query, rig.subsystem)) == 2)
+    assert dict(rig.sql(query, rig.subsystem)) == {"declared": 10, "own": 5}
 
 
 SCHEDULED = """

@@ -96,5 +96,7 @@ create table gaia.job_type (
     -- False if its effect must not be repeated.
     repeatable boolean not null,
     -- When a worker last changed this row, for example by reporting a new schema.
-    changed_at timestamptz not null default now()
+    changed_at timestamptz not null default now(),
+    -- The backoff that a pull worker has declared, for jobs without their own. A Swift worker applies its retry policy itself.
+    backoff text
 );

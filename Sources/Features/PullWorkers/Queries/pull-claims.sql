@@ -102,7 +102,10 @@ select coalesce(state = 'running', false) as is_owned,
             = (given.key, given.subsystem, given.token, given.worker, given.epoch, given.verb)
     ) end as ended_as,
     (select taken_at from gaia.backlog_by_key(given.subsystem, given.key) where worker = job.worker and epoch = job.epoch) as taken_at,
-    type, attempt, attempts_max, backoff, repeatable, reply_to, correlation_id, subject, traceparent,
+    type, attempt, attempts_max,
+    coalesce(job.backoff, case when verb <> 'complete' then (
+        select declared.backoff from gaia.job_type declared where declared.name = job.type) end) as backoff,
+    repeatable, reply_to, correlation_id, subject, traceparent,
     gaia.to_ms(now() - aged_from) as age_ms, gaia.to_ms(now() - claimed_at) as ran_ms,
     case when verb = 'release' and not repeatable then gaia.may_have_ended(given.token) else false end as may_have_run,
     case when (verb <> 'complete' or steps > 0) and not is_undoing then (

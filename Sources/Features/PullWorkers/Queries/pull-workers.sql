@@ -41,19 +41,20 @@ select id, epoch from gaia.register_pull_worker($1, $2, $3::jsonb, $4::jsonb, $5
 -- name: pullTypes
 -- Makes the types of a registration known, like `SQL.rememberTypes`. Settings that a type leaves out come from its subsystem. A type
 -- does not become repeatable while a live worker has registered it as not repeatable.
--- $1 types, $2 summaries, $3 schemas, $4 attempts at most, $5 repeatable
-insert into gaia.job_type as known (name, summary, schema, attempts_max, timeout_ms, repeatable)
-select given.name, summary, schema, coalesce(given.attempts_max, defaults.attempts_max), claim_limit_ms,
+-- $1 types, $2 summaries, $3 schemas, $4 attempts at most, $5 repeatable, $6 backoffs
+insert into gaia.job_type as known (name, summary, schema, backoff, attempts_max, timeout_ms, repeatable)
+select given.name, summary, schema, given.backoff, coalesce(given.attempts_max, defaults.attempts_max), claim_limit_ms,
     defaults.repeatable and given.repeatable is not false
         and given.name <> all (array(select distinct jsonb_array_elements_text(profile -> 'unrepeatable') from gaia.live_pull_worker))
-from unnest($1::text[], $2::text[], $3::text[], $4::int4[], $5::bool[]) as given (name, summary, schema, attempts_max, repeatable)
+from unnest($1::text[], $2::text[], $3::text[], $4::int4[], $5::bool[], $6::text[])
+    as given (name, summary, schema, attempts_max, repeatable, backoff)
 join gaia.pull_subsystem defaults on defaults.name = split_part(given.name, '.', 1)
 order by given.name
 on conflict (name) do update
 set summary = excluded.summary, schema = excluded.schema, attempts_max = excluded.attempts_max, timeout_ms = excluded.timeout_ms,
-    repeatable = excluded.repeatable, changed_at = now()
-where (known.summary, known.schema, known.attempts_max, known.timeout_ms, known.repeatable)
-    is distinct from (excluded.summary, excluded.schema, excluded.attempts_max, excluded.timeout_ms, excluded.repeatable);
+    repeatable = excluded.repeatable, backoff = excluded.backoff, changed_at = now()
+where (known.summary, known.schema, known.attempts_max, known.timeout_ms, known.repeatable, known.backoff)
+    is distinct from (excluded.summary, excluded.schema, excluded.attempts_max, excluded.timeout_ms, excluded.repeatable, excluded.backoff);
 
 -- name: pullTypesCheck
 -- $1 subsystems, $2 the most types of each, $3 the types that ask to be repeatable

@@ -27,11 +27,13 @@ package struct PullProfile: Sendable, Encodable {
         /// Nil for the settings of its subsystem.
         package var attemptsMax: Int?
         package var isRepeatable: Bool?
+        /// As text. It applies to the jobs that have no backoff of their own.
+        package var backoff: String?
 
         package init(_ name: String) { self.name = name }
 
         enum CodingKeys: String, CodingKey {
-            case name, summary, schema
+            case name, summary, schema, backoff
             case attemptsMax = "max_attempts"
             case isRepeatable = "repeatable"
         }
@@ -191,7 +193,7 @@ extension FleetStore {
             let columns: [PostgresValue] = [
                 .textArray(types.map(\.name)), .textArray(types.map(\.summary)), .textArray(types.map(\.schema.text)),
                 .int32Array(types.map { $0.attemptsMax.map { Int32(clamping: $0) } }),
-                .boolArray(types.map(\.isRepeatable)),
+                .boolArray(types.map(\.isRepeatable)), .textArray(types.map(\.backoff)),
             ]
             let bound: [PostgresValue] = [
                 .textArray(profile.subsystems), .int32(Int32(PullLimit.subsystemTypes)),

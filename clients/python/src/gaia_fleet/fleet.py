@@ -82,18 +82,16 @@ class Fleet:
         """Makes a function the handler of the type `name`, which is SUBSYSTEM.NAME.vN.
 
         `attempts` defaults to those of the subsystem. `timeout` limits one attempt. If a job is not `repeatable` and its handler
-        is interrupted, it waits for an operator. `backoff` and `priority` are the defaults for the jobs that you send through
-        the result. A worker sets the `schedule` when it starts.
+        is interrupted, it waits for an operator. `backoff` applies to all jobs without their own. `priority` is the
+        default for the jobs that you send through the result. A worker sets the `schedule` when it starts.
         """
         if not isinstance(timeout, timedelta) or timeout <= timedelta(0):
             raise ValueError(f"the timeout of {name} must be a positive timedelta")
         if not isinstance(schedule, Schedule | None):
             raise TypeError(f"the schedule of {name} must be a Schedule, such as Schedule('30 2 * * *')")
+        if not isinstance(backoff, str | None):
+            raise TypeError(f"the backoff of {name} must be a text, such as 'exponential 1s 10m'")
         defaults: Options = {}
-        if backoff is not None:
-            if not isinstance(backoff, str):
-                raise TypeError(f"the backoff of {name} must be a text, such as 'exponential 1s 10m'")
-            defaults["backoff"] = backoff
         if priority is not None:
             if type(priority) is not int or not -100 <= priority <= 100:
                 raise ValueError(f"the priority of {name} must be an int from -100 to 100")
@@ -107,7 +105,7 @@ class Fleet:
             if name in self.definitions:
                 raise ValueError(f"{name} has a handler already")
             parameters, output = hints.get(arguments[0], Any), hints.get("return", Any)
-            description: dict[str, Any] = {"name": name, "max_attempts": attempts, "repeatable": repeatable}
+            description: dict[str, Any] = {"name": name, "max_attempts": attempts, "backoff": backoff, "repeatable": repeatable}
             description["summary"] = (inspect.getdoc(handler) or "").partition("\n")[0][:500] or None
             description["schema"] = values.schema(parameters) | {"$defs": {"output": values.schema(output)}}
             function: JobFunction[Any, Any, ..., Any] = JobFunction(self, name, output, parameters, defaults)
