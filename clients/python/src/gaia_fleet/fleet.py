@@ -105,7 +105,9 @@ class Fleet:
             if name in self.definitions:
                 raise ValueError(f"{name} has a handler already")
             parameters, output = hints.get(arguments[0], Any), hints.get("return", Any)
-            description: dict[str, Any] = {"name": name, "max_attempts": attempts, "backoff": backoff, "repeatable": repeatable}
+            description: dict[str, Any] = {"name": name, "max_attempts": attempts, "repeatable": repeatable}
+            if backoff is not None:
+                description["backoff"] = backoff
             description["summary"] = (inspect.getdoc(handler) or "").partition("\n")[0][:500] or None
             description["schema"] = values.schema(parameters) | {"$defs": {"output": values.schema(output)}}
             function: JobFunction[Any, Any, ..., Any] = JobFunction(self, name, output, parameters, defaults)
