@@ -25,6 +25,17 @@ final class BrowserInstance: Sendable {
         var processID: Int32?
     }
 
+    private struct Version: DevToolsAnswer, Decodable { var userAgent: String }
+    private struct CreatedContext: DevToolsAnswer, Decodable { var browserContextId: String }
+    private struct CreatedTarget: DevToolsAnswer, Decodable { var targetId: String }
+    private struct Processes: DevToolsAnswer, Decodable { var processInfo: [Process] }
+
+    private struct Process: Decodable, Sendable {
+        /// `browser`, `renderer`, `GPU`, or the name of a service.
+        var type: String
+        var id: Int32
+    }
+
     let number: Int
     let connection: DevToolsConnection
     private let environment: Environment
@@ -87,7 +98,7 @@ final class BrowserInstance: Sendable {
     func start() async throws {
         let browser = connection.browser
         let settings = environment.settings
-        let version = try await browser.send(Browser.GetVersion(), within: settings.startTimeout)
+        let version = try await browser.send("Browser.getVersion", as: Version.self, within: settings.startTimeout)
         let observers = [
             browser.observe([Target.TargetCreated.method]) { [weak self] in self?.closePopup($0) }
         ]
@@ -95,12 +106,13 @@ final class BrowserInstance: Sendable {
             state.userAgent = version.userAgent
             state.observers = observers
         }
-        try await browser.send(Target.SetDiscoverTargets())
+        try await browser.send("Target.setDiscoverTargets", ["discover": true])
         for path in settings.extensions {
+            // Separate browser contexts count as incognito.
             try await browser.send(
-                Extensions.LoadUnpacked(path: path), within: settings.startTimeout)
+                "Extensions.loadUnpacked", ["path": path, "enableInIncognito": true], within: settings.startTimeout)
         }
-        let processes = try await browser.send(SystemInfo.GetProcessInfo()).processInfo
+        let processes = try await browser.send("SystemInfo.getProcessInfo", as: Processes.self).processInfo
         state.withLock { $0.processID = processes.first { $0.type == "browser" }?.id }
     }
 
@@ -108,7 +120,7 @@ final class BrowserInstance: Sendable {
     ///
     /// - Throws: ``DevToolsError`` if it does not respond in time.
     func check() async throws(DevToolsError) {
-        try await connection.browser.send(Browser.GetVersion(), within: environment.settings.checkTimeout)
+        try await connection.browser.send("Browser.getVersion", within: environment.settings.checkTimeout)
     }
 
     /// The id of the browser's main process; nil until it has started.
@@ -116,7 +128,7 @@ final class BrowserInstance: Sendable {
 
     // MARK: Tabs
 
-    /// Opens a page in a new browser context.
+    /// Opens a page in a new browser context. Its cookies, storage, cache and permissions are kept in memory only.
     func openTab(_ number: Int, onCrash: @escaping @Sendable () -> Void) async throws -> BrowserTab {
         let settings = environment.settings
         let metrics = environment.metrics
@@ -125,19 +137,23 @@ final class BrowserInstance: Sendable {
         var context: String?
         do {
             let browser = connection.browser
+            // With this bypass list, even connections to this machine use the proxy.
             let contextID = try await browser.send(
-                Target.CreateBrowserContext(proxyServer: listener.proxyServer)
+                "Target.createBrowserContext",
+                ["proxyServer": listener.proxyServer, "proxyBypassList": "<-loopback>", "disposeOnDetach": true],
+                as: CreatedContext.self
             ).browserContextId
             context = contextID
             state.withLock { $0.tabs[contextID] = .some(nil) }
             async let downloads = browser.send(
-                Browser.SetDownloadBehavior(.deny, browserContextId: contextID))
+                "Browser.setDownloadBehavior",
+                ["behavior": "deny", "browserContextId": contextID, "eventsEnabled": true])
             let targetID = try await browser.send(
-                Target.CreateTarget(browserContextId: contextID)
+                "Target.createTarget", ["url": "about:blank", "browserContextId": contextID], as: CreatedTarget.self
             ).targetId
-            let sessionID = try await browser.send(Target.AttachToTarget(targetId: targetID)).sessionId
+            let session = try await connection.attach(to: targetID)
             let tab = BrowserTab(
-                number: number, session: connection.session(sessionID), targetID: targetID, contextID: contextID,
+                number: number, session: session, targetID: targetID, contextID: contextID,
                 userAgent: state.withLock { $0.userAgent }, listener: listener, metrics: metrics)
             try await tab.enableEvents(onCrash: onCrash)
             _ = try await downloads
@@ -147,19 +163,19 @@ final class BrowserInstance: Sendable {
             listener.close()
             if let context {
                 _ = state.withLock { $0.tabs.removeValue(forKey: context) }
-                connection.browser.post(Target.DisposeBrowserContext(browserContextId: context))
+                connection.browser.post("Target.disposeBrowserContext", ["browserContextId": context])
             }
             throw error
         }
     }
 
-    /// Closes a page and deletes its browser context.
+    /// Closes a page without running its unload handlers, and deletes its browser context.
     ///
     /// - Throws: ``DevToolsError`` if the browser fails to.
     func close(_ tab: BrowserTab) async throws(DevToolsError) {
         tab.detach()
         _ = state.withLock { $0.tabs.removeValue(forKey: tab.contextID) }
-        try await connection.browser.send(Target.DisposeBrowserContext(browserContextId: tab.contextID))
+        try await connection.browser.send("Target.disposeBrowserContext", ["browserContextId": tab.contextID])
     }
 
     /// Closes pop-ups that a tab's page has opened.
@@ -172,6 +188,6 @@ final class BrowserInstance: Sendable {
             return
         }
         tab.countPopup()
-        connection.browser.post(Target.CloseTarget(targetId: info.targetId))
+        connection.browser.post("Target.closeTarget", ["targetId": info.targetId])
     }
 }

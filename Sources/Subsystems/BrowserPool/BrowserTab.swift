@@ -70,14 +70,12 @@ package final class BrowserTab: Sendable {
     ///
     /// - Returns: when the navigation is committed or has failed, not when the page is loaded.
     /// - Throws: ``BrowserPoolError/Reason/schemeRefused``, ``DevToolsError``.
-    package func navigate(to url: String, within limit: Duration? = nil) async throws
-        -> Page.Navigate.Answer
-    {
+    package func navigate(to url: String, within limit: Duration? = nil) async throws -> Page.Navigation {
         guard Self.isAllowed(url) else {
             metrics.blockedNavigation()
             throw BrowserPoolError(.schemeRefused, "jobs can open only http, https and data URLs, and about:blank")
         }
-        return try await session.send(Page.Navigate(url: url), within: limit)
+        return try await session.send("Page.navigate", ["url": url], as: Page.Navigation.self, within: limit)
     }
 
     /// Checks how the text starts. Rejects text that the browser could interpret differently, because browsers ignore some spaces
@@ -99,8 +97,9 @@ package final class BrowserTab: Sendable {
             session.observe([Inspector.TargetCrashed.method]) { _ in onCrash() },
         ]
         state.withLock { $0.observers = observers }
-        async let page = session.send(Page.Enable())
-        try await session.send(Fetch.Enable(urls: Self.localSchemes.map { "\($0):*" }))
+        async let page = session.send("Page.enable")
+        let patterns: [[String: String]] = Self.localSchemes.map { ["urlPattern": "\($0):*"] }
+        try await session.send("Fetch.enable", ["patterns": patterns])
         _ = try await page
     }
 
@@ -108,9 +107,13 @@ package final class BrowserTab: Sendable {
     func prepare(_ options: TabOptions) async throws(DevToolsError) {
         state.withLock { $0.dialogAnswer = options.dialogs }
         guard case .into(let directory) = options.downloads else { return }
+        // With `allowAndName`, a file gets the download's id as its name, so a page cannot choose it.
         try await browser.send(
-            Browser.SetDownloadBehavior(
-                .allowAndName, browserContextId: contextID, downloadPath: directory))
+            "Browser.setDownloadBehavior",
+            [
+                "behavior": "allowAndName", "browserContextId": contextID, "downloadPath": directory,
+                "eventsEnabled": true,
+            ])
     }
 
     func countPopup() {
@@ -137,13 +140,14 @@ package final class BrowserTab: Sendable {
         }
         metrics.dialog()
         let isAccepted = answer == .accept || opening?.type == "beforeunload"
-        session.post(Page.HandleJavaScriptDialog(accept: isAccepted, promptText: opening?.defaultPrompt))
+        let text: String? = opening?.defaultPrompt
+        session.post("Page.handleJavaScriptDialog", ["accept": isAccepted, "promptText": text])
     }
 
     private func block(_ event: DevToolsEventMessage) {
         guard let paused = try? event.decode(Fetch.RequestPaused.self) else { return }
         // `try?`: if the event cannot be decoded, the request stays paused, and so blocked.
         metrics.blockedNavigation()
-        session.post(Fetch.FailRequest(requestId: paused.requestId))
+        session.post("Fetch.failRequest", ["requestId": paused.requestId, "errorReason": "BlockedByClient"])
     }
 }

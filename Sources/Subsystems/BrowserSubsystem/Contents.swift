@@ -80,15 +80,20 @@ extension OpenPage {
     }
 
     func screenshot(fullPage: Bool) async throws -> Picture {
-        var area: (width: Double, height: Double)?
+        var clip: DevToolsParameters?
         var isCut = false
         if fullPage {
             let extent = try await call("extent", [], in: top, as: Extent.self)
             let most = Double(ScreenshotOptions.heightMax) / (use.options.viewport?.scale ?? 1)
             isCut = extent.height > most || extent.width > most
-            area = (min(extent.width, most).rounded(.down), min(extent.height, most).rounded(.down))
+            let (width, height) = (min(extent.width, most).rounded(.down), min(extent.height, most).rounded(.down))
+            clip = ["x": 0, "y": 0, "scale": 1, "width": width, "height": height]
         }
-        let png = Array(try await send(Page.CaptureScreenshot(size: area)).data)
+        // Better compression would make files a fifth smaller, but take a third more processor time.
+        let parameters: DevToolsParameters = [
+            "format": "png", "optimizeForSpeed": true, "clip": clip, "captureBeyondViewport": fullPage,
+        ]
+        let png = Array(try await send("Page.captureScreenshot", parameters, as: CapturedScreenshot.self).data)
         guard let size = PNGHeader(png) else {
             throw JobFailure(
                 .transient, code: "browser.protocol", message: "the browser returned a screenshot that is not a PNG")
@@ -99,10 +104,12 @@ extension OpenPage {
     /// Prints the page.
     func pdf(_ capture: PDFOptions, to sink: FileSink) async throws {
         let size = (capture.paper ?? .a4).size
-        let command = Page.PrintToPDF(
-            landscape: capture.landscape ?? false, printBackground: capture.background ?? true, paperWidth: size.width,
-            paperHeight: size.height)
-        let stream = try await send(command).stream
+        let (isLandscape, hasBackground) = (capture.landscape ?? false, capture.background ?? true)
+        let parameters: DevToolsParameters = [
+            "transferMode": "ReturnAsStream", "landscape": isLandscape, "printBackground": hasBackground,
+            "paperWidth": size.width, "paperHeight": size.height, "preferCSSPageSize": true,
+        ]
+        let stream = try await send("Page.printToPDF", parameters, as: PrintedPDF.self).stream
         try await session.read(stream: stream, within: try deadline.remaining()) { piece in
             try await sink.write(Array(piece))
         }

@@ -40,7 +40,7 @@ final class DownloadWatch: Sendable {
         self.watch = watch
         self.limits = limits
         cancel = { [browser = tab.browser, context = tab.contextID] id in
-            browser.post(Browser.CancelDownload(id, browserContextId: context))
+            browser.post("Browser.cancelDownload", ["guid": id, "browserContextId": context])
         }
         let methods = [Browser.DownloadWillBegin.method, Browser.DownloadProgress.method]
         let subscription = tab.browser.observe(methods) { [weak self] message in self?.take(message) }

@@ -37,7 +37,7 @@ extension OpenPage {
         guard let selector else { return top }
         try await wait(for: selector, .attached, in: top)
         guard let object = try await element(selector, in: top),
-            let id = try await send(DescribeNode(objectId: object)).node.frameId
+            let id = try await send("DOM.describeNode", ["objectId": object], as: DescribedNode.self).node.frameId
         else {
             throw JobFailure(.permanent, code: "browser.no-frame", message: "'\(selector.prefix(80))' is not an iframe")
         }
@@ -153,10 +153,14 @@ extension OpenPage {
         return isMissed ? .missed : .arrived
     }
 
-    private func mouse(_ kind: Input.DispatchMouseEvent.Kind, at point: Point, count: Int) async throws {
-        let button: Input.DispatchMouseEvent.Button = kind == .mouseMoved ? .none : .left
-        let event = Input.DispatchMouseEvent(type: kind, x: point.x, y: point.y, button: button, clickCount: count)
-        try await send(event)
+    private enum MouseEvent: String { case mouseMoved, mousePressed, mouseReleased }
+
+    /// - Parameter point: in CSS pixels, from the viewport's upper left corner.
+    private func mouse(_ event: MouseEvent, at point: Point, count: Int) async throws {
+        let button = event == .mouseMoved ? "none" : "left"
+        try await send(
+            "Input.dispatchMouseEvent",
+            ["type": event.rawValue, "x": point.x, "y": point.y, "button": button, "clickCount": count])
     }
 
     /// Clears a field by selecting everything and pressing Delete.
@@ -171,21 +175,23 @@ extension OpenPage {
             if let stroke = KeyStroke(typing: character) {
                 try await press(stroke)
             } else {
-                try await send(Input.InsertText(text: String(character)))
+                try await send("Input.insertText", ["text": String(character)])
             }
         }
     }
 
     func press(_ stroke: KeyStroke) async throws {
-        try await key(stroke.text == nil ? .rawKeyDown : .keyDown, stroke, stroke.text)
-        try await key(.keyUp, stroke, nil)
+        try await key(
+            stroke.text == nil ? "rawKeyDown" : "keyDown", stroke, text: stroke.text, commands: stroke.commands)
+        try await key("keyUp", stroke, text: nil, commands: nil)
     }
 
-    private func key(_ kind: Input.DispatchKeyEvent.Kind, _ stroke: KeyStroke, _ text: String?) async throws {
-        let event = Input.DispatchKeyEvent(
-            type: kind, modifiers: stroke.modifiers.rawValue, text: text, key: stroke.key, code: stroke.code,
-            windowsVirtualKeyCode: stroke.number, commands: kind == .keyUp ? nil : stroke.commands)
-        try await send(event)
+    private func key(_ event: String, _ stroke: KeyStroke, text: String?, commands: [String]?) async throws {
+        let parameters: DevToolsParameters = [
+            "type": event, "modifiers": stroke.modifiers.rawValue, "text": text, "key": stroke.key, "code": stroke.code,
+            "windowsVirtualKeyCode": stroke.number, "commands": commands,
+        ]
+        try await send("Input.dispatchKeyEvent", parameters)
     }
 
     func focus(_ selector: String, in frame: Frame) async throws {
@@ -220,9 +226,9 @@ extension OpenPage {
     /// Turns the mouse wheel, and waits until scrolling has stopped.
     func scroll(x: Int, y: Int, in frame: Frame) async throws {
         let origin = try await origin(of: frame, scrolls: false)
-        let wheel = Input.DispatchMouseEvent(
-            type: .mouseWheel, x: origin.x + 1, y: origin.y + 1, deltaX: Double(x), deltaY: Double(y))
-        try await send(wheel)
+        let point = Point(x: origin.x + 1, y: origin.y + 1)
+        try await send(
+            "Input.dispatchMouseEvent", ["type": "mouseWheel", "x": point.x, "y": point.y, "deltaX": x, "deltaY": y])
         let patience = min(try deadline.remaining(), Self.scrollMax)
         let _: Readiness = try await call(
             "scrolled", [.number(Double(patience.milliseconds))], in: frame, as: Readiness.self)
@@ -237,7 +243,7 @@ extension OpenPage {
             throw failure(selector, "missing", nil)
         }
         do {
-            try await send(DOM.SetFileInputFiles(files: files, objectId: object))
+            try await send("DOM.setFileInputFiles", ["files": files, "objectId": object])
         } catch let error as DevToolsError {
             guard case .refused(_, let message) = error.reason else { throw error }
             throw JobFailure(

@@ -52,10 +52,23 @@ struct OpenPage: Sendable {
     ///
     /// Never inlined: the optimizer of Swift 6.3 crashes where it merges the typed error of the session's `send` into an
     /// untyped caller that sends in a loop.
-    @discardableResult @inline(never)
-    func send<Command: DevToolsCommand>(_ command: Command) async throws -> Command.Answer {
+    @inline(never)
+    func send(_ method: String, _ parameters: DevToolsParameters = [:]) async throws {
+        _ = try await session.send(method, parameters, within: try timeLeft())
+    }
+
+    /// The same, and decodes the answer.
+    @inline(never)
+    func send<Answer: DevToolsAnswer>(_ method: String, _ parameters: DevToolsParameters, as _: Answer.Type)
+        async throws -> Answer
+    {
+        try await session.send(method, parameters, as: Answer.self, within: try timeLeft())
+    }
+
+    /// - Throws: if the job is cancelled or the deadline has passed.
+    private func timeLeft() throws -> Duration {
         try Task.checkCancellation()
-        return try await session.send(command, within: try deadline.remaining())
+        return try deadline.remaining()
     }
 
     // MARK: Navigation
@@ -63,7 +76,7 @@ struct OpenPage: Sendable {
     /// Opens a page, and returns when it counts as loaded.
     func open(_ url: String, until condition: VisitParameters.WaitCondition, selector: String?) async throws {
         let before = (documents: watch.page.documents, failures: tab.egress.failureCount)
-        let answer: Page.Navigate.Answer
+        let answer: Page.Navigation
         do {
             answer = try await tab.navigate(to: url, within: try deadline.remaining())
         } catch let error as DevToolsError where error.reason == .timeout {
@@ -128,16 +141,17 @@ struct OpenPage: Sendable {
     /// Evaluates an expression in the context of the frame's own scripts.
     ///
     /// - Returns: its value as JSON; `null` for values that JSON does not have, such as `undefined` and `NaN`.
+    @inline(never)
     func evaluate(_ expression: String, in frame: Frame) async throws -> String {
         let context = frame.id == mainFrame ? nil : try await ownWorld(of: frame)
-        let answer = try await send(Runtime.Evaluate(expression, userGesture: true, contextId: context))
+        let answer = try await session.evaluate(expression, userGesture: true, context: context, within: try timeLeft())
         if let exception = answer.exception { throw BrowserFailure.exception(exception.message, watch.mask) }
         return answer.value?.text ?? "null"
     }
 
     /// The context of the frame's own scripts. The browser only reports contexts after `Runtime.enable`.
     private func ownWorld(of frame: Frame) async throws -> Int {
-        try await send(Runtime.Enable())
+        try await send("Runtime.enable")
         try await watch.wait(until: deadline, for: "the frame has no script context") { page in
             page.worlds[frame.id] == nil ? .notYet : .reached
         }
@@ -169,13 +183,19 @@ struct OpenPage: Sendable {
         _ function: String, _ arguments: [JSONValue], in frame: Frame, returnsValue: Bool,
         isRepeatable: Bool
     ) async throws -> Runtime.Evaluation {
+        let declaration = "function(...all) { return this.\(function)(...all) }"
+        let values: [[String: JSONValue]] = arguments.map { ["value": $0] }
         while true {
             let documents = watch.page.documents
             do {
                 let world = try await worlds.object(of: frame.id, documents: documents) {
                     try await makeWorld(in: frame)
                 }
-                let answer = try await send(CallPageScript(function, of: world, arguments, returnByValue: returnsValue))
+                let parameters: DevToolsParameters = [
+                    "functionDeclaration": declaration, "objectId": world, "arguments": values,
+                    "returnByValue": returnsValue, "awaitPromise": true,
+                ]
+                let answer = try await send("Runtime.callFunctionOn", parameters, as: Runtime.Evaluation.self)
                 if let exception = answer.exception { throw BrowserFailure.exception(exception.message, watch.mask) }
                 return answer
             } catch let error as DevToolsError where error.isStale {
@@ -190,10 +210,13 @@ struct OpenPage: Sendable {
         }
     }
 
+    /// Runs `Page.js` in a new isolated world: a script context with the same document as the page, but its own globals.
     private func makeWorld(in frame: Frame) async throws -> String {
-        let context = try await send(CreateIsolatedWorld(frameId: frame.id)).executionContextId
+        let world = try await send(
+            "Page.createIsolatedWorld", ["frameId": frame.id, "worldName": PageScript.world], as: CreatedWorld.self)
         let answer = try await send(
-            Runtime.Evaluate(PageScript.source, returnByValue: false, awaitPromise: false, contextId: context))
+            "Runtime.evaluate", ["expression": PageScript.source, "contextId": world.executionContextId],
+            as: Runtime.Evaluation.self)
         guard let object = answer.objectId else {
             throw JobFailure(
                 .transient, code: "browser.protocol", message: "the worker's script could not run in the page")

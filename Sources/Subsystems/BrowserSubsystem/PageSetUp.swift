@@ -7,11 +7,14 @@ extension OpenPage {
     /// - Returns: an object that adds the job's headers until it is ended; nil if there are none.
     func setUp() async throws -> HeaderInjector? {
         // The browser runs commands in order, so there is no need to wait for these.
-        session.post(Page.SetLifecycleEventsEnabled())
-        if use.watchesRequests { session.post(Network.Enable()) }
+        session.post("Page.setLifecycleEventsEnabled", ["enabled": true])
+        if use.watchesRequests {
+            // The browser need not keep response bodies for later commands.
+            session.post("Network.enable", ["maxTotalBufferSize": 0, "maxResourceBufferSize": 0])
+        }
         if use.countsConsoleErrors {
-            session.post(Runtime.Enable())
-            session.post(Log.Enable())
+            session.post("Runtime.enable")
+            session.post("Log.enable")
         }
         try await applyLook()
         try await applyCookies()
@@ -22,40 +25,43 @@ extension OpenPage {
     private func applyLook() async throws {
         let options = use.options
         if let viewport = options.viewport {
+            let (scale, isMobile) = (viewport.scale ?? 1, viewport.mobile ?? false)
             try await send(
-                Emulation.SetDeviceMetricsOverride(
-                    width: viewport.width, height: viewport.height, deviceScaleFactor: viewport.scale ?? 1,
-                    mobile: viewport.mobile ?? false))
-            if viewport.mobile == true { try await send(Emulation.SetTouchEmulationEnabled()) }
+                "Emulation.setDeviceMetricsOverride",
+                ["width": viewport.width, "height": viewport.height, "deviceScaleFactor": scale, "mobile": isMobile])
+            if isMobile { try await send("Emulation.setTouchEmulationEnabled", ["enabled": true]) }
         }
         if options.userAgent != nil || options.locale != nil {
-            try await send(
-                Emulation.SetUserAgentOverride(
-                    userAgent: options.userAgent ?? tab.userAgent, acceptLanguage: options.locale))
+            let agent = options.userAgent ?? tab.userAgent
+            try await send("Emulation.setUserAgentOverride", ["userAgent": agent, "acceptLanguage": options.locale])
         }
         if let locale = options.locale {
             // ICU uses underscores.
             let name = locale.split(separator: "-").joined(separator: "_")
-            try await setOption("page.locale", locale, with: Emulation.SetLocaleOverride(locale: name))
+            try await setOption("page.locale", locale, with: "Emulation.setLocaleOverride", ["locale": name])
         }
         if let timezone = options.timezone {
-            try await setOption("page.timezone", timezone, with: Emulation.SetTimezoneOverride(timezoneId: timezone))
+            try await setOption(
+                "page.timezone", timezone, with: "Emulation.setTimezoneOverride", ["timezoneId": timezone])
         }
     }
 
     private func applyCookies() async throws {
         guard let cookies = use.options.cookies, !cookies.isEmpty else { return }
-        let all = cookies.map {
-            Network.SetCookies.Cookie(
-                name: $0.name, value: $0.value, url: $0.url, domain: $0.domain, path: $0.path, secure: $0.secure,
-                httpOnly: $0.httpOnly, sameSite: $0.sameSite?.rawValue)
+        let all = cookies.map { cookie -> DevToolsParameters in
+            [
+                "name": cookie.name, "value": cookie.value, "url": cookie.url, "domain": cookie.domain,
+                "path": cookie.path, "secure": cookie.secure, "httpOnly": cookie.httpOnly, "sameSite": cookie.sameSite,
+            ]
         }
-        try await setOption("page.cookies", "one of them", with: Network.SetCookies(cookies: all))
+        try await setOption("page.cookies", "one of them", with: "Network.setCookies", ["cookies": all])
     }
 
     /// Reports an option that the browser refuses as an error in the parameters.
-    private func setOption(_ name: String, _ value: String, with command: some DevToolsCommand) async throws {
-        do { try await send(command) } catch let error as DevToolsError {
+    private func setOption(_ name: String, _ value: String, with method: String, _ parameters: DevToolsParameters)
+        async throws
+    {
+        do { try await send(method, parameters) } catch let error as DevToolsError {
             guard case .refused(_, let message) = error.reason else { throw error }
             throw JobFailure(
                 .permanent, code: "browser.bad-option", message: "'\(name)': the browser refused \(value): \(message)")
@@ -68,18 +74,22 @@ extension OpenPage {
 ///
 /// It uses a separate session with the tab, because the pool already intercepts requests in the tab's first session.
 final class HeaderInjector: Sendable {
+    struct Header: Encodable, Sendable {
+        var name: String
+        var value: String
+    }
+
     private let subscription: EventSubscription
 
     /// Adds headers from now on until ``end()``.
     static func open(
         _ tab: BrowserTab, _ headers: [String: String], urls: [String], _ deadline: Deadline
     ) async throws -> HeaderInjector {
-        let attach = Target.AttachToTarget(targetId: tab.targetID)
-        let id = try await tab.browser.send(attach, within: try deadline.remaining()).sessionId
-        let session = tab.session.connection.session(id)
+        let session = try await tab.session.connection.attach(to: tab.targetID, within: try deadline.remaining())
         let gate = HeaderInjector(session, headers, urls)
         // Intercept all requests, because a redirected request keeps the headers that were added before.
-        try await session.send(Fetch.Enable(urls: ["*"]), within: try deadline.remaining())
+        let patterns = [["urlPattern": "*"]]
+        try await session.send("Fetch.enable", ["patterns": patterns], within: try deadline.remaining())
         return gate
     }
 
@@ -88,10 +98,8 @@ final class HeaderInjector: Sendable {
         subscription = session.observe([RequestStopped.method]) { message in
             // Without its id, the request cannot be continued. It ends with the page.
             guard let stopped = try? message.decode(RequestStopped.self) else { return }
-            session.post(
-                ContinueRequest(
-                    requestId: stopped.requestId,
-                    headers: Self.headers(of: stopped.request, headers, isTrusted: trusted.admit(stopped))))
+            let all = Self.headers(of: stopped.request, headers, isTrusted: trusted.admit(stopped))
+            session.post("Fetch.continueRequest", ["requestId": stopped.requestId, "headers": all])
         }
     }
 
@@ -99,10 +107,10 @@ final class HeaderInjector: Sendable {
 
     static func headers(
         of request: RequestStopped.Request, _ added: [String: String], isTrusted: Bool
-    ) -> [ContinueRequest.Header] {
+    ) -> [Header] {
         let names = Set(added.keys.map { $0.lowercased() })
         var headers = request.headers.filter { !names.contains($0.key.lowercased()) }
         if isTrusted { headers.merge(added) { _, mine in mine } }
-        return headers.map { ContinueRequest.Header(name: $0.key, value: $0.value) }.sorted { $0.name < $1.name }
+        return headers.map { Header(name: $0.key, value: $0.value) }.sorted { $0.name < $1.name }
     }
 }

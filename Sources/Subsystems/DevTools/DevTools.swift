@@ -13,16 +13,26 @@
 /// Sessions are flat: each message of a page has the session's id, and all sessions share one socket. A command always ends: with
 /// an answer, at its deadline, or when the session or the connection closes. Messages without a receiver are dropped and counted.
 ///
-/// This module has the commands that a pool of browsers needs. Other modules define their own, as ``DevToolsCommand``.
+/// A command is sent by its name in the protocol: `session.send("Target.closeTarget", ["targetId": id])`. Answers and events are
+/// decoded into types.
 package enum DevTools {}
 
-/// A command with typed parameters and a typed answer.
-///
-/// The command's properties are its parameters as JSON; nil ones are left out.
-package protocol DevToolsCommand: Encodable, Sendable {
-    associatedtype Answer: DevToolsAnswer = NoAnswer
-    /// The method in the protocol, such as `Page.navigate`.
-    static var method: String { get }
+/// The parameters of a command. Those that are nil are left out.
+package struct DevToolsParameters: Encodable, Sendable, ExpressibleByDictionaryLiteral {
+    private struct Member: Encodable, Sendable {
+        let value: any Encodable & Sendable
+        func encode(to encoder: any Encoder) throws { try value.encode(to: encoder) }
+    }
+
+    private var members: [String: Member] = [:]
+
+    package init(dictionaryLiteral elements: (String, (any Encodable & Sendable)?)...) {
+        for (name, value) in elements {
+            if let value { members[name] = Member(value: value) }
+        }
+    }
+
+    package func encode(to encoder: any Encoder) throws { try members.encode(to: encoder) }
 }
 
 /// The answer to a command.
@@ -32,11 +42,6 @@ package protocol DevToolsAnswer: Sendable {
 
 extension DevToolsAnswer where Self: Decodable {
     package init(json: JSONSlice) throws { self = try json.decode(Self.self) }
-}
-
-/// For commands whose answer is empty.
-package struct NoAnswer: DevToolsAnswer {
-    package init(json: JSONSlice) {}
 }
 
 /// An event, which the browser sends once its domain is enabled.

@@ -17,6 +17,15 @@ package final class DevToolsConnection: Sendable {
 
     package func session(_ id: String) -> DevToolsSession { DevToolsSession(connection: self, id: id) }
 
+    /// Opens a new session with a page.
+    package func attach(to target: String, within limit: Duration? = nil) async throws(DevToolsError) -> DevToolsSession
+    {
+        struct Attached: DevToolsAnswer, Decodable { var sessionId: String }
+        let attached = try await browser.send(
+            "Target.attachToTarget", ["targetId": target, "flatten": true], as: Attached.self, within: limit)
+        return session(attached.sessionId)
+    }
+
     package var statistics: DevToolsStatistics { core.statistics }
 
     /// Fails all commands and ends all events immediately. The browser exits when its socket closes.

@@ -118,12 +118,12 @@ struct DashboardTests {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             try await Visitor.use(web.url) { visitor in
                 let session = visitor.tab.session
-                _ = try await session.call("Network.enable", [String: String]())
-                _ = try await session.call("Network.setBlockedURLs", ["urls": ["*/\(name)*"]])
+                _ = try await session.send("Network.enable")
+                _ = try await session.send("Network.setBlockedURLs", ["urls": ["*/\(name)*"] as [String]])
                 try await visitor.open("/", showing: "Job events")
                 try await visitor.wait("performance.getEntries().some((entry) => entry.name.includes('/\(name)'))")
                 #expect(try await visitor.value("$('#events-state').textContent") == "")
-                _ = try await session.call("Network.setBlockedURLs", ["urls": [String]()])
+                _ = try await session.send("Network.setBlockedURLs", ["urls": [String]()])
                 try await visitor.sees("live", in: "#events-state")
                 // They go on when a refresh replaces what is around them.
                 try await visitor.value("window.list = $('#events'), $('#now').id = 'other'")

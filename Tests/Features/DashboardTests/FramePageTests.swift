@@ -59,9 +59,9 @@ struct FramePageTests {
                     try await visitor.open(path, showing: text)
                     var backgrounds: Set<String> = []
                     for scheme in ["light", "dark"] {
-                        _ = try await visitor.tab.session.call(
+                        _ = try await visitor.tab.session.send(
                             "Emulation.setEmulatedMedia",
-                            ["features": [["name": "prefers-color-scheme", "value": scheme]]])
+                            ["features": [["name": "prefers-color-scheme", "value": scheme]] as [[String: String]]])
                         backgrounds.insert(try await visitor.value("getComputedStyle(document.body).backgroundColor"))
                         #expect(try await visitor.value(flaws) == "", "\(path), \(scheme)")
                     }

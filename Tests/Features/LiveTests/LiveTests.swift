@@ -192,8 +192,7 @@ struct LiveTests {
             } _: { server in
                 try await pool.withTab(TabOptions(), within: testTimeout) { tab in
                     func evaluate(_ script: String) async throws -> String {
-                        let result = try await tab.session.send(
-                            Runtime.Evaluate("(async () => {\(script)})().then(String)"))
+                        let result = try await tab.session.evaluate("(async () => {\(script)})().then(String)")
                         if let exception = result.exception { throw ServerFailure(exception.message) }
                         return try result.value?.decode(String.self) ?? ""
                     }

@@ -232,7 +232,7 @@ struct TeacherTests {
             let token = try await school.web.addToken("kim", "class:7b")
             try await Visitor.use("http://127.0.0.1:\(link.port)", token: token, home: "No alerts right now") {
                 visitor in
-                _ = try await visitor.tab.session.call(
+                _ = try await visitor.tab.session.send(
                     "Page.addScriptToEvaluateOnNewDocument", ["source": Self.oldSafari])
                 try await visitor.open("/class?id=7b", showing: "No alerts right now")
                 try await visitor.sees("Up to date", in: "#connection")

@@ -80,7 +80,7 @@ extension BrowserTab {
 
     /// The value of an expression, awaited if it is a promise.
     func value<Value: Decodable>(_ expression: String, as type: Value.Type = String.self) async throws -> Value {
-        let evaluation = try await session.send(Runtime.Evaluate(expression))
+        let evaluation = try await session.evaluate(expression)
         if let exception = evaluation.exception { throw ServerFailure(exception.message) }
         guard let value = evaluation.value else { throw ServerFailure("\(expression) has no value") }
         return try value.decode(Value.self)

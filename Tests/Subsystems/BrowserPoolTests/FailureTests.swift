@@ -17,17 +17,16 @@ extension Browsers {
                     try await neighbour.open(server.url)
                     try await pool.withTab { tab in
                         try await tab.open(server.url)
-                        try await tab.session.send(Runtime.Enable())
+                        try await tab.session.send("Runtime.enable")
                         let spoken = tab.session.events(Runtime.ConsoleAPICalled.self)
                         async let waiting = reason {
-                            try await tab.session.send(
-                                Runtime.Evaluate("console.log('in'); globalThis.kept = new Promise(() => 0)"))
+                            try await tab.session.evaluate("console.log('in'); globalThis.kept = new Promise(() => 0)")
                         }
                         for await _ in spoken { break }
-                        async let crash = reason { try await tab.session.send(Page.Crash()) }
+                        async let crash = reason { try await tab.session.send("Page.crash") }
                         #expect(await waiting == .crashed)
                         #expect(await crash == .crashed)
-                        #expect(await reason { try await tab.session.send(Runtime.Evaluate("1")) } == .crashed)
+                        #expect(await reason { try await tab.session.evaluate("1") } == .crashed)
                     }
                     #expect(try await neighbour.value("document.body.innerText") == "page")
                     #expect(try await pool.works())
@@ -42,8 +41,8 @@ extension Browsers {
         try await Self.withPool { pool in
             let (process, busy) = try await pool.withTab { (tab: BrowserTab) async throws -> (Int32, [SeenProcess]) in
                 // The command times out, and the page continues its loop.
-                let loop = Runtime.Evaluate("while (true) {}")
-                #expect(await reason { try await tab.session.send(loop, within: .milliseconds(300)) } == .timeout)
+                let loop = "while (true) {}"
+                #expect(await reason { try await tab.session.evaluate(loop, within: .milliseconds(300)) } == .timeout)
                 let process = try #require(pool.browserProcesses.first)
                 return (process, SeenProcess.tree(process))
             }
@@ -63,12 +62,12 @@ extension Browsers {
     func terminate() async throws {
         try await Self.withPool { pool in
             try await pool.withTab { tab in
-                try await tab.session.send(Runtime.Enable())
+                try await tab.session.send("Runtime.enable")
                 let spoken = tab.session.events(Runtime.ConsoleAPICalled.self)
-                async let loop = tab.session.send(Runtime.Evaluate("console.log('in'); while (true) {}"))
+                async let loop = tab.session.evaluate("console.log('in'); while (true) {}")
                 // If this is sent before the script runs, it stops nothing.
                 for await _ in spoken { break }
-                try await tab.session.send(Runtime.TerminateExecution())
+                try await tab.session.send("Runtime.terminateExecution")
                 _ = try? await loop
                 // `try?`: the browser reports the stop either as an answer or as an error.
                 #expect(try await tab.value("1 + 1", as: Int.self) == 2)
@@ -88,7 +87,7 @@ extension Browsers {
                 let tree = SeenProcess.tree(first)
                 #expect(tree.count > 2)
                 try await pool.withTab { two in
-                    async let waiting = reason { try await one.session.send(Runtime.Evaluate("new Promise(() => 0)")) }
+                    async let waiting = reason { try await one.session.evaluate("new Promise(() => 0)") }
                     #expect(kill(first, SIGKILL) == 0)
                     #expect(await waiting == .closed)
                     #expect(try await two.value("1 + 1", as: Int.self) == 2)
@@ -110,7 +109,7 @@ extension Browsers {
             let first = try await pool.withTab { tab in
                 let first = try #require(pool.browserProcesses.first)
                 #expect(kill(first, SIGSTOP) == 0)
-                #expect(await reason { try await tab.session.send(Runtime.Evaluate("1")) } == .closed)
+                #expect(await reason { try await tab.session.evaluate("1") } == .closed)
                 return first
             }
             #expect(try await pool.works())

@@ -55,7 +55,7 @@ extension Browsers {
         } _: { pool in
             let user = Task {
                 try await pool.withTab { tab in
-                    await reason { try await tab.session.send(Runtime.Evaluate("new Promise(() => 0)")) }
+                    await reason { try await tab.session.evaluate("new Promise(() => 0)") }
                 }
             }
             try await eventually("it has a tab") { pool.status.leased == 1 }
@@ -94,7 +94,7 @@ extension Browsers {
                 }
                 func counts() async throws -> [Int] {
                     let targets = try await pool.withTab {
-                        try await $0.browser.send(Target.GetTargets()).targetInfos.count
+                        try await $0.browser.send("Target.getTargets", as: Targets.self).targetInfos.count
                     }
                     try await rest()
                     let process = try #require(pool.browserProcesses.first)

@@ -79,7 +79,7 @@ extension Browsers {
                         #expect(await poolReason { try await tab.navigate(to: url) } == .schemeRefused)
                     }
                     for url in ["file:///etc/passwd", "view-source:file:///etc/passwd"] {
-                        let answer = try await tab.session.send(Page.Navigate(url: url))
+                        let answer = try await tab.session.send("Page.navigate", ["url": url], as: Page.Navigation.self)
                         #expect(answer.errorText == "net::ERR_BLOCKED_BY_CLIENT")
                     }
                 }
@@ -124,8 +124,8 @@ extension Browsers {
                     #expect(tab.dialogCount == 302 && tab.dialogs.count == 100)
                     #expect(tab.dialogs.first?.message == "0" && tab.dialogs.first?.type == "alert")
                     // A page can ask this only after a user's click.
-                    try await tab.session.send(LeftButton(type: "mousePressed"))
-                    try await tab.session.send(LeftButton(type: "mouseReleased"))
+                    try await tab.session.send("Input.dispatchMouseEvent", leftButton("mousePressed"))
+                    try await tab.session.send("Input.dispatchMouseEvent", leftButton("mouseReleased"))
                     try await tab.open(server.url)
                     #expect(try await tab.value("document.title") == "next")
                 }
@@ -145,12 +145,11 @@ extension Browsers {
             try await Self.withPool { pool in
                 try await pool.withTab { tab in
                     try await tab.open(server.url)
-                    _ = try await tab.session.send(
-                        Runtime.Evaluate(
-                            "for (let i = 0; i < 3; i++) open('/p' + i); open('/q', '', 'noopener')", userGesture: true)
-                    )
+                    _ = try await tab.session.evaluate(
+                        "for (let i = 0; i < 3; i++) open('/p' + i); open('/q', '', 'noopener')", userGesture: true)
                     try await eventually("all are closed") {
-                        let pages = try await tab.browser.send(Target.GetTargets()).targetInfos.filter {
+                        let pages = try await tab.browser.send("Target.getTargets", as: Targets.self).targetInfos.filter
+                        {
                             $0.browserContextId == tab.contextID && $0.type == "page"
                         }
                         return tab.popupCount == 4 && pages.map(\.targetId) == [tab.targetID]
@@ -176,7 +175,7 @@ extension Browsers {
                         let state = try await pool.withTab(options) { tab in
                             try await tab.open(server.url)
                             let progress = tab.browser.events(Browser.DownloadProgress.self)
-                            _ = try await tab.session.send(Runtime.Evaluate("location = '/file'"))
+                            _ = try await tab.session.evaluate("location = '/file'")
                             for await event in progress {
                                 let state = try event.decode(Browser.DownloadProgress.self).state
                                 if state != "inProgress" { return state }

@@ -67,7 +67,7 @@ extension BrowserTests {
             do {
                 _ = try await inside.withPage(use, inside.writer(context)) { page, _ in
                     try await page.open(server.url("small"), until: .load, selector: nil)
-                    page.session.post(CrashPage())
+                    page.session.post("Page.crash")
                     if sendsCommand {
                         _ = try await page.evaluate("globalThis.kept = new Promise(() => {})", in: page.top)
                     } else {
@@ -131,8 +131,4 @@ extension BrowserTests {
             #expect(failure.kind == kind)
         }
     }
-}
-
-private struct CrashPage: DevToolsCommand {
-    static let method = "Page.crash"
 }

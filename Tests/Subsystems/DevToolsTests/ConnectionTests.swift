@@ -4,10 +4,7 @@ import Testing
 
 @testable import DevTools
 
-private struct Ask: DevToolsCommand {
-    static let method = "Test.ask"
-    struct Answer: DevToolsAnswer, Decodable { var number: Int }
-}
+private struct Numbered: DevToolsAnswer, Decodable { var number: Int }
 
 private func numbered(_ command: FakeBrowser.Command, _ number: Int) -> String {
     #"{"id":\#(command.id),"result":{"number":\#(number)}}"#
@@ -28,7 +25,9 @@ struct ConnectionTests {
         try await FakeBrowser.with(answer) { _, connection in
             try await withThrowingTaskGroup(of: (Int, Int).self) { group in
                 for number in 0..<100 {
-                    group.addTask { (number, try await connection.session("\(number)").send(Ask()).number) }
+                    group.addTask {
+                        (number, try await connection.session("\(number)").send("Test.ask", as: Numbered.self).number)
+                    }
                 }
                 for try await (asked, told) in group { #expect(asked == told) }
             }
@@ -39,10 +38,12 @@ struct ConnectionTests {
     @Test("A command fails at its deadline, and a late answer is dropped and counted")
     func late() async throws {
         try await FakeBrowser.with({ $0.id == 1 ? [] : [numbered($0, 2)] }) { browser, connection in
-            let reason = await failure { try await connection.browser.send(Ask(), within: .milliseconds(50)) }
+            let reason = await failure {
+                try await connection.browser.send("Test.ask", as: Numbered.self, within: .milliseconds(50))
+            }
             #expect(reason == .timeout)
             browser.say(#"{"id":1,"result":{"number":1}}"#)
-            let number = try await connection.browser.send(Ask()).number
+            let number = try await connection.browser.send("Test.ask", as: Numbered.self).number
             #expect(number == 2)
             #expect(connection.statistics.lateAnswers == 1)
         }
@@ -51,9 +52,14 @@ struct ConnectionTests {
     @Test("A shorter time limit works while a command with a longer one is running")
     func shorter() async throws {
         try await FakeBrowser.with({ _ in [] }) { browser, connection in
-            async let long = failure { try await connection.browser.send(Ask(), within: noTimeLimit) }
+            async let long = failure {
+                try await connection.browser.send("Test.ask", as: Numbered.self, within: noTimeLimit)
+            }
             await browser.received(1)
-            #expect(await failure { try await connection.browser.send(Ask(), within: .milliseconds(20)) } == .timeout)
+            #expect(
+                await failure {
+                    try await connection.browser.send("Test.ask", as: Numbered.self, within: .milliseconds(20))
+                } == .timeout)
             connection.close()
             #expect(await long == .closed)
         }
@@ -62,13 +68,13 @@ struct ConnectionTests {
     @Test("Cancelling a task ends its command at once")
     func cancelled() async throws {
         try await FakeBrowser.with({ _ in [] }) { browser, connection in
-            let task = Task { await failure { try await connection.browser.send(Ask()) } }
+            let task = Task { await failure { try await connection.browser.send("Test.ask", as: Numbered.self) } }
             await browser.received(1)
             task.cancel()
             #expect(await task.value == .cancelled)
             let early = Task {
                 withUnsafeCurrentTask { $0?.cancel() }
-                return await failure { try await connection.browser.send(Ask()) }
+                return await failure { try await connection.browser.send("Test.ask", as: Numbered.self) }
             }
             #expect(await early.value == .cancelled)
             #expect(connection.statistics.pending == 0)
@@ -79,12 +85,14 @@ struct ConnectionTests {
     func gone() async throws {
         try await FakeBrowser.with({ _ in [] }) { browser, connection in
             try await withThrowingTaskGroup(of: DevToolsError.Reason?.self) { group in
-                for _ in 0..<20 { group.addTask { await failure { try await connection.browser.send(Ask()) } } }
+                for _ in 0..<20 {
+                    group.addTask { await failure { try await connection.browser.send("Test.ask", as: Numbered.self) } }
+                }
                 await browser.received(20)
                 browser.hangUp()
                 for try await reason in group { #expect(reason == .closed) }
             }
-            #expect(await failure { try await connection.browser.send(Ask()) } == .closed)
+            #expect(await failure { try await connection.browser.send("Test.ask", as: Numbered.self) } == .closed)
             #expect(await connection.waitUntilClosed().reason == .closed)
         }
     }
@@ -95,7 +103,7 @@ struct ConnectionTests {
             [#"{"id":\#($0.id),"error":{"code":-32000,"message":"No target"}}"#]
         }
         try await FakeBrowser.with(answer) { _, connection in
-            let reason = await failure { try await connection.browser.send(Ask()) }
+            let reason = await failure { try await connection.browser.send("Test.ask", as: Numbered.self) }
             #expect(reason == .refused(code: -32_000, message: "No target"))
         }
     }
@@ -109,8 +117,8 @@ struct ConnectionTests {
         }
         let limits = DevToolsLimits(messageBytesMax: 200_000, commandTimeout: testTimeout)
         try await FakeBrowser.with(limits: limits, answer) { _, connection in
-            #expect(await failure { try await connection.browser.send(Ask()) } == .tooLarge)
-            let number = try await connection.browser.send(Ask()).number
+            #expect(await failure { try await connection.browser.send("Test.ask", as: Numbered.self) } == .tooLarge)
+            let number = try await connection.browser.send("Test.ask", as: Numbered.self).number
             #expect(number == 2)
             #expect(connection.statistics.dropped == 1)
         }
@@ -120,7 +128,7 @@ struct ConnectionTests {
     func large() async throws {
         let text = String(repeating: "x", count: (isLongRun ? 60 : 4) << 20)
         try await FakeBrowser.with({ [#"{"id":\#($0.id),"result":{"text":"\#(text)"}}"#] }) { _, connection in
-            let answer = try await connection.browser.call("Test.large", [String: String]())
+            let answer = try await connection.browser.send("Test.large")
             #expect(answer["text"]?.text.utf8.count == text.utf8.count + 2)
         }
     }
@@ -134,7 +142,7 @@ struct ConnectionTests {
         let text = String(repeating: "x", count: 1 << 20)
         var reasons: Set<DevToolsError.Reason> = []
         for _ in 0..<8 {
-            if let reason = await failure({ try await connection.browser.call("Test.say", ["text": text]) }) {
+            if let reason = await failure({ try await connection.browser.send("Test.say", ["text": text]) }) {
                 reasons.insert(reason)
             }
         }
@@ -150,7 +158,7 @@ struct ConnectionTests {
             browser.say("{\"id\":")
             browser.say("[]")
             browser.say(#"{"id":99,"result":{}}"#)
-            let number = try await connection.browser.send(Ask()).number
+            let number = try await connection.browser.send("Test.ask", as: Numbered.self).number
             #expect(number == 1)
             #expect(connection.statistics.dropped == 3)
             #expect(connection.statistics.lateAnswers == 1)
@@ -161,15 +169,15 @@ struct ConnectionTests {
     func detached() async throws {
         let answer: @Sendable (FakeBrowser.Command) -> [String] = { $0.sessionId == nil ? [numbered($0, 1)] : [] }
         try await FakeBrowser.with(answer) { browser, connection in
-            async let a = failure { try await connection.session("A").send(Ask()) }
-            async let b = failure { try await connection.session("B").send(Ask()) }
-            async let c = failure { try await connection.session("C").send(Ask()) }
+            async let a = failure { try await connection.session("A").send("Test.ask", as: Numbered.self) }
+            async let b = failure { try await connection.session("B").send("Test.ask", as: Numbered.self) }
+            async let c = failure { try await connection.session("C").send("Test.ask", as: Numbered.self) }
             await browser.received(3)
             browser.say(#"{"method":"Target.detachedFromTarget","params":{"sessionId":"A","targetId":"T"}}"#)
             browser.say(#"{"method":"Inspector.targetCrashed","params":{},"sessionId":"B"}"#)
             #expect(await a == .detached)
             #expect(await b == .crashed)
-            let number = try await connection.browser.send(Ask()).number
+            let number = try await connection.browser.send("Test.ask", as: Numbered.self).number
             #expect(number == 1)
             #expect(connection.statistics.pending == 1)
             connection.close()
@@ -203,7 +211,8 @@ struct BrowserFuzzTests {
                     let ids = bytes.split(separator: 0).compactMap { MessageScanner.scan(Array($0))?.id }
                     if !ids.contains(where: { (1...1_000_000).contains($0) }) { browser.send(bytes + [0]) }
                 }
-                let number = try await connection.browser.send(Ask(), within: testTimeout).number
+                let number = try await connection.browser.send("Test.ask", as: Numbered.self, within: testTimeout)
+                    .number
                 try Fuzz.demand(number == connection.statistics.sent, "got the answer to another command: \(number)")
             }
             #expect(connection.statistics.pending == 0)

@@ -16,11 +16,6 @@ struct EventTests {
         var number: Int
     }
 
-    private struct Sync: DevToolsCommand {
-        static let method = "Test.sync"
-        typealias Answer = NoAnswer
-    }
-
     /// A browser that sends the test's events before its answer.
     private func withScript(
         _ script: [String], _ body: (DevToolsConnection) async throws -> Void
@@ -52,7 +47,7 @@ struct EventTests {
                     seen.withLock { $0[name, default: []].append(number) }
                 }
             }
-            try await connection.browser.send(Sync())
+            try await connection.browser.send("Test.sync")
             for subscription in subscriptions { subscription.cancel() }
             let expected: [String: [Int?]] = ["mine": [1, 3], "again": [1, 3], "page": [2, 4], "both": [1, nil, 3]]
             #expect(seen.withLock { $0 } == expected)
@@ -67,11 +62,11 @@ struct EventTests {
                 let number = try? event.decode(Tick.self).number
                 seen.withLock { $0.append(number ?? -1) }
             }
-            try await connection.browser.send(Sync())
+            try await connection.browser.send("Test.sync")
             #expect(seen.withLock { $0 } == Array(1...50))
             #expect(subscription != nil)
             subscription = nil
-            try await connection.browser.send(Sync())
+            try await connection.browser.send("Test.sync")
             #expect(seen.withLock { $0.count } == 50)
         }
     }

@@ -10,7 +10,7 @@ let pool = try BrowserPool(
         instancesMax: 1, warmTabs: 2, startTimeout: .seconds(600), commandTimeout: .seconds(600),
         checkTimeout: .seconds(600), profileParent: CommandLine.arguments[1]))
 try await pool.withTab(within: .seconds(600)) { tab in
-    tab.session.post(Runtime.Evaluate("while (true) {}"))
+    tab.session.post("Runtime.evaluate", ["expression": "while (true) {}"])
     let text = "ready \(pool.browserProcesses.first ?? 0)\n"
     _ = write(STDOUT_FILENO, text, text.utf8.count)
     try await Task.sleep(for: .seconds(3_600))

@@ -32,7 +32,7 @@ package struct Visitor: Sendable {
                     addEventListener("submit", () => window.isSubmitted = true);
                     var $ = (selector) => document.querySelector(selector);
                     """
-                _ = try await tab.session.call("Page.addScriptToEvaluateOnNewDocument", ["source": source])
+                _ = try await tab.session.send("Page.addScriptToEvaluateOnNewDocument", ["source": source])
                 try await visitor.open("/#token=\(token)", showing: home)
                 try await body(visitor)
                 #expect(try await visitor.value("sessionStorage.problem ?? ''") == "" && tab.dialogCount == 0)
@@ -53,7 +53,7 @@ package struct Visitor: Sendable {
             let script =
                 "document.readyState === 'complete' ? (async () => String(await (\(expression))))() : undefined"
             do {
-                let answer = try await tab.session.send(Runtime.Evaluate(script))
+                let answer = try await tab.session.evaluate(script)
                 try #require(answer.exception == nil, "\(expression)")
                 return try answer.value?.decode(String.self)
             } catch let error as DevToolsError {
@@ -101,24 +101,15 @@ package struct Visitor: Sendable {
     }
 
     package func press(_ key: String, text: String? = nil, code: Int? = nil) async throws {
-        struct Event: Encodable, Sendable {
-            var type = "keyDown"
-            var key: String
-            var text: String
-            var windowsVirtualKeyCode: Int?
-        }
-        let event = Event(key: key, text: text ?? key, windowsVirtualKeyCode: code)
-        _ = try await tab.session.call("Input.dispatchKeyEvent", event)
+        let entered = text ?? key
+        try await tab.session.send(
+            "Input.dispatchKeyEvent", ["type": "keyDown", "key": key, "text": entered, "windowsVirtualKeyCode": code])
     }
 
     package func resize(width: Int) async throws {
-        struct Window: Encodable, Sendable {
-            var width: Int
-            var height = 600
-            var deviceScaleFactor = 1
-            var mobile = false
-        }
-        _ = try await tab.session.call("Emulation.setDeviceMetricsOverride", Window(width: width))
+        try await tab.session.send(
+            "Emulation.setDeviceMetricsOverride",
+            ["width": width, "height": 600, "deviceScaleFactor": 1, "mobile": false])
     }
 
     /// Clicks the first button whose title starts like this, in the open dialog or else in the page.

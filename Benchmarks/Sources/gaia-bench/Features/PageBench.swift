@@ -96,7 +96,7 @@ struct PageBench: Benchmark {
               }), 200);
             }).observe({type: "paint", buffered: true}))
             """
-        guard let timing = try await tab.session.send(Runtime.Evaluate(script)).value?.decode(Timing.self),
+        guard let timing = try await tab.session.evaluate(script).value?.decode(Timing.self),
             timing.status == 200
         else {
             throw failure("\(url) did not answer with its page")

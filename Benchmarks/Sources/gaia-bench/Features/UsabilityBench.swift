@@ -275,14 +275,14 @@ private struct UsabilityRun: Sendable {
               }
             }).observe(document, {childList: true, subtree: true})
             """
-        try await tab.session.send(Runtime.Evaluate(script))
+        try await tab.session.evaluate(script)
         try await send(errors(1...5, of: "first-\(id)", in: id))
         try await lab.wait(for: 1, "first alerts shown") { try await shown().count }
         try await send([event(.correct, 6, "first-\(id)", id)])
     }
 
     private func shown(from first: Int = 0) async throws -> [ShownAlert] {
-        let answer = try await tab.session.send(Runtime.Evaluate("shownAlerts.slice(\(first))"), within: Lab.stall)
+        let answer = try await tab.session.evaluate("shownAlerts.slice(\(first))", within: Lab.stall)
         guard let alerts = try answer.value?.decode([ShownAlert].self) else {
             throw failure("the browser has left the teacher's page")
         }

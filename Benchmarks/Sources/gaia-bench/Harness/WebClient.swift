@@ -63,7 +63,6 @@ extension BrowserTab {
     /// Signs in to the pages of `gaia web`.
     func signIn(at site: String, token: String) async throws {
         _ = try await navigate(to: "\(site)/sign-in")
-        try await session.send(
-            Runtime.Evaluate("fetch('/sign-in', {method: 'POST', body: 'token=\(token)', redirect: 'manual'})"))
+        try await session.evaluate("fetch('/sign-in', {method: 'POST', body: 'token=\(token)', redirect: 'manual'})")
     }
 }

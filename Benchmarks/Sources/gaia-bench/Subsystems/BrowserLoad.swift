@@ -41,7 +41,7 @@ enum BrowserLoad {
                     for _ in 1..<tabs {
                         group.addTask {
                             try await tab.browser.send(
-                                Target.CreateTarget(browserContextId: tab.contextID))
+                                "Target.createTarget", ["url": "about:blank", "browserContextId": tab.contextID])
                         }
                     }
                 }
@@ -99,7 +99,7 @@ enum BrowserLoad {
         let start = ContinuousClock.now
         return try await pool.withTab(within: Lab.stall) { tab in
             let wait = ContinuousClock.now - start
-            try await tab.session.send(Runtime.Evaluate("1 + 1"))
+            try await tab.session.evaluate("1 + 1")
             return wait
         }
     }

@@ -1,47 +1,4 @@
 import DevTools
-import FleetModel
-
-/// Creates an isolated world: a script context with the same document as the page, but its own globals.
-struct CreateIsolatedWorld: DevToolsCommand {
-    static let method = "Page.createIsolatedWorld"
-    var frameId: String
-    var worldName = PageScript.world
-
-    struct Answer: DevToolsAnswer, Decodable { var executionContextId: Int }
-}
-
-/// Calls a function of the `Page.js` object.
-struct CallPageScript: DevToolsCommand {
-    typealias Answer = Runtime.Evaluation
-    static let method = "Runtime.callFunctionOn"
-
-    let functionDeclaration: String
-    let objectId: String
-    let arguments: [[String: JSONValue]]
-    let returnByValue: Bool
-    let awaitPromise = true
-
-    init(_ function: String, of object: String, _ arguments: [JSONValue], returnByValue: Bool) {
-        functionDeclaration = "function(...all) { return this.\(function)(...all) }"
-        objectId = object
-        self.arguments = arguments.map { ["value": $0] }
-        self.returnByValue = returnByValue
-    }
-}
-
-struct DescribeNode: DevToolsCommand {
-    static let method = "DOM.describeNode"
-    var objectId: String
-
-    struct Answer: DevToolsAnswer, Decodable {
-        var node: Node
-
-        struct Node: Decodable {
-            /// The frame in the element.
-            var frameId: String?
-        }
-    }
-}
 
 /// A script, link or form requested a navigation.
 struct FrameRequestedNavigation: DevToolsEvent {
@@ -82,10 +39,6 @@ struct ExecutionContextCreated: DevToolsEvent {
 
 /// The browser's own log messages about a page.
 enum Log {
-    struct Enable: DevToolsCommand {
-        static let method = "Log.enable"
-    }
-
     struct EntryAdded: DevToolsEvent {
         static let method = "Log.entryAdded"
         var entry: Entry

@@ -1,30 +1,7 @@
 import DevTools
 
-/// A page's requests. Send these to a page's session.
+/// Events about a page's requests.
 enum Network {
-    struct Enable: DevToolsCommand {
-        static let method = "Network.enable"
-        /// The browser need not keep response bodies for later commands.
-        let maxTotalBufferSize = 0
-        let maxResourceBufferSize = 0
-    }
-
-    struct SetCookies: DevToolsCommand {
-        static let method = "Network.setCookies"
-        struct Cookie: Encodable, Sendable {
-            var name: String
-            var value: String
-            var url: String?
-            var domain: String?
-            var path: String?
-            var secure: Bool?
-            var httpOnly: Bool?
-            /// `Strict`, `Lax` or `None`.
-            var sameSite: String?
-        }
-        var cookies: [Cookie]
-    }
-
     struct RequestWillBeSent: DevToolsEvent {
         static let method = "Network.requestWillBeSent"
         var requestId: String
@@ -50,19 +27,6 @@ enum Network {
     struct LoadingFailed: DevToolsEvent {
         static let method = "Network.loadingFailed"
         var requestId: String
-    }
-}
-
-/// Continues a request that was intercepted.
-struct ContinueRequest: DevToolsCommand {
-    static let method = "Fetch.continueRequest"
-    var requestId: String
-    /// All headers to send; unchanged when nil.
-    var headers: [Header]?
-
-    struct Header: Encodable, Sendable {
-        var name: String
-        var value: String
     }
 }
 

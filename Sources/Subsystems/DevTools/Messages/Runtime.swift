@@ -1,31 +1,5 @@
-/// Runs scripts. Send these to the session of a page or worker.
+/// Answers and events about the scripts of a page.
 package enum Runtime {
-    package struct Enable: DevToolsCommand {
-        package static let method = "Runtime.enable"
-        package init() {}
-    }
-
-    package struct Evaluate: DevToolsCommand {
-        package static let method = "Runtime.evaluate"
-        package typealias Answer = Evaluation
-        package var expression: String
-        /// Whether to return the value as JSON, and not a reference to it.
-        package var returnByValue: Bool
-        package var awaitPromise: Bool
-        package var userGesture: Bool?
-        package var contextId: Int?
-        package init(
-            _ expression: String, returnByValue: Bool = true, awaitPromise: Bool = true, userGesture: Bool? = nil,
-            contextId: Int? = nil
-        ) {
-            self.expression = expression
-            self.returnByValue = returnByValue
-            self.awaitPromise = awaitPromise
-            self.userGesture = userGesture
-            self.contextId = contextId
-        }
-    }
-
     /// The result of a script.
     package struct Evaluation: DevToolsAnswer {
         /// Its value as unchanged JSON, if it was requested by value and is not `undefined`.
@@ -93,5 +67,21 @@ package enum Runtime {
             description = try members.decodeIfPresent(String.self, forKey: .description)
             text = type == "string" ? try members.decodeIfPresent(String.self, forKey: .value) : nil
         }
+    }
+}
+
+extension DevToolsSession {
+    /// Evaluates an expression in a page, awaits it if it is a promise, and returns its value as JSON.
+    ///
+    /// - Parameter context: the id of a script context; nil for that of the main frame's own scripts.
+    @discardableResult
+    package func evaluate(
+        _ expression: String, userGesture: Bool = false, context: Int? = nil, within limit: Duration? = nil
+    ) async throws(DevToolsError) -> Runtime.Evaluation {
+        let parameters: DevToolsParameters = [
+            "expression": expression, "returnByValue": true, "awaitPromise": true, "userGesture": userGesture,
+            "contextId": context,
+        ]
+        return try await send("Runtime.evaluate", parameters, as: Runtime.Evaluation.self, within: limit)
     }
 }

@@ -1,0 +1,18 @@
+/// Events of the browser as a whole. Observe them at ``DevToolsConnection/browser``.
+package enum Browser {
+    package struct DownloadWillBegin: DevToolsEvent {
+        package static let method = "Browser.downloadWillBegin"
+        package var frameId: String
+        package var guid: String
+        package var url: String
+        package var suggestedFilename: String
+    }
+
+    package struct DownloadProgress: DevToolsEvent {
+        package static let method = "Browser.downloadProgress"
+        package var guid: String
+        package var receivedBytes: Double
+        /// `inProgress`, `completed` or `canceled`.
+        package var state: String
+    }
+}

@@ -1,0 +1,27 @@
+/// Events about pages and workers. Observe them at ``DevToolsConnection/browser``.
+package enum Target {
+    package struct Info: Decodable, Sendable {
+        package var targetId: String
+        /// `page`, `iframe`, `worker`, `service_worker` and others.
+        package var type: String
+        package var url: String
+        package var browserContextId: String?
+    }
+
+    package struct TargetCreated: DevToolsEvent {
+        package static let method = "Target.targetCreated"
+        package var targetInfo: Info
+    }
+
+    package struct DetachedFromTarget: DevToolsEvent {
+        package static let method = "Target.detachedFromTarget"
+        package var sessionId: String
+    }
+}
+
+/// Events about a page's process.
+package enum Inspector {
+    package struct TargetCrashed: DevToolsEvent {
+        package static let method = "Inspector.targetCrashed"
+    }
+}
