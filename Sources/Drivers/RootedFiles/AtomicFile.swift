@@ -119,7 +119,7 @@ package struct AtomicFile: ~Copyable, Sendable {
         let stem = temporaryStem(writer.key, path)
         // A file with our own token exists if the ledger's answer to an earlier claim was lost.
         for token in max(1, writer.token - staleTokensMax)...max(1, writer.token) {
-            try removeIfPresent("\(stem)\(token)", in: directory)
+            try directory.removeIfPresent("\(stem)\(token)")
         }
         let temporaryName = stem + "\(writer.token)"
         let replaced = try directory.permissions(name)
@@ -267,11 +267,5 @@ package struct AtomicFile: ~Copyable, Sendable {
     private static func temporaryStem(_ key: String, _ path: RootedPath) -> String {
         let digest = Digest.sha256("\(key)\u{0}\(path)")
         return "\(RootedFiles.reservedPrefix)\(digest.prefix(24))-"
-    }
-
-    private static func removeIfPresent(
-        _ name: String, in directory: borrowing RootedDirectory
-    ) throws(FileError) {
-        do { try directory.remove(name) } catch  where error.reason == .notFound {}
     }
 }

@@ -76,6 +76,10 @@ package struct RootedDirectory: ~Copyable, Sendable {
         try checked(subject(name)) { unlinkat(descriptor.number, entry, 0) }
     }
 
+    package func removeIfPresent(_ name: String) throws(FileError) {
+        do { try remove(name) } catch  where error.reason == .notFound {}
+    }
+
     /// Removes an empty directory.
     package func removeDirectory(_ name: String) throws(FileError) {
         let entry = try bytes(of: name)

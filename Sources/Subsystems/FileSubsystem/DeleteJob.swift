@@ -1,6 +1,5 @@
 import FleetModel
 import RootedFiles
-import SubsystemKit
 
 /// The parameters of `file.delete.v1`.
 package struct DeleteParameters: FileJob {

@@ -19,9 +19,3 @@ extension ResultFiles {
             at: try path.map { try RootedPath($0) }, reserving: bytes)
     }
 }
-
-extension RootedDirectory {
-    package func removeIfPresent(_ name: String) throws(FileError) {
-        do { try remove(name) } catch  where error.reason == .notFound {}
-    }
-}

@@ -1,7 +1,6 @@
 import FleetModel
 import FoundationEssentials
 import RootedFiles
-import SubsystemKit
 import Synchronization
 
 /// The unfinished files of downloads. They are in a directory under each root, which `file.list.v1` does not show.
