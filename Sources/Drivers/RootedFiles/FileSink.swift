@@ -8,12 +8,6 @@ package struct FileReference: Codable, Sendable, Hashable {
     package let bytes: Int64
     /// Lower-case hexadecimal digits.
     package let sha256: String
-
-    package init(path: String, bytes: Int64, sha256: String) {
-        self.path = path
-        self.bytes = bytes
-        self.sha256 = sha256
-    }
 }
 
 /// Writes pieces to a file that appears complete or not at all. Use it from one task at a time and await each write, so that
@@ -131,11 +125,5 @@ extension Digest {
                 .system, algorithm.rawValue, "is not allowed by this machine's OpenSSL configuration; use sha256")
         }
         self = digest
-    }
-
-    package static func hexadecimal(_ algorithm: Algorithm, of bytes: [UInt8]) throws(FileError) -> String {
-        var digest = try Digest(algorithm)
-        bytes.withUnsafeBytes { digest.update($0) }
-        return digest.hexadecimal()
     }
 }

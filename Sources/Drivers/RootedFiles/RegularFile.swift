@@ -101,12 +101,11 @@ package struct RegularFile: ~Copyable, Sendable {
     }
 }
 
-/// Reads a file from one offset to another in pieces of ``RootedFiles/pieceBytes``, with one buffer.
+/// Reads a file from an offset to its end in pieces of ``RootedFiles/pieceBytes``, with one buffer.
 package struct FilePieces: ~Copyable, Sendable {
     package let file: RegularFile
     /// Where the next piece begins.
     package private(set) var offset: Int64
-    private let end: Int64
     private let buffer: Buffer
 
     /// A buffer that is freed with its owner.
@@ -118,15 +117,11 @@ package struct FilePieces: ~Copyable, Sendable {
         deinit { bytes.deallocate() }
     }
 
-    /// - Parameters:
-    ///   - offset: the first byte to read.
-    ///   - count: maximum number of bytes to read; nil reads to the end of the file.
-    package init(_ file: consuming RegularFile, from offset: Int64 = 0, count: Int64? = nil) {
-        posix_fadvise(file.descriptor.number, off_t(offset), off_t(count ?? 0), POSIX_FADV_SEQUENTIAL)
+    /// - Parameter offset: the first byte to read.
+    package init(_ file: consuming RegularFile, from offset: Int64 = 0) {
+        posix_fadvise(file.descriptor.number, off_t(offset), 0, POSIX_FADV_SEQUENTIAL)
         self.file = file
         self.offset = offset
-        let (end, overflow) = offset.addingReportingOverflow(count ?? .max)
-        self.end = overflow ? .max : end
         buffer = Buffer()
     }
 
@@ -136,7 +131,7 @@ package struct FilePieces: ~Copyable, Sendable {
     package mutating func next<Value>(
         _ body: (UnsafeRawBufferPointer) throws -> Value
     ) throws -> Value? {
-        let count = Int(min(Int64(RootedFiles.pieceBytes), end - offset))
+        let count = Int(min(Int64(RootedFiles.pieceBytes), Int64.max - offset))
         let got = try file.read(at: offset, into: UnsafeMutableRawBufferPointer(rebasing: buffer.bytes[..<count]))
         if got == 0 { return nil }
         offset += Int64(got)

@@ -100,7 +100,10 @@ struct DigestTests {
             (.crc32, "352441c2"),
         ])
     func known(_ algorithm: Digest.Algorithm, _ expected: String) throws {
-        #expect(try Digest.hexadecimal(algorithm, of: Array("abc".utf8)) == expected)
+        var whole = try Digest(algorithm)
+        Array("abc".utf8).withUnsafeBytes { whole.update($0) }
+        let digits = whole.hexadecimal()
+        #expect(digits == expected)
         var pieces = try Digest(algorithm)
         for byte in Array("abc".utf8) { [byte].withUnsafeBytes { pieces.update($0) } }
         #expect(pieces.hexadecimal() == expected)

@@ -13,7 +13,9 @@ struct HashTests {
         let fixture = try FileFixture()
         let content = (0..<3_000_000).map { UInt8(truncatingIfNeeded: $0 &* 2_654_435_761 >> 7) }
         try fixture.write(content, to: "root/file")
-        let expected = try Digest.hexadecimal(algorithm, of: content)
+        var digest = try Digest(algorithm)
+        content.withUnsafeBytes { digest.update($0) }
+        let expected = digest.hexadecimal()
         let output: HashOutput = try await fixture.run(
             HashParameters(path: "data:file", algorithm: algorithm, expected: expected.uppercased()))
         #expect(output.digest == expected)
