@@ -8,7 +8,7 @@ import Synchronization
 /// closes pop-ups, and counts both here. The page connects to the network only through the tab's own listener.
 package final class BrowserTab: Sendable {
     private struct State {
-        var dialogAnswer = TabOptions.Dialogs.accept
+        var acceptsDialogs = true
         var dialogCount = 0
         var dialogs: [TabDialog] = []
         var popupCount = 0
@@ -105,8 +105,8 @@ package final class BrowserTab: Sendable {
 
     /// Applies a job's options.
     func prepare(_ options: TabOptions) async throws(DevToolsError) {
-        state.withLock { $0.dialogAnswer = options.dialogs }
-        guard case .into(let directory) = options.downloads else { return }
+        state.withLock { $0.acceptsDialogs = options.acceptsDialogs }
+        guard let directory = options.downloadDirectory else { return }
         // With `allowAndName`, a file gets the download's id as its name, so a page cannot choose it.
         try await browser.send(
             "Browser.setDownloadBehavior",
@@ -130,16 +130,16 @@ package final class BrowserTab: Sendable {
     private func answerDialog(_ event: DevToolsEventMessage) {
         // Answer a dialog even if the event cannot be decoded, or the page stays blocked.
         let opening = try? event.decode(Page.JavaScriptDialogOpening.self)
-        let answer = state.withLock { state in
+        let acceptsDialogs = state.withLock { state in
             state.dialogCount += 1
             if let opening, state.dialogs.count < Self.dialogsMax {
                 state.dialogs.append(
                     TabDialog(type: opening.type, message: String(opening.message.prefix(Self.dialogCharactersMax))))
             }
-            return state.dialogAnswer
+            return state.acceptsDialogs
         }
         metrics.dialog()
-        let isAccepted = answer == .accept || opening?.type == "beforeunload"
+        let isAccepted = acceptsDialogs || opening?.type == "beforeunload"
         let text: String? = opening?.defaultPrompt
         session.post("Page.handleJavaScriptDialog", ["accept": isAccepted, "promptText": text])
     }

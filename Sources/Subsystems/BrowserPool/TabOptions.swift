@@ -1,25 +1,15 @@
 /// A job's options for its tab.
 package struct TabOptions: Sendable, Hashable {
-    package enum Downloads: Sendable, Hashable {
-        case denied
-        /// Saved to this directory: an absolute path, writable for the browser's user. The file's name is the download's `guid`.
-        case into(directory: String)
-    }
+    /// Where downloads are saved: an absolute path, writable for the browser's user. A file's name is the download's `guid`. Nil
+    /// denies downloads.
+    package var downloadDirectory: String?
+    /// Whether to answer dialogs of scripts (alert, confirm, prompt) with "OK", and not with "Cancel". Prompts then return their
+    /// default text. Dialogs on leaving a page (beforeunload) are always accepted.
+    package var acceptsDialogs: Bool
 
-    /// How to answer dialogs of scripts (alert, confirm, prompt). Dialogs on leaving a page (beforeunload) are always accepted.
-    package enum Dialogs: Sendable, Hashable {
-        /// "OK"; prompts return their default text.
-        case accept
-        /// "Cancel".
-        case dismiss
-    }
-
-    package var downloads: Downloads
-    package var dialogs: Dialogs
-
-    package init(downloads: Downloads = .denied, dialogs: Dialogs = .accept) {
-        self.downloads = downloads
-        self.dialogs = dialogs
+    package init(downloadDirectory: String? = nil, acceptsDialogs: Bool = true) {
+        self.downloadDirectory = downloadDirectory
+        self.acceptsDialogs = acceptsDialogs
     }
 }
 

@@ -65,10 +65,10 @@ struct BrowserAccess: Sendable {
         let exchange = LazyExchangeDirectory(in: pool.privateDirectory, owner: pool.account, threads)
         let result: Result<(Value, PageReport), any Error>
         do {
-            var tabOptions = TabOptions(dialogs: use.options.dialogs == .accept ? .accept : .dismiss)
+            var tabOptions = TabOptions(acceptsDialogs: use.options.dialogs == .accept)
             if use.options.downloads == .save {
                 try await writer.prepare(nil)
-                tabOptions.downloads = .into(directory: try await exchange.directory().path)
+                tabOptions.downloadDirectory = try await exchange.directory().path
             }
             result = .success(
                 try await pool.withTab(tabOptions, within: settings.leaseWait) { tab in

@@ -129,7 +129,7 @@ extension Browsers {
                     try await tab.open(server.url)
                     #expect(try await tab.value("document.title") == "next")
                 }
-                try await pool.withTab(TabOptions(dialogs: .dismiss)) { tab in
+                try await pool.withTab(TabOptions(acceptsDialogs: false)) { tab in
                     try await tab.open(server.url)
                     #expect(try await tab.value("[confirm('sure?'), prompt('name?', 'me')].join()") == "false,")
                 }
@@ -171,7 +171,7 @@ extension Browsers {
             try await Self.withPool { pool in
                 try await Self.withParent { directory in
                     #expect(chmod(directory, 0o777) == 0)
-                    for options in [TabOptions(), TabOptions(downloads: .into(directory: directory))] {
+                    for options in [TabOptions(), TabOptions(downloadDirectory: directory)] {
                         let state = try await pool.withTab(options) { tab in
                             try await tab.open(server.url)
                             let progress = tab.browser.events(Browser.DownloadProgress.self)
@@ -183,8 +183,8 @@ extension Browsers {
                             return "nothing"
                         }
                         let files = try FileManager.default.contentsOfDirectory(atPath: directory)
-                        #expect(state == (options.downloads == .denied ? "canceled" : "completed"))
-                        #expect(files.count == (options.downloads == .denied ? 0 : 1))
+                        #expect(state == (options.downloadDirectory == nil ? "canceled" : "completed"))
+                        #expect(files.count == (options.downloadDirectory == nil ? 0 : 1))
                         #expect(!files.contains { $0.contains("evil") })
                     }
                 }
