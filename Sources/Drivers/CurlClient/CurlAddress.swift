@@ -24,28 +24,16 @@ extension CurlConfiguration {
     package mutating func follow(
         _ policy: AddressPolicy, onRefusal: @escaping @Sendable (AddressKind) -> Void = { _ in }
     ) {
-        resolveGuard = Self.guarding(by: policy, onRefusal: onRefusal)
+        resolveGuard = { address in
+            guard case .refused(let kind) = policy.judge(address.ip, host: address.urlHost) else { return true }
+            onRefusal(kind)
+            return false
+        }
         guard policy.proxy != nil else { return }
         router = { url, addresses in
             let route = policy.route(to: url.host, port: url.port, addresses: addresses)
             if case .refused(let kind) = route { onRefusal(kind) }
             return route
-        }
-    }
-
-    /// A guard that allows the connections that a policy allows.
-    ///
-    /// - Parameter onRefusal: called for each refusal, on the client's thread. It must return at once.
-    package static func guarding(
-        by policy: AddressPolicy, onRefusal: @escaping @Sendable (AddressKind) -> Void = { _ in }
-    ) -> @Sendable (CurlAddress) -> Bool {
-        { address in
-            switch policy.judge(address.ip, host: address.urlHost) {
-            case .allowed: return true
-            case .refused(let kind):
-                onRefusal(kind)
-                return false
-            }
         }
     }
 }

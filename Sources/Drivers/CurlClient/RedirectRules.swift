@@ -54,10 +54,8 @@ struct Hop: Sendable {
         guard request.method != "HEAD" || request.body?.isEmpty ?? true else {
             throw CurlError(.badRequest, "a HEAD request cannot have a body")
         }
-        guard request.timeout > .zero, request.connectTimeout > .zero else {
-            throw CurlError(.badRequest, "timeouts must be above zero")
-        }
-        guard request.idleTimeout ?? request.timeout > .zero else {
+        guard request.timeout > .zero, request.connectTimeout > .zero, request.idleTimeout ?? request.timeout > .zero
+        else {
             throw CurlError(.badRequest, "timeouts must be above zero")
         }
         guard request.receiveWindow > 0, request.maxResponseBytes >= 0, request.followRedirects >= 0 else {

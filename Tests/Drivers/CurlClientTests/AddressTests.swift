@@ -12,7 +12,12 @@ struct AddressTests {
     @Test("The policy's guard gets the host name of the URL")
     func policy() throws {
         let kinds = SharedLog<AddressKind>()
-        let guardian = CurlConfiguration.guarding(by: try AddressPolicy(allowing: ["inside.example"])) { kinds.add($0) }
+        var configuration = CurlConfiguration()
+        configuration.follow(try AddressPolicy(allowing: ["inside.example"])) { kinds.add($0) }
+        guard let guardian = configuration.resolveGuard else {
+            Issue.record("the configuration has no guard")
+            return
+        }
         let inside = try #require(IPAddress("10.0.0.1"))
         #expect(guardian(CurlAddress(inside, port: 80, urlHost: "inside.example")))
         #expect(!guardian(CurlAddress(inside, port: 80, urlHost: "outside.example")))
