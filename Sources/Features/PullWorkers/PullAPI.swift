@@ -34,9 +34,7 @@ final class PullAPI: WebPart {
         claims = WaitingClaims(
             store: store, types: context.settings.features.pullTypes, affinityWait: settings.affinityWait,
             logger: context.logger)
-        intake = PullIntake(
-            configuration, worker, features: context.settings.features, store: store, metrics: context.metrics,
-            logger: context.logger)
+        intake = PullIntake(context, worker)
         outcomes = PullOutcomes(context, worker, intake: intake, affinityWait: claims.affinityWait)
     }
 

@@ -1,4 +1,4 @@
-import CoreMetrics
+import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStore
@@ -13,13 +13,8 @@ import Synchronization
 /// An ordinary ``Worker`` does this, except that it stores a job where it would claim it. So repeats, conflicts, invalid messages
 /// and lost queues are handled by the same code for all jobs. When the pull subsystems change, the worker is replaced.
 final class PullIntake: Sendable {
-    private let configuration: HTTPConfiguration
+    private let context: WebContext
     private let workers: WorkerSettings
-    private let types: [PullType]
-    private let idle: Set<String>
-    private let store: FleetStore
-    private let metrics: (any MetricsFactory)?
-    private let logger: Logger
     private let current = Mutex<Worker?>(nil)
     private let stopping = Mutex(false)
     private let wakeUp = AsyncSignal()
@@ -27,12 +22,8 @@ final class PullIntake: Sendable {
     /// How often to read the list of pull subsystems.
     private static let interval: Duration = .milliseconds(500)
 
-    init(
-        _ configuration: HTTPConfiguration, _ workers: WorkerSettings, features: Features, store: FleetStore,
-        metrics: (any MetricsFactory)?, logger: Logger
-    ) {
-        (types, idle) = (features.pullTypes, features.idlePullSubsystems)
-        (self.configuration, self.store, self.metrics, self.logger) = (configuration, store, metrics, logger)
+    init(_ context: WebContext, _ workers: WorkerSettings) {
+        self.context = context
         self.workers = workers
     }
 
@@ -57,7 +48,7 @@ final class PullIntake: Sendable {
             } catch {
                 guard isRunning else { return }
                 failures += 1
-                logger.warning("new jobs do not reach pull workers; trying again: \(error)")
+                context.logger.warning("new jobs do not reach pull workers; trying again: \(error)")
                 await wakeUp.wait(
                     atMost: RetryLoop(initial: Self.interval, cap: .seconds(10)).pause(afterFailure: failures))
             }
@@ -66,17 +57,20 @@ final class PullIntake: Sendable {
 
     /// The jobs of a feature that is off stay in their queue. Without its ``PullType``, nothing could check them.
     private func servedSubsystems() async throws -> [String] {
-        try await store.pullSubsystems().filter { !idle.contains($0) }
+        let idle = context.settings.features.idlePullSubsystems
+        return try await context.store.pullSubsystems().filter { !idle.contains($0) }
     }
 
     /// Runs a worker until the subsystems change or this process stops.
     private func serve(_ subsystems: [String]) async throws {
+        let configuration = context.configuration
+        let types = context.settings.features.pullTypes
         var settings = WorkerConfiguration(
             amqp: configuration.amqp, database: configuration.database, name: configuration.name,
             host: configuration.host)
         (settings.shared, settings.slow, settings.lease) = (configuration.shared, workers.slow, workers.lease)
         settings.intake = BacklogIntake(
-            openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem)), pool: store.pool)
+            openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem)), pool: context.store.pool)
         let definitions = try subsystems.map { name in
             try types.first { $0.subsystem == name }?.definition ?? .anyPayload(of: name)
         }
@@ -86,10 +80,9 @@ final class PullIntake: Sendable {
         settings.database.poolSize = 2
         let ready = AsyncSignal()
         let worker = Worker(
-            settings, definitions: definitions, logger: logger,
-            metrics: metrics
+            settings, definitions: definitions, logger: context.logger, metrics: context.metrics
         ) { ready.notify() }
-        let service = ServiceGroup(services: [worker], logger: logger.quiet(below: .critical))
+        let service = ServiceGroup(services: [worker], logger: context.logger.quiet(below: .critical))
         try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask {
                 while await !ready.wait(atMost: .seconds(60)) { if Task.isCancelled { return } }
@@ -108,7 +101,7 @@ final class PullIntake: Sendable {
                 if try await servedSubsystems() != subsystems { return }
             } catch {
                 // Read again in the next round. The pool logs outages.
-                logger.debug("the pull subsystems could not be read: \(error)")
+                context.logger.debug("the pull subsystems could not be read: \(error)")
             }
             await wakeUp.wait(atMost: Self.interval)
         }
