@@ -60,7 +60,7 @@ protocol JobSender: Sendable {
 
 /// The connections of one `gaia enqueue` to the broker. Its `Enqueuer` checks the jobs as for any other request. All its
 /// steps share one time limit.
-package struct EnqueueSession: JobSender {
+struct EnqueueSession: JobSender {
     private let transport: BrokerTransport
     private let enqueuer: Enqueuer
     private let timeout: Duration
@@ -69,14 +69,7 @@ package struct EnqueueSession: JobSender {
 
     private var left: Duration { max(deadline - .now, .zero) }
 
-    /// The same connections with a new deadline: the full timeout from now.
-    package var withFreshDeadline: EnqueueSession {
-        var session = self
-        session.deadline = .now + timeout
-        return session
-    }
-
-    package static func open(_ configuration: FleetConfiguration, timeout: Duration) async throws -> EnqueueSession {
+    static func open(_ configuration: FleetConfiguration, timeout: Duration) async throws -> EnqueueSession {
         let logger = configuration.logger.quiet(below: .error)
         let deadline = ContinuousClock.now + timeout
         var amqp = try configuration.amqp("gaia enqueue")
@@ -97,12 +90,15 @@ package struct EnqueueSession: JobSender {
             deadline: deadline)
     }
 
-    package func use<Value: Sendable>(_ body: (EnqueueSession) async throws -> Value) async throws -> Value {
+    func use<Value: Sendable>(_ body: (EnqueueSession) async throws -> Value) async throws -> Value {
         try await transport.use { try await body(self) }
     }
 
     func send(_ documents: [JobDocument]) async throws -> [EnqueueResult] {
-        try await withFreshDeadline.enqueue(documents)
+        // Each batch has the full timeout.
+        var session = self
+        session.deadline = .now + timeout
+        return try await session.enqueue(documents)
     }
 
     func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueResult, result: RawJSON?) {
@@ -121,10 +117,5 @@ package struct EnqueueSession: JobSender {
         try await enqueuer.enqueue(documents.map { .success($0) }, producer: "gaia enqueue") { accepted in
             try await transport.enqueue(accepted, within: left)
         }
-    }
-
-    /// Asks the dispatcher to enqueue the jobs.
-    package func request(_ documents: [JobDocument]) async throws -> [EnqueueResult] {
-        try await transport.request(documents, within: left)
     }
 }

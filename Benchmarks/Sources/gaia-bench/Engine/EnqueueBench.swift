@@ -2,7 +2,6 @@ import AMQPClient
 import ArgumentParser
 import CurlClient
 import FleetBroker
-import FleetCommands
 import FleetConfiguration
 import FleetHost
 import FleetLab
@@ -58,10 +57,13 @@ struct EnqueueBench: Benchmark {
         switch way {
         case .client: return try await lab.publish(Load(count: jobs, keys: keys), batch: batch, lanes: lanes)
         case .request:
-            return try await EnqueueSession.open(lab.configuration, timeout: .seconds(60)).use { session in
+            let logger = lab.configuration.logger.quiet(below: .error)
+            let transport = BrokerTransport(lab.amqp, timeout: .seconds(60), logger: logger)
+            return try await transport.use {
                 try await inLanes(jobs, batch: batch, lanes: lanes) { numbers in
-                    let reports = try await session.withFreshDeadline.request(
-                        numbers.map { JobDocument(job: JobKind.noop.job(keys, $0), payload: "{}", delay: nil) })
+                    let reports = try await transport.request(
+                        numbers.map { JobDocument(job: JobKind.noop.job(keys, $0), payload: "{}", delay: nil) },
+                        within: .seconds(60))
                     if let open = reports.first(where: { !$0.isSafe }) {
                         throw failure("a job was not enqueued: \(open.message ?? open.status.rawValue)")
                     }
