@@ -14,9 +14,7 @@ struct TaskCounts {
         ("discarded", "discarded"), ("indeterminate", "indeterminate"),
     ]
 
-    private let counts: JSONValue
-
-    init(_ counts: JSONValue) { self.counts = counts }
+    let counts: JSONValue
 
     private func has(_ stages: String...) -> Bool { stages.contains { (counts[$0]?.int ?? 0) > 0 } }
 

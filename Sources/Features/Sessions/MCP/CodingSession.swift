@@ -206,7 +206,7 @@ actor CodingSession {
         case "waiting":
             return "No task, because you wait for a person. To end that, call ask_person with an empty question."
         default:
-            let counts = TaskCounts(try await client.send("/v1/sessions/tasks", nil))
+            let counts = TaskCounts(counts: try await client.send("/v1/sessions/tasks", nil))
             if counts.isWorthWaiting || isLastLook { return counts.advice }
             return try await claimTask(as: owner, waitSeconds: Self.lastLookSeconds, isLastLook: true)
         }
