@@ -1,9 +1,13 @@
 """Handlers run in child processes, so one that hangs, leaks or crashes cannot harm the others."""
 
 import os
+import re
 import signal
+import socket
+import sys
 import threading
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -12,7 +16,7 @@ import pytest
 import urllib3
 from rig import PATIENCE, Process, Rig, ended, free_port, record, until
 
-from gaia_fleet import Handle, pool
+from gaia_fleet import Handle, health, pool
 
 
 def start(rig: Rig, *options: str) -> Process:
@@ -38,17 +42,33 @@ def wait_for_log(rig: Rig, worker: Process, text: str) -> None:
     until(lambda: text in rig.processes.log(worker))
 
 
-def test_a_hung_handler_and_its_programs_are_killed_after_its_neighbours_have_ended(rig: Rig) -> None:
-    worker = start(rig)
+def test_hung_handlers_wait_for_their_neighbour_while_the_worker_goes_on_and_are_then_killed(rig: Rig) -> None:
+    worker = start(rig, "--slots", "2")
     good = rig.send("once", {"how": "checks"})
     rig.wait_for("start")
     hung = rig.send("brief", {"how": "hang", "program": "session"}, key="hung")
-    wait_for_log(rig, worker, f"the handler of {hung.id} does not stop")
-    rig.send("echo", key="meanwhile").result(PATIENCE)
+    wait_for_log(rig, worker, f"the handler of {hung.id} does not stop (timeout); it waits for {good.id},")
+    assert ended(rig.send("brief", {"how": "hang"}, key="later")) == ("discarded", 1, ["timeout"])
     assert record(hung)["state"] == "running"
     rig.open()
     assert [ended(good), ended(hung)] == [("succeeded", 1, []), ("discarded", 1, ["timeout"])]
     until(lambda: not is_alive(program(rig, "hung")))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("slots", [4, 100])
+def test_a_flood_of_hung_handlers_beside_a_long_job_does_not_stop_the_worker(rig: Rig, slots: int) -> None:
+    start(rig, "--slots", str(slots))
+    long = rig.send("plain", {"how": "checks"})
+    rig.wait_for("start")
+    brief = rig.fleet.type(f"{rig.subsystem}.brief.v1")
+    hung = rig.fleet.send([brief.new({"how": "hang"}, key=str(number)) for number in range(slots + 8)])
+    until(lambda: len(rig.events()) > len(hung))
+    rig.send("echo", key="meanwhile").result(PATIENCE)
+    rig.open()
+    assert ended(long) == ("succeeded", 1, [])
+    assert {ended(job)[:2] for job in hung} == {("discarded", 1)}
+    assert ("overlap" in rig.events(), rig.events().count("start") == 1) == (False, slots < 100)
 
 
 def test_a_crash_uses_only_the_attempts_of_the_job_that_causes_it(rig: Rig) -> None:
@@ -62,6 +82,25 @@ def test_a_crash_uses_only_the_attempts_of_the_job_that_causes_it(rig: Rig) -> N
     assert [ended(job)[:2] for job in (good, once, step)] == [("succeeded", 1), ("indeterminate", 1), ("indeterminate", 1)]
     until(lambda: not is_alive(program(rig, "bad")))
     wait_for_log(rig, worker, f"ERROR gaia_fleet: attempt 1 of {bad.id} failed: its process has died of signal 11")
+
+
+@pytest.mark.long
+def test_another_worker_knows_that_the_jobs_of_a_crash_must_run_alone(rig: Rig) -> None:
+    first = start(rig)
+    good = rig.send("plain", {"how": "checks"})
+    rig.wait_for("start")
+    bad = rig.send("bad", {"how": "segfault", "gate": "crash"}, key="bad")
+    rig.wait_for("bad")
+    first.terminate()
+    wait_for_log(rig, first, "draining")
+    rig.open("crash")
+    assert first.wait(PATIENCE) == 0
+    assert re.search(f"ERROR .*{bad.id}.* has died of signal 11", rig.processes.log(first))
+    second = start(rig)
+    assert ended(bad) == ("discarded", 1, ["crash", "crash"])
+    rig.open()
+    assert ended(good) == ("succeeded", 1, ["crash"])
+    wait_for_log(rig, second, f"ERROR gaia_fleet: {bad.id} is discarded: its process has died of signal 11")
 
 
 def test_a_job_sees_no_context_of_another_and_its_traceback_survives_dict_config(rig: Rig) -> None:
@@ -174,21 +213,21 @@ def test_handlers_and_programs_do_not_outlive_the_lease_of_their_supervisor(rig:
 
 @pytest.mark.long
 def test_a_worker_serves_chosen_types_and_is_healthy_only_while_it_can_run_them(rig: Rig) -> None:
-    def health() -> int:
+    def status() -> int:
         return urllib3.request("GET", f"http://127.0.0.1:{port}/health", timeout=PATIENCE).status
 
     port = free_port()
     rig.open("refuse")
     other = rig.send("bad", {"how": "return"}, key="other")
-    worker = start(rig, "--types", "*.echo.v1,*.plain.*", "--health-port", str(port), "--drain", "10m")
+    worker = start(rig, "--types", "*.echo.v1,*.plain.*", "--health-listen", str(port), "--drain", "10m")
     job = rig.send("plain", {"how": "checks"})
     wait_for_log(rig, worker, "the database is down")
-    assert health() == 503
+    assert status() == 503
     (rig.folder / "refuse").unlink()
     rig.wait_for("start")
-    assert health() == 200
+    assert status() == 200
     worker.terminate()
-    until(lambda: health() == 503)
+    until(lambda: status() == 503)
     rig.open()
     assert (ended(job), worker.wait(PATIENCE)) == (("succeeded", 1, []), 0)
     assert record(other)["state"] in (None, "queued")
@@ -259,6 +298,69 @@ def test_a_failed_fork_is_tried_again_and_harms_no_job(rig: Rig) -> None:
     rig.send("echo", key="later").result(PATIENCE)
     rig.open()
     assert ended(good) == ("succeeded", 1, [])
+
+
+@pytest.mark.long
+def test_the_pause_after_a_failed_start_grows(rig: Rig) -> None:
+    rig.open("refuse")
+    worker = start(rig, "--processes", "2")
+    wait_for_log(rig, worker, "the next process starts in 4 s")
+    assert re.findall(r"the next process starts in (\d+) s", rig.processes.log(worker))[:3] == ["1", "2", "4"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["context", "async-context"])
+def test_a_job_that_gets_no_thread_runs_later_and_harms_no_other(rig: Rig, name: str) -> None:
+    worker = start(rig)
+    good = rig.send("once", {"how": "checks"})
+    rig.wait_for("start")
+    rig.open("no-thread")
+    job = rig.send(name, key="later")
+    wait_for_log(rig, worker, "can't start new thread")
+    (rig.folder / "no-thread").unlink()
+    assert ended(job) == ("succeeded", 1, [])
+    rig.open()
+    assert ended(good) == ("succeeded", 1, [])
+
+
+@pytest.mark.long
+def test_a_supervisor_that_gets_no_more_threads_goes_on(rig: Rig) -> None:
+    script = """if True:
+        import os, threading, gaia_fleet.command
+        supervisor, real, calls = os.getpid(), threading.Thread.start, iter(range(1, 1000))
+        def start(thread):
+            if os.getpid() == supervisor and ((call := next(calls)) == 4 or call > 7):
+                raise RuntimeError("can't start new thread")
+            real(thread)
+        threading.Thread.start = start
+        gaia_fleet.command.main()"""
+    command = [sys.executable, "-c", script, "worker", "handlers:fleet", "--process-per-job"]
+    rig.processes.start(command, rig.environment, Path(__file__).parent)
+    assert [ended(rig.send("echo", key=key)) for key in "abc"] == [("succeeded", 1, [])] * 3
+
+
+@pytest.mark.parametrize(("host", "is_public"), [("", False), ("0.0.0.0:", True)])
+def test_the_health_check_is_local_by_default_and_slow_clients_do_not_block_it(host: str, is_public: bool) -> None:
+    port = free_port()
+    health.serve(health.address(f"{host}{port}"), lambda: None)
+    threads = threading.active_count()
+    with ExitStack() as stack:
+        slow = [stack.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE)) for _ in range(100)]
+        slow[-1].sendall(b"GET /hea")
+        assert urllib3.request("GET", f"http://127.0.0.1:{port}/health", timeout=PATIENCE).data == b"ready\n"
+        assert (slow[0].recv(1), threading.active_count() <= threads) == (b"", True)
+        slow[-1].sendall(b"lth HTTP/1.0\r\n\r\n")
+        assert slow[-1].recv(100).startswith(b"HTTP/1.0 200")
+        assert (stack.enter_context(socket.socket()).connect_ex(("127.0.0.2", port)) == 0) == is_public
+
+
+@pytest.mark.long
+def test_a_payload_and_an_output_can_be_larger_than_the_buffer_of_a_socket(rig: Rig) -> None:
+    echo = rig.fleet.type(f"{rig.subsystem}.echo.v1")
+    jobs = [echo.send({"text": key * 200_000}, key=key) for key in "abcd"]
+    until(lambda: all(job.record() for job in jobs))
+    start(rig)
+    assert [job.result(PATIENCE) for job in jobs] == [{"text": key * 200_000} for key in "abcd"]
 
 
 @pytest.mark.long

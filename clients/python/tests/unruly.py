@@ -40,8 +40,15 @@ def fork(real: Callable[[], int] = os.fork) -> int:
     return real()
 
 
+def start_thread(thread: threading.Thread, real: Callable[[threading.Thread], None] = threading.Thread.start) -> None:
+    if is_open("no-thread"):
+        raise RuntimeError("can't start new thread")
+    real(thread)
+
+
 fleet.hooks.append(Lives())
 os.fork = fork
+threading.Thread.start = start_thread  # type: ignore[method-assign, assignment]
 
 
 def start_program(key: str, **options: Any) -> None:
@@ -54,6 +61,8 @@ def misbehave(params: dict[str, Any], job: PlainJob) -> int:
     elif params.get("program"):
         start_program(job.key, start_new_session=params["program"] == "session")
     note(job.key)
+    while "gate" in params and not is_open(params["gate"]):
+        time.sleep(0.01)
     match params["how"]:
         case "hang":
             threading.Event().wait()

@@ -84,10 +84,11 @@ class Child:
         orders = self.supervisor.makefile("rb")
         with around(self.fleet.hooks, lambda hook: hook.process()):
             _restore_logging()
-            self.send()  # The first message says that the process is ready.
             start_thread(self.tick)
-            while orders.peek(1):
-                self.obey(*pickle.load(orders))
+            with self.lock:
+                self.send()  # The first message says that the process is ready.
+            while orders.peek(1) and (order := pickle.load(orders)) != ("exit",):
+                self.obey(*order)
 
     def obey(self, order: str, *arguments: Any) -> None:
         match order:
@@ -122,17 +123,28 @@ class Child:
                 (for_loop if attempt.definition.is_async else for_threads).append(self.jobs[slot])
             self.not_begun += len(claims)
             self.plain_count += len(for_threads)
+        try:
+            self.start_threads(needs_loop=bool(for_loop))
+        except (RuntimeError, OSError) as error:
+            log.error("process %d gives back %d jobs and is replaced: %s", self.pid, len(claims), error)
+            self.must_retire = True
+            for job in for_threads + for_loop:
+                self.give_back(job)
+            return
         for job in for_threads:
             self.plain_jobs.put(job)
-        while self.threads < self.plain_count:  # A ThreadPoolExecutor would cost more than all else in a short job.
-            self.threads += 1
-            start_thread(self.run_plain_jobs)
-        if for_loop:
-            if not self.loop:
-                self.loop = asyncio.new_event_loop()
-                self.loop.set_default_executor(_Executor())
-                start_thread(self.run_loop, self.loop)
+        if for_loop and self.loop:
             self.loop.call_soon_threadsafe(or_exit, self.start_tasks, for_loop)
+
+    def start_threads(self, needs_loop: bool) -> None:
+        while self.threads < self.plain_count:  # A ThreadPoolExecutor would cost more than all else in a short job.
+            start_thread(self.run_plain_jobs)
+            self.threads += 1
+        if needs_loop and not self.loop:
+            loop = asyncio.new_event_loop()
+            loop.set_default_executor(_Executor())
+            start_thread(self.run_loop, loop)
+            self.loop = loop
 
     def stop(self, slot: int, reason: Reason) -> None:
         if job := self.jobs.get(slot):
@@ -170,8 +182,11 @@ class Child:
         if not task.cancelled():
             task.result()
         elif not job.has_begun:  # Another handler has cancelled the task before its first line.
-            self.begin(job)
-            self.finish(job, Outcome("release", {}))
+            self.give_back(job)
+
+    def give_back(self, job: Running) -> None:
+        self.begin(job)
+        self.finish(job, Outcome("release", {}))
 
     # A message costs more than a short job. So outcomes wait while other jobs of their batch are about to begin.
 

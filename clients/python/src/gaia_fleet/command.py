@@ -11,18 +11,21 @@ import signal
 import sys
 import threading
 import time
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any, NoReturn
 
-from . import __version__, health, reload, system
+from . import __version__, health, system
 from .child import log_to_standard_error
 from .connection import Connection, log
 from .errors import FleetError
 from .fleet import Fleet
-from .forkserver import ForkServer
+from .forkserver import JOBS_MAX, ForkServer
 from .pool import EXIT_SECONDS, Limits, Pool, Rules
 from .worker import AbortError, Worker
+
+RELOAD_POLL_SECONDS = 0.5
 
 
 def main() -> None:
@@ -48,15 +51,15 @@ def main() -> None:
 
 def _add_worker_options(worker: argparse.ArgumentParser) -> None:
     add, per_process = worker.add_argument, worker.add_mutually_exclusive_group().add_argument
-    add("--slots", type=partial(_number, 100), default=10, help="how many jobs run at once, from 1 to 100 (10)")
-    add("--processes", type=partial(_number, 100), default=1, help="how many processes share these jobs (1)")
+    add("--slots", type=partial(_number, JOBS_MAX), default=10, help="how many jobs run at once, from 1 to 100 (10)")
+    add("--processes", type=partial(_number, JOBS_MAX), default=1, help="how many processes share these jobs (1)")
     per_process("--max-jobs", type=partial(_number, 10**9), default=math.inf, help="replace a process after this many jobs")
     per_process("--process-per-job", action="store_true", help="give each job a new process")
     add("--max-memory", type=_bytes, help="replace a process whose resident memory is above this, such as 500MiB")
     add("--grace", type=_seconds, default="5s", help="how long a handler can take to stop before it is killed (5s)")
     add("--drain", type=_seconds, default="25s", help="how long jobs can go on after SIGTERM (25s)")
     add("--types", action="extend", type=lambda text: text.split(","), help="run only these, such as 'shop.pay.v1,mail.*'")
-    add("--health-port", type=partial(_number, 65535), help="answer GET /health on this port")
+    add("--health-listen", type=health.address, metavar="[HOST:]PORT", help="answer GET /health here (host 127.0.0.1)")
     add("--reload", action="store_true", help="restart when a Python file under this directory changes, for development")
     add("--name", default=f"python-{secrets.token_hex(4)}", help="a name that no other worker has (random)")
     add("--release", help="your name for this version of the handlers")
@@ -64,9 +67,9 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
 
 def _supervise(arguments: argparse.Namespace) -> int:
     """Returns the exit status. To reload, the worker drains, and then runs its command again."""
-    sources = reload.sources() if arguments.reload else {}
+    sources = _sources() if arguments.reload else {}
     sys.dont_write_bytecode |= arguments.reload  # Python's cache misses a change in the same second that keeps the size.
-    server = ForkServer(partial(_prepare, arguments.fleet), arguments.slots)
+    server = ForkServer(partial(_prepare, arguments.fleet))
     log_to_standard_error()
     stops: list[float] = []
     is_signalled, has_changed = False, threading.Event()
@@ -77,7 +80,9 @@ def _supervise(arguments: argparse.Namespace) -> int:
         stops.append(time.monotonic())
 
     def watch() -> None:
-        log.info("reloading, because %s has changed", reload.wait_for_change(sources))
+        while not (changes := sources.items() ^ _sources().items()):
+            time.sleep(RELOAD_POLL_SECONDS)
+        log.info("reloading, because %s has changed", min(changes)[0])
         has_changed.set()
         if not stops:
             stops.append(time.monotonic())
@@ -90,10 +95,23 @@ def _supervise(arguments: argparse.Namespace) -> int:
     if arguments.reload and status and not stops:
         log.info("waiting for a change of the code")
         while not stops:
-            time.sleep(reload.POLL_SECONDS)
+            time.sleep(RELOAD_POLL_SECONDS)
     if has_changed.is_set() and not is_signalled:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     return status
+
+
+def _sources() -> dict[str, int]:
+    """The Python files under the current directory, each with the time of its last change."""
+    found = {}
+    for folder, folders, files in os.walk("."):
+        if "pyvenv.cfg" in files:
+            folders.clear()
+        folders[:] = [name for name in folders if not name.startswith(".") and name not in ("node_modules", "__pycache__")]
+        for path in (os.path.join(folder, name) for name in files if name.endswith(".py")):
+            with suppress(FileNotFoundError):  # An editor is replacing it.
+                found[path] = os.stat(path).st_mtime_ns
+    return found
 
 
 def _work(arguments: argparse.Namespace, server: ForkServer, stops: list[float]) -> int:
@@ -110,8 +128,8 @@ def _work(arguments: argparse.Namespace, server: ForkServer, stops: list[float])
     try:
         connection, types = Connection(application["url"], application["token"]), _choose(application["types"], arguments.types)
         worker = Worker(connection, pool, types, name=arguments.name, drain_seconds=arguments.drain, release=arguments.release)
-        if arguments.health_port:
-            health.serve(arguments.health_port, worker.problem)
+        if arguments.health_listen:
+            health.serve(arguments.health_listen, worker.problem)
         worker.run(stops)
         return 0
     except (AbortError, FleetError, ValueError) as error:

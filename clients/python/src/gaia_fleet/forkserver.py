@@ -29,14 +29,15 @@ from .child import Child
 from .connection import to_json
 from .fleet import Fleet
 
+JOBS_MAX = 100  # The fleet gives a worker no more jobs at a time.
 _ORDER = struct.Struct("d")  # With a socket, an order asks for a child. Without one, it has the time to kill all children.
 
 
 class ForkServer:
     """The supervisor's end. Make it before any thread."""
 
-    def __init__(self, load: Callable[[], Fleet], slots: int) -> None:
-        self.begun = mmap.mmap(-1, slots)
+    def __init__(self, load: Callable[[], Fleet]) -> None:
+        self.begun = mmap.mmap(-1, JOBS_MAX)
         """A byte for each slot, which a child sets before it begins the job. That needs no message, and survives a crash."""
         self._socket, theirs = socket.socketpair()
         self._lines = self._socket.makefile("rb")

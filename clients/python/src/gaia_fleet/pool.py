@@ -1,39 +1,41 @@
 """The supervisor's view of its children: which one gets a job, when one is replaced or killed, and what its jobs come to.
 
     starting ──▶ accepting ──▶ retiring: no more jobs ──▶ exits when its jobs have ended
-                                                     └──▶ killed when only handlers are left that do not stop
+                                                     └──▶ killed when only hung handlers are left
 
-A job has an outcome only when its handler has ended or its process is dead. Each retiring child has a job or is about to
-exit, so the slots bound the number of children.
+A job has an outcome only when its handler has ended or its process is dead. So two attempts of a job never overlap.
+
+A hung handler in a shared process is *abandoned*: it waits for its neighbours, and the worker takes another job in its place.
+The shared processes together never have more jobs than the worker has slots. Further jobs run alone, and such a job is killed
+as soon as it hangs. That bounds the abandoned handlers.
 """
 
 import json
 import math
-import pickle
-import socket
+import selectors
 import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import cache
-from queue import SimpleQueue
 from typing import Any
 
 from . import system
 from .attempt import LOG_LINES_MAX, Outcome, Reason, failed
 from .connection import log
-from .forkserver import ForkServer
+from .forkserver import JOBS_MAX, ForkServer
 
 START_SECONDS = 60  # How long the hooks of a child can take to enter.
 EXIT_SECONDS = 10  # How long they can take to leave.
-RESTART_SECONDS = 1  # The pause after a child has failed to start.
+RESTART_SECONDS_MAX = 30  # After a child has failed to start, the pause doubles from a second up to this.
 SILENT_SECONDS = 1  # After this time without a message, a handler is taken to hold Python's global lock.
-SUSPECTS_MAX = 10_000
+ABANDONED_MAX = JOBS_MAX - 10  # Above this, they do not wait for their neighbours, because the fleet would give us no more jobs.
+SUSPECT_NOTE = "runs in a process of its own, because its last process crashed or was killed"
+"""The progress note of a job that may have caused a crash or a hang. Each claim has it, so all workers know."""
 _RELEASE = Outcome("release", {})
-Scan = Callable[[], list[system.Process]]  # It reads /proc when it is first called.
+Scan = Callable[[], list[system.ProcessInfo]]  # It reads /proc when it is first called.
 
 
 @dataclass(frozen=True)
@@ -61,6 +63,8 @@ class Slot:
         self.claim, self.rules, self.id = claim, rules, claim["id"]
         self.identity = {"id": claim["id"], "token": claim["token"]}
         self.is_running = True
+        self.runs_alone = bool(claim.get("progress")) and claim["progress"].get("note") == SUSPECT_NOTE
+        self.is_suspect = False  # It must get that note before its outcome is written.
         self.process: Process | None = None
         self.number = 0  # What it is called in messages to its process.
         self.started_at = self.reported_at = now
@@ -84,13 +88,10 @@ class Slot:
 
 @dataclass(eq=False)
 class Process:
-    channel: socket.socket
+    channel: system.Channel  # It gets at most two orders for each job.
     kill_at: float
-    orders: SimpleQueue[object] = field(default_factory=SimpleQueue)  # At most two for each job. None is the last.
     slots: dict[int, Slot] = field(default_factory=dict)
-    pid: int = 0
-    status: int = 0
-    has_ended: threading.Event = field(default_factory=threading.Event)
+    pid: int = 0  # Until the fork server has answered.
     jobs: int = 0  # How many it has been given.
     heard_at: float = 0  # When its last message came. The first one says that it is ready.
     blocker: int | None = None  # The number of the slot that blocks its event loop.
@@ -99,8 +100,15 @@ class Process:
     is_killed: bool = False
     was_silent: bool = False
 
+    @property
+    def is_accepting(self) -> bool:
+        return bool(self.heard_at) and not self.is_retiring
+
     def is_blocked_for(self, slot: Slot) -> bool:
         return slot.rules.is_async and self.blocker not in (None, slot.number)
+
+    def blocker_of(self, slot: Slot) -> Slot | None:
+        return self.slots.get(self.blocker) if self.blocker is not None and self.is_blocked_for(slot) else None
 
 
 class Pool:
@@ -113,78 +121,89 @@ class Pool:
         self.on_outcome: Callable[[Slot, Outcome], None] = lambda slot, outcome: None
         self.epoch: tuple[object, ...] = ()  # What a child needs for the requests of its handlers.
         self.processes: list[Process] = []
+        self.selector = selectors.DefaultSelector()
         self.waiting: list[Slot] = []  # For a process.
-        self.numbers = list(range(limits.slots))
-        self.suspects: dict[str, None] = {}  # The jobs that were in a crash or have hung, oldest first. They run alone.
+        self.abandoned: set[Slot] = set()
+        self.numbers = list(range(JOBS_MAX))
         self.errors: deque[str] = deque(maxlen=100)  # A child logs these, because only it has the application's logging.
         self.can_start = self.is_draining = self.is_closed = self.is_broken = False
-        self.restart_at = 0.0
+        self.restart_at, self.restart_seconds = 0.0, 1
         self.swept_at = time.monotonic()
         system.start_thread(self.read_events)
+        system.start_thread(self.serve_channels)
 
     @property
     def running(self) -> int:
-        return len(self.waiting) + self.limits.slots - len(self.numbers)
+        return len(self.waiting) + JOBS_MAX - len(self.numbers)
+
+    @property
+    def capacity(self) -> int:
+        """How many jobs the worker can own now."""
+        return min(self.limits.slots + len(self.abandoned), JOBS_MAX)
 
     # Giving out jobs
 
     def start(self, slots: list[Slot]) -> None:
+        shared = sum(len(process.slots) for process in self.processes if not process.is_exclusive)
+        shared += sum(not slot.runs_alone for slot in self.waiting)
+        for slot in slots[0 if self.limits.jobs_per_process == 1 else self.limits.slots - shared :]:
+            slot.runs_alone = True
         self.waiting += slots
         self.dispatch()
 
     def dispatch(self) -> None:
-        """Gives the waiting jobs to children, and starts children as needed."""
+        """Gives the waiting jobs to children, in one message for each, and starts children as needed."""
         self.check_memory()
         now, batches = time.monotonic(), dict[Process, dict[int, object]]()
-        ready = [process for process in self.processes if process.heard_at and not process.is_retiring]
+        ready = [process for process in self.processes if process.is_accepting]
         while ready and self.errors:
-            ready[0].orders.put(("log", self.errors.popleft()))
-        waiting, self.waiting = sorted(self.waiting, key=self.runs_alone, reverse=True), []
+            ready[0].channel.send("log", self.errors.popleft())
+        waiting, self.waiting = sorted(self.waiting, key=lambda slot: not slot.runs_alone), []
         for slot in waiting:
-            if not (process := self.choose(slot, ready, now)):
+            if not (process := _choose(slot, ready, now)):
                 self.waiting.append(slot)
                 continue
+            if not process.jobs:
+                self.restart_seconds = 1
             slot.process, slot.number = process, self.numbers.pop()
             slot.started_at, slot.timeout_at = now, now + slot.rules.timeout_seconds
             self.server.begun[slot.number] = False
             batches.setdefault(process, {})[slot.number] = slot.claim
             process.slots[slot.number] = slot
             process.jobs += 1
-            process.is_exclusive = self.runs_alone(slot)
+            process.is_exclusive = slot.runs_alone
             if process.is_exclusive or process.jobs >= self.limits.jobs_per_process:
                 self.retire(process)
                 ready.remove(process)
         for process, claims in batches.items():
-            process.orders.put(("start", *self.epoch, claims))
+            process.channel.send("start", *self.epoch, claims)
         self.resize(now)
 
-    def runs_alone(self, slot: Slot) -> bool:
-        return self.limits.jobs_per_process == 1 or slot.id in self.suspects
-
-    def choose(self, slot: Slot, ready: list[Process], now: float) -> Process | None:
-        if self.runs_alone(slot):
-            return next((process for process in ready if not process.jobs), None)
-        if len(ready) == 1:
-            return ready[0]
-
-        def load(process: Process) -> tuple[bool, int]:
-            is_blocked = slot.rules.is_async and process.blocker is not None
-            return is_blocked or now - process.heard_at > SILENT_SECONDS, len(process.slots)
-
-        return min(ready, key=load, default=None)
-
     def resize(self, now: float) -> None:
-        wanted = 0 if self.is_closed else self.limits.processes + sum(map(self.runs_alone, self.waiting))
-        accepting = [process for process in self.processes if not process.is_retiring]
-        for process in accepting[wanted:]:
+        wanted = 0 if self.is_closed else self.limits.processes + sum(slot.runs_alone for slot in self.waiting)
+        staying = [process for process in self.processes if not process.is_retiring]
+        for process in staying[wanted:]:
             self.retire(process)
+        # Each retiring child has a job that is not abandoned, or is about to end.
         room = self.limits.slots + 2 * self.limits.processes - len(self.processes)
-        for _ in range(min(wanted - len(accepting), room) if now >= self.restart_at else 0):
-            process = Process(self.server.fork(), kill_at=now + START_SECONDS)
+        for _ in range(min(wanted - len(staying), room) if now >= self.restart_at else 0):
+            try:
+                channel = system.Channel(self.server.fork(), self.selector)
+            except OSError as error:
+                log.error("cannot start a process, and will try again: %s", error)
+                return self.postpone_starts()
+            self.processes.append(Process(channel, kill_at=now + START_SECONDS))
             if self.is_draining:
-                process.orders.put(("drain",))
-            self.processes.append(process)
-            system.start_thread(self.read, process)
+                channel.send("drain")
+
+    def postpone_starts(self) -> None:
+        """A child has failed to start. The jobs that wait for one go back, so that another worker can run them."""
+        if (now := time.monotonic()) >= self.restart_at:  # Children that fail together count once.
+            log.warning("the next process starts in %d s", self.restart_seconds)
+            self.restart_at, self.restart_seconds = now + self.restart_seconds, min(2 * self.restart_seconds, RESTART_SECONDS_MAX)
+        self.can_start = any(process.is_accepting for process in self.processes)
+        for slot in list(self.waiting):
+            self.stop(slot, "handed-back")
 
     def check_memory(self) -> None:
         if (limit := self.limits.memory_bytes) is None:
@@ -197,14 +216,14 @@ class Pool:
     def retire(self, process: Process) -> None:
         process.is_retiring = True
         if not process.slots:
-            process.orders.put(None)
+            process.channel.send("exit")
             process.kill_at = min(process.kill_at, time.monotonic() + EXIT_SECONDS)
 
     def drain(self) -> None:
         if not self.is_draining:
             self.is_draining = True
             for process in self.processes:
-                process.orders.put(("drain",))
+                process.channel.send("drain")
 
     def close(self) -> bool:
         """Returns whether all children have ended."""
@@ -212,6 +231,8 @@ class Pool:
         self.dispatch()
         if not self.changed.wait_for(lambda: not self.processes, EXIT_SECONDS):
             self.kill_all("it has not exited in time")
+        while self.errors:  # No child is left to log them.
+            log.error("%s", self.errors.popleft())
         return self.changed.wait_for(lambda: not self.processes, EXIT_SECONDS)
 
     # Stopping handlers
@@ -221,7 +242,7 @@ class Pool:
         if slot.is_running and not slot.reason:
             slot.reason, slot.stopped_at = reason, time.monotonic()
             if slot.process:
-                slot.process.orders.put(("stop", slot.number, reason))
+                slot.process.channel.send("stop", slot.number, reason)
             else:
                 self.waiting.remove(slot)
                 self.finish(slot, _RELEASE)
@@ -232,11 +253,9 @@ class Pool:
         for process in self.processes:
             for slot in list(process.slots.values()):
                 self.check_job(process, slot, now, scan)
-            if any(slot.is_hung for slot in process.slots.values()):
-                self.retire(process)
-                if not any(self.can_finish(process, slot, now) for slot in process.slots.values()):
-                    self.kill(process, "a handler does not stop")
-            if now >= process.kill_at and process.slots and not process.has_ended.is_set():
+            if not process.is_killed and (hung := [slot for slot in process.slots.values() if slot.is_hung]):
+                self.abandon(process, hung, now)
+            if now >= process.kill_at and process.slots and process.pid:
                 log.error("killing process %d, because a handler has closed its socket, for example with os.exec", process.pid)
                 process.kill_at = math.inf
                 system.kill_with_programs(process.pid)  # Without `is_killed`, this counts as a crash.
@@ -246,30 +265,37 @@ class Pool:
         self.dispatch()
 
     def check_job(self, process: Process, slot: Slot, now: float, scan: Scan) -> None:
-        blocker = process.slots.get(process.blocker) if process.blocker is not None and process.is_blocked_for(slot) else None
-        if blocker:
+        if process.blocker_of(slot):
             slot.timeout_at += now - self.swept_at  # The fault of another job does not use its time.
         if now >= min(slot.deadline_at, slot.timeout_at):
             self.stop(slot, "deadline" if now >= slot.deadline_at else "timeout")
-        if slot.held and not system.programs(process.pid, scan(), time.monotonic() - slot.started_at):
+        if slot.held and not _has_programs(process, slot, scan):
             self.finish(slot, slot.held)
-        elif not slot.is_hung and (slot.held or now - slot.stopped_at > self.limits.grace_seconds):
+        elif slot.held or now - slot.stopped_at > self.limits.grace_seconds:
             slot.is_hung = True
-            if slot.held:
-                problem = f"programs still run after the handler of {slot.id} has stopped"
-            elif blocker:
-                problem = f"the handler of {blocker.id} blocks the event loop, so {slot.id} cannot stop"
-            else:
-                problem = f"the handler of {slot.id} does not stop ({slot.reason})"
-            log.warning("%s; process %d will be killed when its other jobs have ended", problem, process.pid)
+
+    def abandon(self, process: Process, hung: list[Slot], now: float) -> None:
+        """Lets the hung handlers wait for the other jobs of their process, and then kills it."""
+        self.retire(process)
+        others = ", ".join(slot.id for slot in process.slots.values() if self.can_finish(process, slot, now))
+        for slot in (slot for slot in hung if slot not in self.abandoned):
+            plan = f"; it waits for {others}, and then process {process.pid} is killed" if others else ""
+            log.warning("%s%s", _describe_hang(process, slot), plan)
+        if not others:
+            self.kill(process, "a handler does not stop")
+        elif len(self.abandoned.union(hung)) > ABANDONED_MAX:
+            self.kill(process, f"more than {ABANDONED_MAX} handlers do not stop")
+        else:
+            self.abandoned.update(hung)
+            self.changed.notify_all()
 
     def can_finish(self, process: Process, slot: Slot, now: float) -> bool:
-        if process.is_blocked_for(slot) and any(one.is_hung and one.number == process.blocker for one in process.slots.values()):
+        if slot.is_hung or ((blocker := process.blocker_of(slot)) and blocker.is_hung):
             return False
-        return not slot.is_hung and bool(self.server.begun[slot.number] or now - process.heard_at <= SILENT_SECONDS)
+        return bool(self.server.begun[slot.number]) or now - process.heard_at <= SILENT_SECONDS
 
     def kill(self, process: Process, why: str) -> None:
-        if process.pid and not process.has_ended.is_set() and not process.is_killed:
+        if process.pid and not process.is_killed:
             log.warning("killing process %d with %s, because %s", process.pid, _jobs_of(process), why)
             process.is_killed = process.is_retiring = True
             process.was_silent = time.monotonic() - process.heard_at > SILENT_SECONDS
@@ -279,16 +305,21 @@ class Pool:
         for process in self.processes:
             self.kill(process, why)
 
-    # Outcomes
+    # What the children and the fork server report
 
-    def finish(self, slot: Slot, outcome: Outcome) -> None:
-        slot.is_running = False
-        if process := slot.process:
-            del process.slots[slot.number]
-            self.numbers.append(slot.number)
-            if process.is_retiring:
-                self.retire(process)
-        self.on_outcome(slot, outcome)
+    def serve_channels(self) -> None:
+        while True:
+            ready = {key.data for key, _ in self.selector.select()}
+            with self.changed:
+                for process in [process for process in self.processes if process.channel in ready]:
+                    process.channel.flush()
+                    self.read(process)
+
+    def read(self, process: Process) -> None:
+        for line in process.channel.receive():
+            self.receive(process, **json.loads(line))
+        if not process.channel.is_open:
+            process.is_retiring, process.kill_at = True, min(process.kill_at, time.monotonic() + EXIT_SECONDS)
 
     def receive(self, process: Process, updates: list[Any], blocker: int | None, must_retire: bool) -> None:
         is_new, process.heard_at, process.blocker = not process.heard_at, time.monotonic(), blocker
@@ -302,8 +333,8 @@ class Pool:
                 slot.lines_logged = lines["log_offset"] + len(lines["log"])
             if verb == "progress":
                 slot.progress = members
-            elif is_stopped and system.programs(process.pid, scan(), time.monotonic() - slot.started_at):
-                slot.held, slot.is_hung = Outcome(verb, members, is_logged), False
+            elif is_stopped and _has_programs(process, slot, scan):
+                slot.held = Outcome(verb, members, is_logged)
             else:
                 self.finish(slot, Outcome(verb, members, is_logged))
         if is_new and not process.is_retiring:
@@ -311,11 +342,43 @@ class Pool:
             self.dispatch()
             self.changed.notify_all()
 
-    def bury(self, process: Process) -> None:
-        """The process is dead, and all its messages are read."""
+    def finish(self, slot: Slot, outcome: Outcome) -> None:
+        slot.is_running = False
+        if process := slot.process:
+            del process.slots[slot.number]
+            self.numbers.append(slot.number)
+            self.abandoned.discard(slot)
+            if process.is_retiring:
+                self.retire(process)
+        self.on_outcome(slot, outcome)
+
+    def read_events(self) -> None:
+        for event in self.server.events():
+            with self.changed:
+                pid = event["pid"] if event["event"] == "ended" else 0
+                process = next(one for one in self.processes if one.pid == pid)
+                if event["event"] == "started":
+                    process.pid = event["pid"]
+                elif event["event"] == "failed":
+                    log.error("cannot start a process, and will try again: %s", event["error"])
+                    self.bury(process, 0)
+                else:
+                    process.is_killed |= event["is_for_lease"]
+                    self.bury(process, event["status"])
+        with self.changed:
+            self.is_closed = self.is_broken = True
+            self.kill_all("the fork server has died")
+            for process in list(self.processes):
+                self.bury(process, -9)
+
+    def bury(self, process: Process, status: int) -> None:
+        """The process is dead. Its last messages count, and its other jobs get their outcomes here."""
         self.processes.remove(process)
-        end = "was killed" if process.is_killed else system.describe_exit(process.status)
-        if not process.is_killed and (process.status or process.slots):
+        process.is_retiring = True
+        self.read(process)
+        process.channel.close()
+        end = "was killed" if process.is_killed else system.describe_exit(status)
+        if not process.is_killed and (status or process.slots):
             log.error("process %d with %s %s", process.pid, _jobs_of(process), end)
         begun = [slot for slot in process.slots.values() if self.server.begun[slot.number]]
         for slot in list(process.slots.values()):
@@ -323,73 +386,40 @@ class Pool:
                 self.finish(slot, slot.held or _RELEASE)
                 continue
             outcome = _outcome_after_death(slot, process, end, is_alone=len(begun) == 1)
-            if outcome.verb == "fail":
-                self.suspects[slot.id] = None
-                if len(self.suspects) > SUSPECTS_MAX:
-                    del self.suspects[next(iter(self.suspects))]
-                if outcome.members["kind"] != "throttled" and not process.is_killed:
-                    self.errors.append(f"attempt {slot.claim['attempt']} of {slot.id} failed: {outcome.members['message']}")
+            slot.is_suspect = outcome.verb == "fail"
+            if slot.is_suspect and outcome.members["kind"] != "throttled" and not process.is_killed:
+                self.errors.append(f"attempt {slot.claim['attempt']} of {slot.id} failed: {outcome.members['message']}")
             self.finish(slot, outcome)
-        if not process.heard_at or (process.status and not process.jobs):
-            self.restart_at = time.monotonic() + RESTART_SECONDS
-            self.can_start = any(other.heard_at and not other.is_retiring for other in self.processes)
-            for slot in [] if self.can_start else list(self.waiting):
-                self.stop(slot, "handed-back")
+        if not self.is_closed and (not process.heard_at or (status and not process.jobs)):
+            self.postpone_starts()
         self.dispatch()
         self.changed.notify_all()
 
-    # Threads. A child can stop reading at any time, so each has its own writer.
 
-    def read_events(self) -> None:
-        for event in self.server.events():
-            with self.changed:
-                pid = event["pid"] if event["event"] == "ended" else 0
-                process = next(one for one in self.processes if one.pid == pid and not one.has_ended.is_set())
-                if event["event"] == "started":
-                    process.pid = event["pid"]
-                elif event["event"] == "failed":
-                    log.error("cannot start a process, and will try again: %s", event["error"])
-                    self.note_end(process, 0)
-                else:
-                    process.is_killed |= event["is_for_lease"]
-                    self.note_end(process, event["status"])
-                self.changed.notify_all()
-        with self.changed:
-            self.is_closed = self.is_broken = True
-            self.kill_all("the fork server has died")
-            for process in self.processes:
-                self.note_end(process, -9)
-            self.changed.notify_all()
+def _choose(slot: Slot, ready: list[Process], now: float) -> Process | None:
+    if slot.runs_alone:
+        return next((process for process in ready if not process.jobs), None)
+    if len(ready) == 1:
+        return ready[0]
 
-    def note_end(self, process: Process, status: int) -> None:
-        process.status, process.is_retiring = status, True
-        process.has_ended.set()
-        with suppress(OSError):  # A program can have inherited the other end, and then the reader would wait for that.
-            process.channel.shutdown(socket.SHUT_RDWR)
+    def load(process: Process) -> tuple[bool, int]:
+        is_blocked = slot.rules.is_async and process.blocker is not None
+        return is_blocked or now - process.heard_at > SILENT_SECONDS, len(process.slots)
 
-    def read(self, process: Process) -> None:
-        writer = system.start_thread(_write, process)
-        with suppress(ConnectionError), process.channel.makefile("rb") as lines:
-            for line in lines:
-                if line.endswith(b"\n"):  # Otherwise it has died while it wrote.
-                    message = json.loads(line)
-                    with self.changed:
-                        self.receive(process, **message)
-        with self.changed:
-            process.is_retiring, process.kill_at = True, min(process.kill_at, time.monotonic() + EXIT_SECONDS)
-        process.has_ended.wait()
-        process.orders.put(None)
-        writer.join()
-        with self.changed:
-            process.channel.close()
-            self.bury(process)
+    return min(ready, key=load, default=None)
 
 
-def _write(process: Process) -> None:
-    with suppress(OSError):  # The child has ended, which its reader notices.
-        while order := process.orders.get():
-            process.channel.sendall(pickle.dumps(order))
-        process.channel.shutdown(socket.SHUT_WR)
+def _has_programs(process: Process, slot: Slot, scan: Scan) -> bool:
+    """Whether programs run that were started after the job."""
+    return bool(system.programs(process.pid, scan(), time.monotonic() - slot.started_at))
+
+
+def _describe_hang(process: Process, slot: Slot) -> str:
+    if slot.held:
+        return f"programs still run after the handler of {slot.id} has stopped"
+    if blocker := process.blocker_of(slot):
+        return f"the handler of {blocker.id} blocks the event loop, so {slot.id} cannot stop"
+    return f"the handler of {slot.id} does not stop ({slot.reason})"
 
 
 def _outcome_after_death(slot: Slot, process: Process, end: str, is_alone: bool) -> Outcome:

@@ -2,7 +2,10 @@
 
 import ctypes
 import os
+import pickle
+import selectors
 import signal
+import socket
 import sys
 import threading
 import time
@@ -13,14 +16,14 @@ from typing import Any, NamedTuple
 from .connection import log
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+_READ_BYTES = 65536
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
 
 
-def start_thread(function: Callable[..., None], *arguments: Any) -> threading.Thread:
-    thread = threading.Thread(target=or_exit, args=[function, *arguments], daemon=True)
-    thread.start()
-    return thread
+def start_thread(function: Callable[..., None], *arguments: Any) -> None:
+    """Raises RuntimeError if the system has no room for another thread."""
+    threading.Thread(target=or_exit, args=[function, *arguments], daemon=True).start()
 
 
 def or_exit(function: Callable[..., None], *arguments: Any) -> None:
@@ -30,6 +33,55 @@ def or_exit(function: Callable[..., None], *arguments: Any) -> None:
     except BaseException:
         log.exception("process %d of the worker exits at once, because one of its threads has failed", os.getpid())
         os._exit(os.EX_SOFTWARE)
+
+
+class Channel:
+    """The supervisor's socket to a child: pickles go out, and lines come in. A child can freeze, so no method waits."""
+
+    def __init__(self, connection: socket.socket, selector: selectors.BaseSelector) -> None:
+        self._socket, self._selector = connection, selector
+        self._unsent, self._received = bytearray(), b""
+        self.is_open = True
+        connection.setblocking(False)
+        selector.register(connection, selectors.EVENT_READ, self)
+
+    def send(self, *order: object) -> None:
+        self._unsent += pickle.dumps(order)
+        self.flush()
+
+    def flush(self) -> None:
+        """Sends what fits. The selector tells when there is room for the rest."""
+        if self._unsent and self.is_open:
+            try:
+                del self._unsent[: self._socket.send(self._unsent)]
+            except BlockingIOError:
+                pass
+            except ConnectionError:  # The child has ended, which the fork server reports.
+                self._unsent.clear()
+            self._selector.modify(self._socket, selectors.EVENT_READ | (selectors.EVENT_WRITE if self._unsent else 0), self)
+
+    def receive(self) -> list[bytes]:
+        """The whole lines that have arrived."""
+        parts = [self._received]
+        while self.is_open:
+            try:
+                parts.append(self._socket.recv(_READ_BYTES))
+            except BlockingIOError:
+                break
+            except ConnectionError:
+                parts.append(b"")
+            if not parts[-1]:
+                self.close()
+            elif len(parts[-1]) < _READ_BYTES:
+                break
+        *lines, self._received = b"".join(parts).split(b"\n")
+        return lines
+
+    def close(self) -> None:
+        if self.is_open:
+            self.is_open = False
+            self._selector.unregister(self._socket)
+            self._socket.close()
 
 
 def die_with_parent(is_wanted: bool) -> None:
@@ -77,7 +129,27 @@ def resident_bytes(pid: int) -> int:
         return 0
 
 
-def programs(leader: int, among: list["Process"], seconds: float = float("inf")) -> list[int]:
+class ProcessInfo(NamedTuple):
+    pid: int
+    parent: int
+    session: int
+    age_seconds: float
+
+
+def processes() -> list[ProcessInfo]:
+    found: list[ProcessInfo] = []
+    if sys.platform == "linux":
+        now, ticks = time.clock_gettime(time.CLOCK_BOOTTIME), os.sysconf("SC_CLK_TCK")
+        for name in filter(str.isdecimal, os.listdir("/proc")):
+            # A process can end meanwhile, or be hidden from this user.
+            with suppress(FileNotFoundError, ProcessLookupError, PermissionError), open(f"/proc/{name}/stat", "rb") as file:
+                fields = file.read().rpartition(b")")[2].split()  # See proc_pid_stat(5). These begin with the state.
+                if fields and fields[0] != b"Z":
+                    found.append(ProcessInfo(int(name), int(fields[1]), int(fields[3]), now - (int(fields[19]) + 1) / ticks))
+    return found
+
+
+def programs(leader: int, among: list[ProcessInfo], seconds: float = float("inf")) -> list[int]:
     """The processes that the leader of a session has started in the last `seconds`, and what those have started."""
     others = [process for process in among if process.pid != leader]
     family = {leader} | {process.pid for process in others if process.session == leader}
@@ -107,23 +179,3 @@ def _send(kill: Callable[[int, int], None], pid: int, number: int) -> bool:
         log.warning("cannot kill process %d, which a handler has started as another user", pid)
         return False
     return True
-
-
-class Process(NamedTuple):
-    pid: int
-    parent: int
-    session: int
-    age_seconds: float
-
-
-def processes() -> list[Process]:
-    found: list[Process] = []
-    if sys.platform == "linux":
-        now, ticks = time.clock_gettime(time.CLOCK_BOOTTIME), os.sysconf("SC_CLK_TCK")
-        for name in filter(str.isdecimal, os.listdir("/proc")):
-            # A process can end meanwhile, or be hidden from this user.
-            with suppress(FileNotFoundError, ProcessLookupError, PermissionError), open(f"/proc/{name}/stat", "rb") as file:
-                fields = file.read().rpartition(b")")[2].split()  # See proc_pid_stat(5). These begin with the state.
-                if fields and fields[0] != b"Z":
-                    found.append(Process(int(name), int(fields[1]), int(fields[3]), now - (int(fields[19]) + 1) / ticks))
-    return found

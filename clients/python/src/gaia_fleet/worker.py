@@ -5,7 +5,7 @@
 
 It runs no code of the application, so no handler can keep it from renewing the lease.
 Two more threads renew the lease and send progress. The main thread checks all time limits, and sends no request meanwhile.
-A job keeps its slot until its handler has ended and its outcome is written. So the slots bound every queue here.
+A job counts towards the pool's capacity until its handler has ended and its outcome is written. That bounds every queue here.
 """
 
 import math
@@ -20,7 +20,7 @@ from typing import Any
 from .attempt import Outcome, failed
 from .connection import Connection, log, to_json
 from .errors import FleetError
-from .pool import Pool, Rules, Slot
+from .pool import SUSPECT_NOTE, Pool, Rules, Slot
 from .system import start_thread
 
 STOP_SECONDS = 5  # After this time, a handler that must stop has an alarm (rule 7), or ends a worker whose drain time is over.
@@ -55,8 +55,7 @@ class Worker:
         self, connection: Connection, pool: Pool, types: dict[str, Rules], *, name: str, drain_seconds: float, release: str | None
     ) -> None:
         self.connection, self.pool, self.types, self.drain_seconds = connection, pool, types, drain_seconds
-        self.slots = pool.limits.slots
-        self.profile = {"name": name, "host": socket.gethostname(), "slots": self.slots, "release": release}
+        self.profile: dict[str, Any] = {"name": name, "host": socket.gethostname(), "release": release}
         self.profile |= {"types": [rules.description for rules in types.values()], "instance": uuid.uuid4().hex}
         self.epoch: Epoch | None = None
 
@@ -71,9 +70,7 @@ class Worker:
 
         while tries_again() and not self.pool.is_draining:
             try:
-                me = self.connection.request(
-                    "POST", "/v1/workers", self.profile | {"previous": previous}, retry_while=tries_again
-                )
+                me = self.register(self.pool.limits.slots, previous, tries_again)
             except FleetError:
                 if stops:
                     return
@@ -81,6 +78,11 @@ class Worker:
             log.info("%s is worker %d, and runs %s", self.profile["name"], me["worker"], ", ".join(self.types))
             self.epoch, previous = Epoch(self, me, sent_at), me["worker"]
             self.epoch.run(stops)
+
+    def register(self, slots: int, previous: int | None, retry_while: Callable[[], bool]) -> Any:
+        """While the lease lasts, this changes only the number of slots."""
+        body = self.profile | {"slots": slots, "previous": previous}
+        return self.connection.request("POST", "/v1/workers", body, retry_while=retry_while)
 
     def problem(self) -> str | None:
         """Why the worker takes no jobs."""
@@ -96,7 +98,8 @@ class Epoch:
 
     def __init__(self, worker: Worker, registration: dict[str, Any], sent_at: float) -> None:
         self.worker, self.pool = worker, worker.pool
-        self.path, self.number = f"/v1/workers/{registration['worker']}", registration["epoch"]
+        self.worker_id, self.number = registration["worker"], registration["epoch"]
+        self.path = f"/v1/workers/{self.worker_id}"
         self.lease_seconds: float = registration["lease_ms"] / 1000
         self.heartbeat_seconds: float = registration["heartbeat_ms"] / 1000
         # That must be a small part of the lease's margin, but each check wakes the process.
@@ -122,8 +125,14 @@ class Epoch:
         return time.monotonic() < self.renewed_at + self.lease_seconds * 0.8 and not self.ended.is_set()
 
     def run(self, stops: list[float]) -> None:
-        for duty in (self.claim, self.report, self.renew, self.send_progress):
-            start_thread(self.until_ended, duty)
+        duties = [self.renew, self.report, self.send_progress, self.claim]  # No job is claimed before all run.
+        while duties and not stops and not self.ended.is_set():
+            try:
+                start_thread(self.until_ended, duties[0])
+                del duties[0]
+            except RuntimeError as error:
+                log.error("cannot start a thread, and will try again: %s", error)
+                self.ended.wait(1)
         drain_end = math.inf  # Only a signal limits the time. If an operator drains the worker, it finishes its jobs (rule 8).
         claim_end = time.monotonic() + LAST_CLAIM_SECONDS
         while not self.ended.wait(self.sweep_seconds):
@@ -193,15 +202,19 @@ class Epoch:
 
     def claim(self) -> None:
         """Sends one claim at a time (rule 4)."""
+        registered = self.pool.limits.slots
         while not self.ended.is_set():
+            if registered != self.pool.capacity and self.can_run():  # The fleet counts abandoned handlers too.
+                registered = self.pool.capacity
+                self.worker.register(registered, self.worker_id, lambda: not self.ended.is_set())
             with self.changed:
                 if not self.changed.wait_for(self.can_claim, self.sweep_seconds):
                     continue
                 self.changed.wait_for(lambda: not self.pool.running, BATCH_SECONDS / 2)
-                if not self.can_claim():
+                if not self.can_claim() or registered != self.pool.capacity:
                     continue
                 batch = self.take("complete")
-                claim = {"request": uuid.uuid4().hex, "max": self.worker.slots - len(self.slots) + len(batch)}
+                claim = {"request": uuid.uuid4().hex, "max": registered - len(self.slots) + len(batch)}
                 self.claims_sent += 1
             answer = self.send_claim(batch, claim)
             with self.changed:
@@ -211,8 +224,8 @@ class Epoch:
                 self.claims_answered += 1
 
     def can_claim(self) -> bool:
-        has_room = len(self.slots) < self.worker.slots or any(report.verb == "complete" for report in self.outbox)
-        return has_room and self.can_run()
+        room = self.pool.capacity - len(self.slots) + any(report.verb == "complete" for report in self.outbox)
+        return room > 0 and self.can_run()
 
     def can_run(self) -> bool:
         return self.is_safe() and self.pool.can_start and not self.pool.is_draining
@@ -280,6 +293,7 @@ class Epoch:
                 self.ended.wait(pause)
 
     def write(self, batch: list[Report]) -> None:
+        self.mark_suspects([report.slot for report in batch if report.slot.is_suspect])
         try:
             receipts = self.post(batch[0].verb, {"jobs": [report.entry for report in batch]})["jobs"]
         except FleetError as error:
@@ -290,6 +304,14 @@ class Epoch:
             else:
                 raise
         self.settle(batch, receipts)
+
+    def mark_suspects(self, slots: list[Slot]) -> None:
+        try:
+            if slots:
+                self.post("progress", {"jobs": [slot.identity | {"note": SUSPECT_NOTE} for slot in slots]})
+        except FleetError as error:
+            if error.code != "stale_token":  # Their outcomes get the same answer.
+                raise
 
     def write_refused(self, batch: list[Report], error: FleetError) -> None:
         """One bad outcome must cost neither the others nor the worker. Its job fails with the server's reason."""
