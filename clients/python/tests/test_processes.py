@@ -46,11 +46,13 @@ def test_hung_handlers_wait_for_their_neighbour_while_the_worker_goes_on_and_are
     worker = start(rig, "--slots", "2")
     good = rig.send("once", {"how": "checks"})
     rig.wait_for("start")
-    hung = rig.send("brief", {"how": "hang", "program": "session"}, key="hung")
+    hung = rig.send("brief", {"how": "hang", "program": "session"}, key="hung", group="g", group_failure="skip")
+    behind = rig.send("echo", key="behind", group="g", group_failure="skip")
     wait_for_log(rig, worker, f"the handler of {hung.id} does not stop (timeout); it waits for {good.id},")
     assert ended(rig.send("brief", {"how": "hang"}, key="later")) == ("discarded", 1, ["timeout"])
-    assert record(hung)["state"] == "running"
+    assert (record(hung)["state"], "behind" in rig.events()) == ("running", False)
     rig.open()
+    behind.result(PATIENCE)
     assert [ended(good), ended(hung)] == [("succeeded", 1, []), ("discarded", 1, ["timeout"])]
     until(lambda: not is_alive(program(rig, "hung")))
 
@@ -188,6 +190,17 @@ def test_a_handler_that_blocks_the_loop_is_named_and_jobs_that_had_not_begun_los
     rig.open()
     assert [ended(neighbour), ended(late)] == [("succeeded", 1, [])] * 2
     assert f"the handler of {neighbour.id}" not in rig.processes.log(worker)
+
+
+def test_a_worker_that_cannot_renew_its_lease_kills_its_handlers_and_goes_on(rig: Rig) -> None:
+    web = rig.own_web(lease_ms=6000)
+    worker = start(rig, "--grace", "10m")
+    rig.send("plain", {"how": "deaf"})
+    rig.wait_for("start")
+    web.send_signal(signal.SIGSTOP)
+    pids = children(rig)
+    until(lambda: not any(map(is_alive, pids)))
+    assert worker.poll() is None
 
 
 @pytest.mark.long

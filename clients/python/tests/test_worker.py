@@ -40,7 +40,8 @@ def test_cancelling_and_deadlines_stop_handlers(rig: Rig) -> None:
     until(lambda: rig.events().count("end") == rig.events().count("start"))
 
 
-@pytest.mark.parametrize("reason", ["cancel", pytest.param("deadline", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("reason", ["cancel", "deadline"])
 def test_a_handler_that_does_not_stop_keeps_its_job_and_its_group_and_has_an_alarm(rig: Rig, reason: str) -> None:
     rig.worker("--grace", "10m")
     job = rig.send("plain", {"how": "deaf"}, group="g", deadline=timedelta(seconds=1 if reason == "deadline" else 3600))
@@ -57,6 +58,7 @@ def test_a_handler_that_does_not_stop_keeps_its_job_and_its_group_and_has_an_ala
     assert (ended(job)[0], rig.events()) == ("succeeded", ["start", "end", "later"])
 
 
+@pytest.mark.long
 def test_a_job_whose_task_is_cancelled_before_it_begins_runs_later(rig: Rig) -> None:
     trouble = rig.fleet.type(f"{rig.subsystem}.async-trouble.v1")
     jobs = rig.fleet.send([trouble.new({"how": "cancel-all"}, key=key) for key in "ab"])
@@ -104,6 +106,7 @@ def test_a_draining_worker_reports_an_outcome_that_no_claim_can_take(rig: Rig) -
     assert ended(job) == ("succeeded", 1, [])
 
 
+@pytest.mark.long
 def test_a_drain_does_not_interrupt_an_at_most_once_step_because_another_one_begins(rig: Rig) -> None:
     worker = rig.worker("--drain", "10m")
     job = rig.send("pay-both")
@@ -130,6 +133,7 @@ def test_after_the_drain_time_jobs_go_back_unless_they_are_not_repeatable(rig: R
     assert rig.events().count("start") == 4
 
 
+@pytest.mark.long
 def test_a_second_signal_kills_handlers_that_do_not_stop(rig: Rig) -> None:
     worker = rig.worker("--drain", "10m")
     job, once = rig.send("plain", {"how": "deaf"}), rig.send("once", {"how": "deaf"}, key="once")
@@ -231,15 +235,8 @@ def test_a_silent_handler_outlasts_the_claim_limit(rig: Rig) -> None:
     assert ended(job) == ("succeeded", 1, [])
 
 
-@pytest.mark.parametrize(
-    ("name", "how"),
-    [
-        pytest.param("async", "checks", marks=pytest.mark.long),
-        pytest.param("plain", "checks", marks=pytest.mark.long),
-        ("plain", "deaf"),
-        pytest.param("plain", "frozen", marks=pytest.mark.long),
-    ],
-)
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "how"), [("async", "checks"), ("plain", "checks"), ("plain", "deaf"), ("plain", "frozen")])
 def test_a_worker_that_is_cut_off_stops_its_handler_before_another_worker_starts_the_job(rig: Rig, name: str, how: str) -> None:
     web = rig.own_web()
     worker = rig.worker()

@@ -2,25 +2,40 @@
 
 The modules, in the order in which to read them:
 
-    fleet       declares job types, sends jobs, and waits for results
-    values      converts values to JSON and back, or refuses them
-    job         what a handler can do: steps, waits, children, locks
-    steps       the rules of steps and waits
-    branches    runs the tasks of an async handler to their end
-    threads     the threads for the blocking code of async handlers
-    caught      the error of a step, as later attempts get it again
-    timeouts    finds a time limit of asyncio around a wait
-    hooks       the application's code around each process, job, step and send
-    attempt     the state of one run of a handler
-    runner      runs a handler, and yields its outcome
-    command     the program `gaia-fleet`, whose process is the supervisor
-    worker      the supervisor holds the lease, claims jobs, and reports outcomes
-    pool        the supervisor gives jobs to children, and replaces or kills them
-    forkserver  the process that imports the application, and forks the children
-    child       a process that runs handlers
-    testing     runs handlers without servers
-    recording   collects what a test sends
-    django      an optional app for Django
+Sending
+    fleet        declares job types, sends jobs, and waits for results
+    options      the options of a job
+    values       converts values to JSON and back, or refuses them
+    schemas      describes types to the fleet
+    transaction  sends a job in the application's transaction
+    connection   repeats a request until it is answered
+    errors       the errors of senders and handlers
+    hooks        the application's code around each process, job, step and send
+    traces       carries a trace from the sender to the handler
+
+One attempt
+    runner       runs a handler, and yields its outcome
+    attempt      the state of one run of a handler
+    job          what a handler can do: steps, waits, children, locks
+    steps        the rules of steps and waits
+    branches     runs the tasks of an async handler to their end
+    threads      the threads for the blocking code of async handlers
+    caught       the error of a step, as later attempts get it again
+    timeouts     finds a time limit of asyncio around a wait
+
+The worker: supervisor ──▶ fork server ──▶ children
+    command      the program `gaia-fleet`, whose process is the supervisor
+    worker       the supervisor holds the lease, claims jobs, and reports outcomes
+    pool         the supervisor gives jobs to children, and replaces or kills them
+    forkserver   the process that imports the application, and forks the children
+    child        a process that runs handlers
+    system       sockets, signals and /proc
+    health       answers health checks
+
+Optional
+    testing      runs handlers without servers
+    recording    collects what a test sends
+    django       an app for Django
 """
 
 from .attempt import JobFacts

@@ -2,7 +2,6 @@
 
 import logging
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from concurrent import futures
@@ -54,7 +53,6 @@ class Attempt:
     def __init__(self, claim: dict[str, Any], definition: Definition, request: Request, draining: threading.Event) -> None:
         self.claim, self.definition, self.draining, self._request = claim, definition, draining, request
         self.identity = {"id": claim["id"], "token": claim["token"]}
-        self.started_at = time.monotonic()
         self.stopped: futures.Future[Reason] = futures.Future()
         self.is_suspended = self.has_ended = False
         self.grace_seconds = 2.0  # How long a handler that must stop still waits for the record of a step.
@@ -73,14 +71,6 @@ class Attempt:
     def check(self) -> None:
         if self.stopped.done() or self.has_ended:
             raise Stopped(self.stopped.result() if self.stopped.done() else "the attempt has ended")
-
-    def check_time(self) -> None:
-        """Stops the handler if its time is over."""
-        seconds, deadline_ms = time.monotonic() - self.started_at, self.claim.get("deadline_ms")
-        if deadline_ms is not None and seconds * 1000 >= deadline_ms:
-            self.stop("deadline")
-        elif seconds >= self.definition.timeout.total_seconds():
-            self.stop("timeout")
 
     def send(self, verb: str, members: dict[str, Any], *, wait: int = 0, has_grace: bool = False) -> Any:
         """Sends a request of the handler. If the handler must stop, this raises Stopped, at once or after a grace period."""

@@ -24,6 +24,9 @@ def span(claim: dict[str, Any]) -> AbstractContextManager[object]:
     """The span of one attempt."""
     if not _IS_INSTALLED:
         return nullcontext()
+    # Without a provider and a parent, a span has no effect, but costs as much as all else in a short job.
+    if not claim.get("traceparent") and isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
+        return nullcontext()
     parent = _propagator.extract({"traceparent": claim.get("traceparent") or ""})
     attributes = {"gaia.job.id": claim["id"], "gaia.job.attempt": claim["attempt"]}
     return _tracer.start_as_current_span(claim["type"], parent, trace.SpanKind.CONSUMER, attributes)

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .attempt import Outcome, failed
-from .connection import Connection, log, to_json
+from .connection import Connection, log
 from .errors import FleetError
 from .pool import SUSPECT_NOTE, Pool, Rules, Slot
 from .system import start_thread
@@ -261,7 +261,7 @@ class Epoch:
 
     def add_outcome(self, slot: Slot, outcome: Outcome) -> None:
         entry = slot.identity | outcome.members | slot.unsent_lines()
-        self.outbox.append(Report(slot, outcome.verb, entry, len(to_json(entry)), time.monotonic(), outcome.is_logged))
+        self.outbox.append(Report(slot, outcome.verb, entry, _size_bytes(entry), time.monotonic(), outcome.is_logged))
         if outcome.verb != "complete" or self.claims_sent != self.claims_answered:
             self.has_reports.notify()  # Otherwise the next claim takes it.
         # To wake a thread costs more than a short job. So the first and the last outcome of a batch do it.
@@ -411,7 +411,7 @@ class Epoch:
             is_old = slot.reason or now - slot.reported_at > slot.claim["claim_limit_ms"] / 4000
             if slot.is_running and size_bytes < BATCH_BYTES and (is_old or slot.lines or slot.progress != slot.sent_progress):
                 due[slot.id] = slot, slot.progress, entry
-                size_bytes += len(to_json(entry))
+                size_bytes += _size_bytes(entry)
         return due
 
     def try_post(self, verb: str, jobs: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -423,3 +423,8 @@ class Epoch:
                 return [{"id": job["id"], "state": "stale"} for job in jobs]
             log.warning("cannot send %s for %d jobs: %s", verb, len(jobs), error)
             return []
+
+
+def _size_bytes(entry: dict[str, Any]) -> int:
+    """Roughly the size of its JSON, which would take several times as long to make."""
+    return len(ascii(entry))
