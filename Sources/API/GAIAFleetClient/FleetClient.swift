@@ -103,11 +103,18 @@ public struct FleetClient: Service {
     public func send<Parameters: JobParameters>(
         _ jobs: [(parameters: Parameters, key: String)], options: JobOptions = JobOptions()
     ) async throws -> [JobHandle<Parameters>] {
-        guard jobs.count <= Self.jobsMax else {
-            throw FleetClientError.invalid("\(jobs.count) jobs are too many; send at most \(Self.jobsMax) at a time")
-        }
-        if jobs.isEmpty { return [] }
-        return try await send(jobs, options, by: transport.send)
+        let jobs = jobs.map { job -> Unsent in (job.parameters, job.key, options) }
+        return try await submit(jobs) { try await transport.send($0) }
+    }
+
+    /// Does the same for jobs of any types, each with its own options.
+    ///
+    /// - Returns: a handle for each job, in the same order. Its output is JSON.
+    @discardableResult
+    public func send(
+        _ jobs: [(parameters: any JobParameters, key: String, options: JobOptions)]
+    ) async throws -> [JobHandle<Any>] {
+        try await submit(jobs) { try await transport.send($0) }
     }
 
     /// Enqueues a job in a transaction of your own PostgreSQL driver. The job exists only if you commit. Your tables must be in the
@@ -132,18 +139,31 @@ public struct FleetClient: Service {
         _ parameters: Parameters, key: String, options: JobOptions = JobOptions(),
         transaction: (_ sql: String, _ job: String) async throws -> Void
     ) async throws -> JobHandle<Parameters> {
-        try await send([(parameters, key)], options) { [try await transport.send($0[0], in: transaction)] }[0]
+        let job: Unsent = (parameters, key, options)
+        let handles: [JobHandle<Parameters>] = try await submit([job]) { documents in
+            [try await transport.send(documents[0], in: transaction)]
+        }
+        return handles[0]
     }
 
-    private func send<Parameters: JobParameters>(
-        _ jobs: [(parameters: Parameters, key: String)], _ options: JobOptions,
-        by send: ([JobDocument]) async throws -> [PendingResult]
+    private typealias Unsent = (parameters: any JobParameters, key: String, options: JobOptions)
+
+    private func submit<Parameters>(
+        _ jobs: [Unsent], by send: ([JobDocument]) async throws -> [PendingResult]
     ) async throws -> [JobHandle<Parameters>] {
-        let unsent = try jobs.map { try options.job($0.parameters, key: $0.key, producer: name) }
+        guard jobs.count <= Self.jobsMax else {
+            throw FleetClientError.invalid("\(jobs.count) jobs are too many; send at most \(Self.jobsMax) at a time")
+        }
+        if jobs.isEmpty { return [] }
+        let unsent = try jobs.map { job -> Job in try job.options.job(job.parameters, key: job.key, producer: name) }
         var handles: [JobHandle<Parameters>] = []
         try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
-            if let flaw = options.after.flaw(for: changed) { throw FleetClientError.invalid(flaw) }
-            let replies = try await send(try changed.map { try options.document($0) })
+            var documents: [JobDocument] = []
+            for (job, given) in zip(changed, jobs) {
+                if let flaw = given.options.after.flaw(for: [job]) { throw FleetClientError.invalid(flaw) }
+                documents.append(try given.options.document(job))
+            }
+            let replies = try await send(documents)
             handles = zip(changed, replies).map { JobHandle($0.identity, reply: $1, transport: transport) }
         }
         return handles

@@ -15,7 +15,7 @@ import Synchronization
 /// ```
 ///
 /// A waiting job holds no connection and no thread.
-package final class LimitClient: JobLimits {
+package final class LimitClient: JobLimits, RefundingLimits {
     private struct State {
         var lookup = LimitLookup()
         /// Names that were closed here and are not yet in the database.

@@ -1,7 +1,7 @@
 import Synchronization
 
 /// Limits for tests of handlers. They work without a fleet. Names that are not configured are not limited.
-public final class InMemoryLimits: JobLimits {
+public final class InMemoryLimits: JobLimits, RefundingLimits {
     /// A rate in units per second, and the burst that is allowed.
     public struct Rate: Sendable {
         package var perSecond: Double
@@ -60,7 +60,7 @@ public final class InMemoryLimits: JobLimits {
     }
 
     /// Returns units of a rate.
-    public func refund(_ units: Int, of name: String) {
+    package func refund(_ units: Int, of name: String) {
         state.withLock { state in
             _ = state.buckets[name]?.take(-Double(units), now: .now)
             state.spent[name, default: 0] -= units

@@ -21,9 +21,6 @@ public protocol JobLimits: Sendable {
     /// - Throws: ``LimitError``, or `CancellationError`. Then no units were taken.
     func spend(_ units: Int, of name: String) async throws
 
-    /// Returns units that were just taken and will not be used, for example because the next limit was used up.
-    func refund(_ units: Int, of name: String)
-
     /// Takes a permit. Waits until one is free. Return it with ``leave(_:)``, or use ``withPermit(_:within:isolation:_:)``.
     ///
     /// - Throws: ``LimitError``, or `CancellationError`. Then no permit was taken.
@@ -36,6 +33,12 @@ public protocol JobLimits: Sendable {
     /// call for this limit throws ``LimitError/closed(name:reopens:)`` at once. If it is closed for longer already, this has no
     /// effect.
     func close(_ name: String, for pause: Duration)
+}
+
+/// Limits that can take units back.
+package protocol RefundingLimits {
+    /// Returns units that were just taken and will not be used, for example because the next limit was used up.
+    func refund(_ units: Int, of name: String)
 }
 
 /// A permit that a job holds.

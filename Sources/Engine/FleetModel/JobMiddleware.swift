@@ -1,7 +1,7 @@
 /// Code that runs around sending and running jobs of any type, for example to log, to measure, or to classify errors.
 ///
 /// Pass it to a `FleetClient` for sending, and to ``JobDefinition/using(_:)`` for running and for the jobs that the handler enqueues. In
-/// a list, the first middleware is the outermost. Both methods only call `next` by default, so implement the one that you need.
+/// a list, the first middleware is the outermost. All methods only call `next` by default, so implement the one that you need.
 public protocol JobMiddleware: Sendable {
     /// Called once for each call of `send` or `enqueue`, with all its jobs. You can change the jobs, but pass all of them to `next`,
     /// in the same order. To refuse them, throw an error.
@@ -18,6 +18,15 @@ public protocol JobMiddleware: Sendable {
     ///   - next: runs the handler and returns its output. It throws ``JobSuspension`` if the job continues later, which is no failure.
     /// - Returns: the output of the job.
     func run(_ context: JobContext, next: () async throws -> RawJSON) async throws -> RawJSON
+
+    /// Called around the body of a step. A recorded step has no body to run. You cannot change the outcome, because it says whether
+    /// the step may run again.
+    ///
+    /// - Parameters:
+    ///   - name: the name of the step.
+    ///   - context: the job and its attempt.
+    ///   - next: you must call it. It runs the body, and returns its error, or nil.
+    func step(_ name: String, of context: JobContext, next: () async -> (any Error)?) async
 }
 
 extension JobMiddleware {
@@ -28,6 +37,9 @@ extension JobMiddleware {
     public func run(_ context: JobContext, next: () async throws -> RawJSON) async throws -> RawJSON {
         try await next()
     }
+
+    /// Only calls `next`.
+    public func step(_ name: String, of context: JobContext, next: () async -> (any Error)?) async { _ = await next() }
 }
 
 extension ArraySlice<any JobMiddleware> {
@@ -51,5 +63,19 @@ extension ArraySlice<any JobMiddleware> {
     func run(_ context: JobContext, last: () async throws -> RawJSON) async throws -> RawJSON {
         guard let first else { return try await last() }
         return try await first.run(context) { try await dropFirst().run(context, last: last) }
+    }
+
+    func step(_ name: String, of context: JobContext, last: () async throws -> String) async throws -> String {
+        guard let first else { return try await last() }
+        var output: String?
+        var failure: (any Error)?
+        await first.step(name, of: context) { () async -> (any Error)? in
+            // A second call must not repeat the body's effect.
+            guard output == nil, failure == nil else { return failure }
+            do { output = try await dropFirst().step(name, of: context, last: last) } catch { failure = error }
+            return failure
+        }
+        if let output { return output }
+        throw failure ?? StepError.invalid("a middleware has not run the step '\(name)'; it must call 'next'")
     }
 }

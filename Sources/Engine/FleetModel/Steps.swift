@@ -131,10 +131,13 @@ extension JobContext {
         _ body: () async throws -> Value
     ) async throws -> Value {
         let output = try await steps(for: name).run(name, isRepeatable: isRepeatable) {
-            let value = try await body()
-            do { return try PayloadCoding.encode(value) } catch {
-                throw StepError.invalid(
-                    "the step '\(name)' has a result that cannot be written as JSON; return another value: \(error)")
+            try await middleware[...].step(name, of: self) {
+                let value = try await body()
+                do { return try PayloadCoding.encode(value) } catch {
+                    throw StepError.invalid(
+                        "the step '\(name)' has a result that cannot be written as JSON; return another value: \(error)"
+                    )
+                }
             }
         }
         return try Self.decode(output, of: name)
@@ -146,8 +149,10 @@ extension JobContext {
         _ body: () async throws -> Void
     ) async throws {
         _ = try await steps(for: name).run(name, isRepeatable: isRepeatable) {
-            try await body()
-            return "null"
+            try await middleware[...].step(name, of: self) {
+                try await body()
+                return "null"
+            }
         }
     }
 

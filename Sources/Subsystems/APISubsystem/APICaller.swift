@@ -135,7 +135,7 @@ struct APICaller: Sendable {
     private static func spend(of host: String, _ limits: any JobLimits) async throws {
         try await limits.spend(1, of: host)
         do { try await limits.spend(1, of: LimitName.all) } catch {
-            limits.refund(1, of: host)
+            (limits as? any RefundingLimits)?.refund(1, of: host)
             throw error
         }
     }

@@ -48,6 +48,15 @@ private struct Dropping: JobMiddleware {
     func send(_ jobs: [Job], next: ([Job]) async throws -> Void) async throws { if callsNext { try await next([]) } }
 }
 
+private struct Stepping: JobMiddleware {
+    let calls: Int
+
+    func step(_ name: String, of context: JobContext, next: () async -> (any Error)?) async {
+        context.log("before \(name)")
+        for _ in 0..<calls { _ = await next() }
+    }
+}
+
 private struct Signing: JobMiddleware {
     let name: String
 
@@ -130,6 +139,29 @@ struct TestKitTests {
         #expect(conflict?.description.contains("(conflict)") == true)
         let unknown = await #expect(throws: FleetClientError.self) { try await unhandled.value(within: testTimeout) }
         #expect(unknown?.description.contains("(unknown-type)") == true)
+    }
+
+    @Test("A batch can have jobs of several types, each with its own options")
+    func mixedBatch() async throws {
+        let recorder = JobRecorder(runner: JobRunner([Script.definition()]))
+        let handles = try await recorder.client.send([
+            (parameters: Work("a"), key: "a", options: JobOptions(delay: .seconds(60))),
+            (parameters: Script(name: "good"), key: "b", options: JobOptions()),
+        ])
+        #expect(recorder.jobs.map(\.job.type) == [Work.type, Script.type])
+        #expect(recorder.jobs.map(\.delay) == [.seconds(60), nil])
+        #expect(try await handles[1].output(within: testTimeout).string == "attempt 1, token 1")
+    }
+
+    @Test("A middleware runs around the body of a step, and can neither repeat nor skip it", arguments: [0, 1, 2])
+    func aroundSteps(calls: Int) async throws {
+        let definition = JobDefinition(Work.self) { (_, context) -> Void in
+            try await context.step("a") { () -> Void in context.log("body") }
+        }
+        let run = try await JobRunner([definition.using([Stepping(calls: calls)])]).run(Work())
+        let lines: [String] = run.logs.joined().map { $0.text }
+        #expect(lines == (calls == 0 ? ["before a"] : ["before a", "body"]))
+        #expect(run.failure?.code == (calls == 0 ? "step.invalid" : nil))
     }
 
     @Test("A middleware that drops a job causes an error", arguments: [false, true])

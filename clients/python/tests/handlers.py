@@ -235,6 +235,12 @@ async def add_up(params: dict[str, Any], job: Job) -> int:
     return sum([part.output["n"] async for part in job.upstream() if part.output])
 
 
+@fleet.job(f"{SUBSYSTEM}.review.v1")
+async def review(params: dict[str, str], job: Job) -> list[Any]:
+    await job.confirm_claim()
+    return [(await job.upstream_job(params["job"])).output, [failure.id for failure in await job.upstream_failures()]]
+
+
 @fleet.job(f"{SUBSYSTEM}.fan.v1")
 async def fan_out(params: dict[str, Any], job: Job) -> None:
     [total] = await job.enqueue([add_up.new({}, key="sum")], after=[job.id])

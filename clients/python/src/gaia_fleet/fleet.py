@@ -17,7 +17,7 @@ from .connection import Connection, in_thread
 from .errors import FleetError, JobError
 from .hooks import Hooks, around_send
 from .job import Job, PlainJob
-from .options import NewJob, Options, Schedule, members
+from .options import NewJob, Options, Schedule, members, milliseconds
 
 A = ParamSpec("A")
 P = TypeVar("P")
@@ -149,6 +149,10 @@ class Fleet:
     def run(self, name: str) -> "Run":
         """The jobs of one pipeline."""
         return Run(self, name)
+
+    def close_limit(self, limit: str, duration: timedelta) -> None:
+        """Stops all use of a limit for a while, for example because a server asks for a pause. It needs the grant `operate`."""
+        self.connection.request("POST", f"/v1/limits/{quote(limit, safe='')}/close", {"for_ms": milliseconds(duration)})
 
     def send(self, jobs: Sequence[NewJob]) -> "list[Handle[Any]]":
         """Sends up to 1,000 jobs in one request. After a FleetError some can be enqueued; it is safe to send all again."""

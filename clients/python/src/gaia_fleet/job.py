@@ -43,6 +43,12 @@ class Upstream:
             raise StepError("workflow.invalid", f"{self.id} has an output of another type: {error}") from error
 
 
+def _upstream(job: dict[str, Any]) -> Upstream:
+    if job.get("details_removed"):
+        raise StepError("workflow.invalid", f"retention has removed the output of {job['id']}")
+    return Upstream(job["id"], job.get("state"), job.get("output"), job.get("error"))
+
+
 class Child(Protocol[P_contra, T_co]):
     """What `call` needs of a JobType."""
 
@@ -105,11 +111,20 @@ class PlainJob(JobFacts):
         position: dict[str, str] | None = {}
         while position is not None:
             page = self._attempt.send("upstream", position)
-            for job in page["jobs"]:
-                if job.get("details_removed"):
-                    raise StepError("workflow.invalid", f"retention has removed the output of {job['id']}")
-                yield Upstream(job["id"], job.get("state"), job.get("output"), job.get("error"))
+            yield from map(_upstream, page["jobs"])
             position = {"from": page["next"]} if page.get("next") else None
+
+    def upstream_job(self, job: str) -> Upstream:
+        """The job with this id. Raises StepError if it is not in this job's `after`."""
+        return _upstream(self._attempt.send("upstream", {"job": job})["jobs"][0])
+
+    def upstream_failures(self) -> list[Upstream]:
+        """Up to 1,000 earlier jobs that have ended without success, however far up. The cancelled ones come last."""
+        return [_upstream(job) for job in self._attempt.send("upstream", {"failed": True})["jobs"]]
+
+    def confirm_claim(self) -> None:
+        """Asks the ledger, and raises Stopped if this attempt has lost its job. Call it before an effect that has no fence."""
+        self._attempt.send("upstream", {"from": "zzzz/z"})  # Each request is fenced. This one reads next to nothing.
 
     @contextmanager
     def lock(self, name: str, *, within: timedelta = timedelta(seconds=10)) -> Iterator[int]:
@@ -204,6 +219,15 @@ class Job(JobFacts):
         jobs = self._plain.upstream()
         while job := await self._branches.in_thread(lambda: next(jobs, None)):
             yield job
+
+    async def upstream_job(self, job: str) -> Upstream:
+        return await self._branches.in_thread(partial(self._plain.upstream_job, job))
+
+    async def upstream_failures(self) -> list[Upstream]:
+        return await self._branches.in_thread(self._plain.upstream_failures)
+
+    async def confirm_claim(self) -> None:
+        await self._branches.in_thread(self._plain.confirm_claim)
 
     def lock(self, name: str, *, within: timedelta = timedelta(seconds=10)) -> AbstractAsyncContextManager[int]:
         return self._branches.hold(self._plain.lock(name, within=within))

@@ -14,7 +14,7 @@ from typing import Any, Generic, TypedDict, TypeVar, Unpack, cast
 from . import runner, threads, values
 from .attempt import Attempt, Outcome, failed
 from .connection import to_json
-from .errors import JobError, StepError, Stopped
+from .errors import FleetError, JobError, StepError, Stopped
 from .fleet import JobType
 from .job import Upstream
 from .recording import Sent, recording
@@ -22,6 +22,7 @@ from .recording import Sent, recording
 __all__ = ["Result", "Sent", "recording", "run", "run_async"]
 P = TypeVar("P")
 R = TypeVar("R")
+Signal = tuple[str, object] | tuple[str, object, timedelta]
 CLAIMS_MAX = 1000
 STEP_BYTES_MAX = 32 << 20  # The results of all steps of a job.
 _NEVER = object()  # The answer of a child that does not end.
@@ -41,7 +42,7 @@ class Result(Generic[R]):
     enqueued: Sent = field(default_factory=Sent)
     """The children from `job.enqueue`, each key once. They do not run."""
     skipped_time: timedelta = timedelta(0)
-    """The sleeps, and the timeouts of signals."""
+    """The sleeps, and the waits for signals."""
     progress: dict[str, Any] = field(default_factory=dict)
     """The `fraction` and the `note` that the handler has reported last."""
 
@@ -58,17 +59,23 @@ class Scenario(TypedDict, total=False):
 
     key: str
     subject: str | None
-    signals: Sequence[tuple[str, object]]
-    """Names with payloads."""
+    signals: Sequence[Signal]
+    """Names with payloads. A third value says how long after the job's start the signal arrives."""
     calls: Mapping[str, object]
     """An output or an exception for the name of a step. Other calls run their child."""
     upstream: Sequence[Upstream]
+    busy: Sequence[str]
+    """Locks and limits. Each entry refuses one request."""
+    resolve: Mapping[str, object]
+    """The output that an operator gives to a step when it is indeterminate."""
+    retry: Sequence[str]
+    """Steps that an operator repeats when they are indeterminate, once for each entry."""
     crash_after_each_step: bool
     """The handler starts again after each new step. That reveals effects outside of steps."""
 
 
 def run(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) -> Result[R]:
-    """Runs a job until it has ended. Waits and pauses take no time, and locks and limits are always free.
+    """Runs a job until it has ended. Waits and pauses take no time.
 
     Plain handlers and the plain bodies of steps run in this thread, one at a time. So they see the test's transaction.
     """
@@ -129,15 +136,21 @@ class _Ledger:
     job_type: JobType[Any, Any]
     key: str = "test"
     subject: str | None = None
-    signals: Sequence[tuple[str, object]] = ()
+    signals: Sequence[Signal] = ()
     calls: Mapping[str, object] = field(default_factory=dict)
     upstream: Sequence[Upstream] = ()
+    busy: Sequence[str] = ()
+    resolve: Mapping[str, object] = field(default_factory=dict)
+    retry: Sequence[str] = ()
     crash_after_each_step: bool = False
 
     def __post_init__(self) -> None:
         if not all(isinstance(job, Upstream) for job in self.upstream):
             raise TypeError("'upstream' must be a list such as [Upstream('shop/fetch-1', 'succeeded', {'id': 1})]")
-        self.unread_signals = [(name, values.encode(values.OWN_CLASS, payload, name)) for name, payload in self.signals]
+        timed = [(one[0], one[1], one[2] if len(one) == 3 else timedelta(0)) for one in self.signals]
+        timed.sort(key=lambda signal: signal[2])
+        self.unread_signals = [(name, values.encode(values.OWN_CLASS, payload, name), at) for name, payload, at in timed]
+        self.refusals, self.retries = list(self.busy), list(self.retry)
         self.answers = dict(self.calls)
         self.children: dict[str, dict[str, Any]] = {}  # The called jobs, by the name of their step.
         self.result: Result[Any] = Result(f"{self.job_type.name.partition('.')[0]}/{self.key}", self.job_type.output)
@@ -204,6 +217,8 @@ class _Ledger:
         if outcome.verb == "complete":
             result.state, result.data = "succeeded", outcome.members["output"]
             return True
+        if self.started and self.decide():
+            return False
         if self.started:
             result.state, code, message = "indeterminate", "step.indeterminate", f"'{min(self.started)}' has no result"
         elif outcome.verb == "suspend":
@@ -219,12 +234,37 @@ class _Ledger:
         result.error.__cause__ = attempt.error
         return True
 
+    def decide(self) -> bool:
+        """Does what the operator does with the indeterminate steps. Returns whether the job can go on."""
+        for name in sorted(self.started):
+            if name in self.retries:
+                self.retries.remove(name)
+            elif name in self.resolve:
+                output = values.encode(values.OWN_CLASS, self.resolve[name], f"resolve.{name}")
+                self.result.steps[name] = {"state": "succeeded", "output": output, "kind": "step"}
+            else:
+                continue
+            self.started.remove(name)
+        return not self.started
+
+    def upstream_jobs(self, body: dict[str, Any]) -> list[Upstream]:
+        if body.get("failed"):
+            failures = [job for job in self.upstream if job.state in ("discarded", "indeterminate", "cancelled")]
+            return sorted(failures, key=lambda job: job.state == "cancelled")
+        jobs = [job for job in self.upstream if job.id == body.get("job", job.id)]
+        if "job" in body and not jobs:
+            raise StepError("invalid", f"{self.result.id} has not waited for {body['job']}; add it to 'upstream'")
+        return jobs
+
     def request(self, attempt: Attempt, verb: str, body: dict[str, Any], wait: int) -> Any:
         with self.lock:
             if verb == "upstream":
-                return {"jobs": values.encode(Any, [asdict(job) for job in self.upstream], "upstream")}
+                return {"jobs": values.encode(Any, [asdict(job) for job in self.upstream_jobs(body)], "upstream")}
             if verb == "enqueue":
                 return [self.result.enqueued.add(job) for job in body["jobs"]]
+            if verb in ("lock", "permit", "spend") and body["name"] in self.refusals:
+                self.refusals.remove(body["name"])
+                raise FleetError(409, "lock_busy" if verb == "lock" else "limit_busy", f"'{body['name']}' is busy")
             if verb != "step":
                 return {"lock_token": body["token"]}
             step = self.step(body["action"], body["name"], body)
@@ -256,8 +296,10 @@ class _Ledger:
         if action == "sleep":
             self.result.skipped_time += timedelta(milliseconds=body["for_ms"])
             return {"state": "succeeded"}
-        for index, (signal, _) in enumerate(self.unread_signals):
-            if signal == body["signal"]:
+        for index, (signal, _, at) in enumerate(self.unread_signals):
+            wait = max(at - self.result.skipped_time, timedelta(0))
+            if signal == body["signal"] and (body["within_ms"] is None or wait <= timedelta(milliseconds=body["within_ms"])):
+                self.result.skipped_time += wait
                 return {"state": "succeeded", "output": self.unread_signals.pop(index)[1]}
         if body["within_ms"] is None:
             return {"state": "waiting"}
