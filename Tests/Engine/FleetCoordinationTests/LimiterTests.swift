@@ -1,7 +1,8 @@
 import FleetCoordination
 import FleetModel
-import FleetStore
 import Testing
+
+@testable import FleetStore
 
 /// A point in a test's simulated time.
 private struct Time {

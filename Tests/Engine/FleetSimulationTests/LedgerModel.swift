@@ -1,6 +1,7 @@
 import FleetModel
-import FleetStore
 import PostgresClient
+
+@testable import FleetStore
 
 /// A model of the ledger. Each function does what one SQL statement or function does, as one transaction that sees all earlier
 /// commits.

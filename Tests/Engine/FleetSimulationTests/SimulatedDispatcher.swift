@@ -1,6 +1,7 @@
 import FleetDispatcher
 import FleetModel
-import FleetStore
+
+@testable import FleetStore
 
 /// A simulated dispatcher. It competes for leadership, and as leader it rescues and publishes jobs, with the same steps as
 /// `Leadership`, `RescueDuty` and `StageDuty`.

@@ -1,8 +1,9 @@
 import FleetBroker
 import FleetModel
-import FleetStore
 import FleetWorker
 import PostgresClient
+
+@testable import FleetStore
 
 /// What a worker does for the backlog around its core, as `Worker` does on the real ledger.
 extension SimulatedWorker {

@@ -1,10 +1,11 @@
 import AMQPClient
 import CoreMetrics
 import FleetModel
-import FleetStore
 import FleetWorker
 import PostgresClient
 import Testing
+
+@testable import FleetStore
 
 private struct Picked: JobParameters {
     static let type: JobType = "a.do.v1"

@@ -2,10 +2,10 @@ import AMQPClient
 import FleetBroker
 import FleetModel
 import FleetStatus
-import FleetStore
 import Testing
 
 @testable import FleetDoctor
+@testable import FleetStore
 
 /// Tests the checks on snapshots: for problems that would disturb other tests on real servers, and for combinations of checks.
 @Suite("Checks on snapshots")

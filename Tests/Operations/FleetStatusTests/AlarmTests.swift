@@ -1,7 +1,7 @@
-import FleetStore
 import Testing
 
 @testable import FleetStatus
+@testable import FleetStore
 
 @Suite("Alarms in gaia top")
 struct AlarmTests {

@@ -1,6 +1,5 @@
-import FleetStore
-
 @testable import FleetStatus
+@testable import FleetStore
 
 /// A worker's record in the ledger.
 func worker(

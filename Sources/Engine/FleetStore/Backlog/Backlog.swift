@@ -38,13 +38,9 @@ package struct TakenJob: Sendable {
     /// With the stored text of its payload. The options that only the ledger applies are left out.
     package let job: Job
     /// Whether no worker has claimed it before.
-    package let isNew: Bool
+    package var isNew = true
     /// The time since it entered the backlog, or since an operator retried it.
-    package let age: Duration
-
-    package init(delivery: BacklogDelivery, job: Job, isNew: Bool = true, age: Duration = .zero) {
-        (self.delivery, self.job, self.isNew, self.age) = (delivery, job, isNew, age)
-    }
+    package var age = Duration.zero
 }
 
 /// What a worker must know about the backlog of a subsystem.

@@ -38,10 +38,6 @@ package struct PauseRecord: Codable, Sendable {
     package let scope: String
     package let reason: String
     package let since: String
-
-    package init(scope: String, reason: String, since: String) {
-        (self.scope, self.reason, self.since) = (scope, reason, since)
-    }
 }
 
 extension FleetStore {

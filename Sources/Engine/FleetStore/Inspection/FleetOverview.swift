@@ -6,10 +6,6 @@ package struct FleetOverview: Sendable, Equatable {
         package let name: String
         package let term: Int64
         package let sinceSeconds: Double
-
-        package init(name: String, term: Int64, sinceSeconds: Double) {
-            (self.name, self.term, self.sinceSeconds) = (name, term, sinceSeconds)
-        }
     }
 
     /// Counts stop here: this value means this many or more.

@@ -73,28 +73,14 @@ package struct WorkerRecord: Sendable {
     /// database's clock.
     package let started, reported, now: Double
     /// How many seconds ago it was found dead. Nil if it is alive or has drained.
-    package let lostSeconds: Double?
+    package var lostSeconds: Double?
     /// By subsystem, sorted by name.
     package let load: [WorkerLoad.Subsystem]
-    package let mode: WorkerMode
+    package var mode = WorkerMode.push
     /// The other subsystems of its program, each with the reason why it does not serve it.
-    package let unserved: [String: String]
+    package var unserved: [String: String] = [:]
     /// The jobs, as `SUBSYSTEM/KEY`, whose handlers it has asked to stop, and that still run.
-    package var notStopping: [String]
-
-    package init(
-        id: Int64, name: String, host: String, processID: Int32, version: String, state: String, subsystems: [String],
-        slots: Int, busy: Int, epoch: Int32, leaseMilliseconds: Int64, leaseWholeMilliseconds: Int64, started: Double,
-        reported: Double, now: Double, lostSeconds: Double? = nil, load: [WorkerLoad.Subsystem],
-        mode: WorkerMode = .push, unserved: [String: String] = [:], notStopping: [String] = []
-    ) {
-        self.notStopping = notStopping
-        (self.id, self.name, self.host, self.processID, self.version) = (id, name, host, processID, version)
-        (self.state, self.subsystems, self.slots, self.busy, self.epoch) = (state, subsystems, slots, busy, epoch)
-        (self.leaseMilliseconds, self.leaseWholeMilliseconds) = (leaseMilliseconds, leaseWholeMilliseconds)
-        (self.started, self.reported, self.now) = (started, reported, now)
-        (self.lostSeconds, self.load, self.mode, self.unserved) = (lostSeconds, load, mode, unserved)
-    }
+    package var notStopping: [String] = []
 }
 
 /// The dispatcher that leads, or that has led last.

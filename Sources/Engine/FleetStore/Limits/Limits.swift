@@ -29,11 +29,6 @@ package struct LimitRule: Sendable, Hashable {
 package struct LimitRules: Sendable {
     package var rules: [LimitRule] = []
     package var closed: [(name: String, pause: Duration)] = []
-
-    package init(rules: [LimitRule] = [], closed: [(name: String, pause: Duration)] = []) {
-        self.rules = rules
-        self.closed = closed
-    }
 }
 
 /// A worker's request for units of a rate.

@@ -154,15 +154,7 @@ package struct WorkerLiveness: Sendable, Hashable {
     package let isHeld: Bool
     /// The length of its lease.
     package let lease: Duration
-    package let isRemote: Bool
-
-    package init(
-        owner: WorkerEpoch, name: String, renewedAt: PostgresTimestamp, isHeld: Bool, lease: Duration,
-        isRemote: Bool = false
-    ) {
-        (self.owner, self.name, self.renewedAt, self.isHeld, self.lease) = (owner, name, renewedAt, isHeld, lease)
-        self.isRemote = isRemote
-    }
+    package var isRemote = false
 }
 
 extension FleetStore {
@@ -308,10 +300,9 @@ extension FleetStore {
     /// - Returns: nil if nobody leads.
     package func leaderLiveness() async throws -> LeaderLiveness? {
         try await pool.execute(SQL.watchLeader, [.int32(Self.leaderLockClass)]).first.map { row in
-            var leader = LeaderLiveness(
-                session: try row.get(0), term: try row.get(1) ?? 0, renewedAt: try row.get(2) ?? "")
-            leader.lacksBroker = try row.get(3) ?? false
-            return leader
+            LeaderLiveness(
+                session: try row.get(0), term: try row.get(1) ?? 0, renewedAt: try row.get(2) ?? "",
+                lacksBroker: try row.get(3) ?? false)
         }
     }
 
@@ -338,8 +329,4 @@ package struct LeaderLiveness: Sendable, Equatable {
     /// When the term was last renewed, by the database's clock.
     package let renewedAt: String
     package var lacksBroker = false
-
-    package init(session: Int32, term: Int64, renewedAt: String) {
-        (self.session, self.term, self.renewedAt) = (session, term, renewedAt)
-    }
 }
