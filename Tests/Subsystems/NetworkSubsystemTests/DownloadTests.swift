@@ -90,8 +90,10 @@ struct DownloadTests {
     @Test("The checksum is checked before the file appears", arguments: ["sha256", "sha512", "md5"])
     func checksum(_ algorithm: String) async throws {
         let server = try await FileServer.shared.value
-        let expected = try Digest.hexadecimal(
-            try #require(Digest.Algorithm(rawValue: algorithm)), of: Array(try await served(50_000)))
+        let content = Array(try await served(50_000))
+        var digest = try Digest(try #require(Digest.Algorithm(rawValue: algorithm)))
+        content.withUnsafeBytes { digest.update($0) }
+        let expected = digest.hexadecimal()
         try await NetworkFixture.with { fixture in
             let good = try await fixture.download(
                 DownloadParameters(
