@@ -26,7 +26,7 @@ package struct ChaosOptions: Sendable {
     package var hasPoison = true
     /// Whether the fleet reaches the database only through PgBouncer in transaction mode.
     package var hasPooler = false
-    /// The Python that runs the last pull worker, with the package in `clients/python`; nil for a ``ChaosSession``.
+    /// The Python for two workers of `clients/python`, which replace the last ``ChaosSession``; nil for none.
     package var python: String?
 
     package init() {}

@@ -159,6 +159,7 @@ package struct ChaosReport: Sendable {
         add("results repeated with the same id", evidence.results.values.reduce(0) { $0 + $1.values.reduce(-1, +) })
         add("conflicting messages in gaia.dead", evidence.deadLetters.count { $0.reason == "conflict" })
         add("good jobs discarded after three lost workers", blamed.count)
+        add("jobs that hung, leaked or crashed", checker.unrulyJobsThatRan.count)
         add("processes that ended", evidence.ends.count)
         add("most database connections", footprint.connectionsMost)
         add("most memory of a process, MB", footprint.most(\.residentBytes) >> 20)

@@ -143,12 +143,12 @@ package struct ChaosRun: Sendable {
     /// Declares the fair subsystems, and returns the secret of a token for pull workers and for live events.
     private func preparePull(_ store: FleetStore) async throws -> String {
         try await store.setMode(.fair, of: Workload.groupedType.subsystem)
-        for subsystem in ChaosSession.subsystems {
+        for subsystem in Observer.pullSubsystems {
             try await store.serveByPull(subsystem, attemptsMax: 20, claimLimit: ChaosOptions.claimLimit)
         }
         let secret = AccessSecret.random()
         let grants =
-            ChaosSession.subsystems.map { Grant("work", $0) } + [Grant("topic", "#")]
+            Observer.pullSubsystems.map { Grant("work", $0) } + [Grant("topic", "#")]
             + ["enqueue", "read"].map { Grant($0, StepsWork.pulledType.name) }
         try await store.addToken("chaos", secret: secret, grants: grants)
         return secret
@@ -196,14 +196,17 @@ package struct ChaosRun: Sendable {
             webs.append(try await supervisor("web-\(index + 1)", [gaia, "web"], ["GAIA_HTTP_LISTEN": address]))
         }
         var sessions: [Supervisor] = []
-        for index in 0..<ChaosOptions.sessions {
+        for index in 0..<(ChaosOptions.sessions + (options.python == nil ? 0 : 1)) {
             // Each session prefers another `gaia web`.
             let urls = addresses.indices.map { "http://\(addresses[($0 + index) % addresses.count])" }
             var command: [String] = [lab, "chaos", "session"] + urls
             var settings = ["GAIA_TOKEN": secret]
-            if let python = options.python, index == ChaosOptions.sessions - 1 {
-                command = [python, "-m", "gaia_fleet", "worker", "chaos_worker:fleet", "--slots", "20"]
-                settings["GAIA_URL"] = urls[0]
+            if let python = options.python, index >= ChaosOptions.sessions - 1 {
+                let isAlone = index < ChaosOptions.sessions
+                command = [python, "-m", "gaia_fleet", "worker", "chaos_worker:fleet", "--grace=1s"]
+                command.append(isAlone ? "--types=pulled.*,*-alone.v1" : "--types=pulled.*,*-shared.v1")
+                command.append(isAlone ? "--process-per-job" : "--max-memory=80MiB")
+                settings.merge(["GAIA_URL": urls[0], "CHAOS_MARK": Self.mark]) { $1 }
             }
             sessions.append(try await supervisor("session-\(index + 1)", command, settings))
         }
@@ -270,7 +273,8 @@ package struct ChaosRun: Sendable {
     private func load(_ injector: Injector) async throws -> ChaosReport {
         let (fleet, observer, target) = (injector.fleet, injector.observer, injector.target)
         let workload = Workload(
-            seed: options.seed, jobs: options.jobs, groups: options.groups, hasPoison: options.hasPoison)
+            seed: options.seed, jobs: options.jobs, groups: options.groups, hasPoison: options.hasPoison,
+            hasUnruly: options.python != nil)
         let sampler = ResourceSampler()
         var database = try PostgresConfiguration(url: injector.stack.database.url)
         database.applicationName = "chaos producer"
@@ -328,7 +332,8 @@ package struct ChaosRun: Sendable {
                 deadLetters: deadLetters.map { ($0.reason, Workload.key(ofWireKey: $0.key ?? "")) },
                 leftInQueues: leftInQueues, deadlocks: saved.deadlocks + (try await observer.deadlocks()),
                 epoch: epoch, live: try await fleet.live.settle(within: ChaosOptions.patience),
-                pipelines: pipelines.started, steps: try await observer.steps(), lastResultAt: observer.results.lastAt)
+                pipelines: pipelines.started, steps: try await observer.steps(), lastResultAt: observer.results.lastAt,
+                hasPython: options.python != nil, survivors: try await awaitNone { try survivors() })
             return ChaosReport(options, evidence, failure: failure)
         }
         do {
@@ -340,6 +345,14 @@ package struct ChaosRun: Sendable {
             }
         }
         return try await check(after: nil)
+    }
+
+    /// The process and the program of an unruly job hold a socket, whose name has this mark and then the job's key.
+    private static let mark = "gaia-chaos-\(ProcessInfo.processInfo.processIdentifier):"
+
+    private func survivors() throws -> [String] {
+        let lines = try readText("/proc/net/unix").split(separator: "\n").filter { $0.contains(Self.mark) }
+        return lines.map { Workload.key(ofWireKey: String($0.split(separator: ":").last ?? "")) }
     }
 
     private enum Stage { case injected, enqueued }

@@ -40,6 +40,9 @@ struct Evidence: Sendable {
     var steps: [Observer.StepRecord] = []
     /// When the last result of each job arrived, in seconds since 1970.
     var lastResultAt: [String: Double] = [:]
+    var hasPython = false
+    /// The unruly jobs whose process or program has not ended.
+    var survivors: [String] = []
 }
 
 /// Checks the records of a run against the guarantees.
@@ -102,12 +105,13 @@ struct Checker: Sendable {
             ("unrepeatable steps run at most once", unrepeatableSteps()),
             ("signals arrive once and in order", signalsArrive()),
             ("clean-up jobs run once and last", cleanUps()),
+            ("unruly jobs harm no others", unrulyJobs()),
         ].flatMap { name, found in
             found.map { Violation(invariant: name, text: $0.text, keys: $0.keys) }
         }
     }
 
-    static let invariants = 32
+    static let invariants = 33
 
     typealias Finding = (text: String, keys: [String])
 
@@ -150,9 +154,9 @@ struct Checker: Sendable {
     /// The final states that are correct for a kind of job.
     private static func expectedStates(_ kind: Workload.Kind) -> Set<String> {
         switch kind {
-        case .effect, .lock, .pulled, .task, .novel, .parent: ["succeeded"]
+        case .effect, .lock, .pulled, .task, .novel, .parent, .leak: ["succeeded"]
         case .once: ["succeeded", "indeterminate"]
-        case .failing, .poison, .flawed: ["discarded"]
+        case .failing, .poison, .flawed, .hang, .crash: ["discarded"]
         case .cancelled: ["cancelled"]
         }
     }
@@ -303,8 +307,8 @@ struct Checker: Sendable {
                 var end = max(next.at, own.leaseEnd ?? 0) - evidence.epoch
                 for record in evidence.injections
                 where own.at - evidence.epoch < record.ended.inSeconds && record.began < effect.at {
-                    // When a process resumes, its handlers race with their cancellation.
-                    if pauses.contains(record.injection.fault),
+                    // When a process resumes, its handlers race with their cancellation. Python's are killed during the pause.
+                    if pauses.contains(record.injection.fault), !hasOwnProcess(own),
                         own.worker.flatMap({ evidence.workerNames[$0] }).map(record.hits) == true
                     {
                         return false
@@ -482,6 +486,30 @@ struct Checker: Sendable {
     }
 
     // MARK: Processes
+
+    /// Whether its worker is the Python worker that gives each job a process. The other one is never killed or paused.
+    private func hasOwnProcess(_ change: Observer.Transition) -> Bool {
+        let name = change.worker.flatMap { evidence.workerNames[$0] } ?? ""
+        return evidence.hasPython && name.hasPrefix("session-\(ChaosOptions.sessions).")
+    }
+
+    /// The unruly jobs that began and ended with the right error. A few do not, because a fault can let a claim time out.
+    var unrulyJobsThatRan: [Workload.Item] {
+        let codes: [Workload.Kind: String] = [.hang: "timeout", .crash: "crash"]
+        return evidence.workload.items.filter {
+            $0.unrulyType != nil && effects[$0.key] != nil && transitions[$0.key]?.last?.error == codes[$0.kind]
+        }
+    }
+
+    private func unrulyJobs() -> [Finding] {
+        let types = Set(evidence.ledger.keys.compactMap { byKey[$0]?.unrulyType })
+        let unproven = types.subtracting(unrulyJobsThatRan.compactMap(\.unrulyType))
+        let crashes = evidence.transitions.filter { $0.error == "crash" && hasOwnProcess($0) }
+        let harmed = Set(crashes.map(\.key)).filter { byKey[$0]?.kind != .crash }
+        return finding(unproven) { "no job of \($0) unruly types ran and ended with the right error" }
+            + finding(harmed) { "\($0) jobs crashed although they had a process of their own" }
+            + finding(Set(evidence.survivors)) { "the processes or programs of \($0) unruly jobs still run" }
+    }
 
     /// Seconds from the kill of a worker until another worker claimed its jobs, if no other fault was active.
     var rescueSeconds: [Double] {

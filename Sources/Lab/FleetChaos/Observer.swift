@@ -14,8 +14,8 @@ struct Observer: Sendable {
     let logger: Logger
     let results = Results()
 
-    static let subsystems =
-        [ChaosSubsystem.name, Workload.groupedType.subsystem, ProbeJobs.subsystem] + ChaosSession.subsystems
+    static let pullSubsystems = ChaosSession.subsystems + ["unruly"]
+    static let subsystems = [ChaosSubsystem.name, Workload.groupedType.subsystem, ProbeJobs.subsystem] + pullSubsystems
     static let jobQueues = subsystems.map(FleetBroker.jobsQueue) + [FleetBroker.orderedQueue]
     static let poolSize = 4
     static let applicationName = "chaos observer"
@@ -46,6 +46,8 @@ struct Observer: Sendable {
         let application: String
         /// When the last lease of this epoch ended, if the epoch has ended.
         var leaseEnd: Double?
+        /// The code of the error that this change has added.
+        var error: String?
 
         /// The same in a copy of the database.
         var identity: String { "\(at) \(key) \(newState) \(token)" }
@@ -192,15 +194,15 @@ struct Observer: Sendable {
         try await insist(
             """
             select extract(epoch from at)::float8, key, old_state, new_state, new_token, old_token, worker, epoch, stolen,
-                application, extract(epoch from lease_until)::float8
+                application, extract(epoch from lease_until)::float8, error
             from chaos.transition left join chaos.epoch using (worker, epoch) order by number
             """
         ).map { row in
             Transition(
                 at: try row.get(0), key: Workload.key(ofWireKey: try row.get(1)), oldState: try row.get(2),
-                newState: try row.get(3),
-                token: try row.get(4), oldToken: try row.get(5), worker: try row.get(6), epoch: try row.get(7),
-                isStolen: try row.get(8), application: try row.get(9), leaseEnd: try row.get(10))
+                newState: try row.get(3), token: try row.get(4), oldToken: try row.get(5), worker: try row.get(6),
+                epoch: try row.get(7), isStolen: try row.get(8), application: try row.get(9),
+                leaseEnd: try row.get(10), error: try row.get(11))
         }
     }
 

@@ -2,7 +2,7 @@ import FleetStack
 import FoundationEssentials
 import Synchronization
 
-/// Samples the memory, descriptors, threads and sockets of the fleet's processes.
+/// Samples the memory, descriptors, threads and sockets of the fleet's processes, and of their descendants.
 final class ResourceSampler: Sendable {
     private let state = Mutex(Footprint())
 
@@ -12,6 +12,10 @@ final class ResourceSampler: Sendable {
         // A process that has just ended has no sample.
         let samples = processes.compactMap { Self.sample($0.name, $0.id, at: now) }
         state.withLock { $0.samples += samples }
+        for (name, id) in processes {
+            let children = ((try? readText("/proc/\(id)/task/\(id)/children")) ?? "").split(separator: " ")
+            for child in children.compactMap({ Int32($0) }) { addSamples(of: [("\(name)/\(child)", child)], at: now) }
+        }
     }
 
     func add(connections: Int, at now: Duration) {

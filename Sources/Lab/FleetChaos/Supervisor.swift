@@ -137,24 +137,18 @@ final class Supervisor: Sendable {
     func signal(_ number: Int32, isEnd: Bool = false) async throws -> Int {
         let current = try await current(isEnd: isEnd)
         try current.child.signal(number)
-        if number == SIGCONT { Self.signalGroup(of: current.child, number) }
         return current.generation
     }
 
-    /// Pauses the current process, or the next one if a poison job has just killed the current one.
+    /// Pauses the current process, or the next one if a poison job has just killed the current one. Its children go on.
     ///
     /// - Returns: the number of processes so far, including this one.
     func pause() async throws -> Int {
         while true {
             let current = try await current()
-            guard try await current.child.pause() else { continue }
-            Self.signalGroup(of: current.child, SIGSTOP)
-            return current.generation
+            if try await current.child.pause() { return current.generation }
         }
     }
-
-    /// Python's worker has two processes. The call fails only if the group has ended, which ``run()`` notices.
-    private static func signalGroup(of child: ChildProcess, _ number: Int32) { killpg(child.processID, number) }
 
     private typealias Current = (child: ChildProcess, generation: Int)
 
@@ -197,7 +191,7 @@ final class Supervisor: Sendable {
             return state.child
         }
         guard let child, child.isRunning else { return nil }
-        Self.signalGroup(of: child, SIGCONT)
+        try child.signal(SIGCONT)
         return try await child.stop(grace: grace)
     }
 

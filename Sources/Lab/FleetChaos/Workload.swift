@@ -26,8 +26,10 @@ struct Workload: Sendable {
         case novel
         /// Has an effect, and enqueues three jobs and a last one that waits for them.
         case parent
+        /// The unruly jobs, which only Python workers run. See clients/python/tests/chaos_worker.py.
+        case hang, leak, crash
 
-        var isPulled: Bool { self == .pulled || self == .task }
+        var isPulled: Bool { [Kind.pulled, .task, .hang, .leak, .crash].contains(self) }
     }
 
     enum Route: String, Sendable, Codable {
@@ -71,6 +73,8 @@ struct Workload: Sendable {
         var children: [String] = []
         /// The number of its ordered group. The jobs of a group are enqueued in the order of their indexes.
         var group: Int?
+        /// For an unruly job: its type, which also selects one of the two Python workers.
+        var unrulyType: String?
 
         var groupName: String? { group.map { "group-\($0)" } }
 
@@ -120,6 +124,7 @@ struct Workload: Sendable {
             case .failing: try Job(FailingWork(nonce: nonce), key: key)
             case .poison: try Job(PoisonWork(nonce: nonce), key: key)
             case .pulled: try pulled()
+            case .hang, .leak, .crash: try effect(JobType(validating: unrulyType ?? ""))
             case .task:
                 // Each session prefers the lesson with its name. One lesson has no session.
                 try Job(
@@ -181,7 +186,7 @@ struct Workload: Sendable {
     /// Its subsystem is always fair, while that of the other jobs changes its mode.
     static let groupedType: JobType = "grouped.effect.v1"
 
-    init(seed: UInt64, jobs: Int, groups: Int = 0, hasPoison: Bool = true) {
+    init(seed: UInt64, jobs: Int, groups: Int = 0, hasPoison: Bool = true, hasUnruly: Bool = false) {
         var random = SplitMix64(seed: seed).split("jobs")
         items = (1...jobs).map { index in
             func chance(_ percent: Int) -> Bool { Int.random(in: 0..<100, using: &random) < percent }
@@ -217,6 +222,7 @@ struct Workload: Sendable {
         }
         if groups > 0 { addGroups(groups, seed: seed) }
         addLinks(seed: seed)
+        if hasUnruly { addUnrulyJobs() }
         for parent in items where parent.kind == .parent { addChildren(to: parent) }
     }
 
@@ -249,6 +255,17 @@ struct Workload: Sendable {
                 items[item.index - 1].after.append(Link(index: index, always: Bool.random(using: &random)))
             }
             previous = item.index
+        }
+    }
+
+    /// Turns every 15th plain job into an unruly one. The kinds and the workers take turns.
+    private mutating func addUnrulyJobs() {
+        let plain = items.filter { $0.kind == .effect && $0.group == nil && $0.after.isEmpty && !$0.isRolledBack }
+        for number in 0..<(plain.count / 15) {
+            var item = plain[number * 15]
+            (item.kind, item.givesUp) = ([Kind.hang, .leak, .crash][number % 3], false)
+            item.unrulyType = "unruly.\(item.kind.rawValue)-\(number.isMultiple(of: 2) ? "alone" : "shared").v1"
+            items[item.index - 1] = item
         }
     }
 

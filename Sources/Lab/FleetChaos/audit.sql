@@ -14,12 +14,13 @@ create table chaos.transition (
     epoch integer,
     -- Whether the job was claimed or rescued from a worker that still had its epoch and its lease.
     stolen boolean not null,
-    application text not null
+    application text not null,
+    error text
 );
 
 create function chaos.note_transition() returns trigger language plpgsql as $$
 begin
-    insert into chaos.transition (at, key, old_state, new_state, old_token, new_token, worker, epoch, stolen, application)
+    insert into chaos.transition (at, key, old_state, new_state, old_token, new_token, worker, epoch, stolen, application, error)
     values (
         clock_timestamp(), new.key, old.state, new.state, old.token, new.token, new.worker, new.epoch,
         coalesce(
@@ -31,7 +32,7 @@ begin
                     select from gaia.worker w
                     where w.id = old.worker and w.epoch = old.epoch and w.state <> 'gone'),
             false),
-        current_setting('application_name'));
+        current_setting('application_name'), case when new.errors <> old.errors then new.errors -> -1 ->> 'code' end);
     return null;
 end $$;
 

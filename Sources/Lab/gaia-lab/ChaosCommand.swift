@@ -30,7 +30,7 @@ struct ChaosCommand: AsyncParsableCommand {
         @Option(
             name: .long,
             help: ArgumentHelp(
-                "Run one of the two pull workers with the Python package. This Python needs urllib3 and pydantic.",
+                "Replace one pull worker with two of the Python package. This Python needs urllib3 and pydantic.",
                 discussion: "PYTHONPATH must have clients/python/src and clients/python/tests. ./gaia sets it.",
                 valueName: "path"))
         var python: String?

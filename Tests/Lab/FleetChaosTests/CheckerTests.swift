@@ -25,9 +25,12 @@ struct CheckerTests {
         var pipelines: [Pipeline] = []
         var steps: [Observer.StepRecord] = []
         var lastResultAt: [String: Double] = [:]
+        var survivors: [String] = []
+        let hasPython: Bool
 
-        init(groups: Int = 0) {
-            workload = Workload(seed: 7, jobs: 400, groups: groups)
+        init(groups: Int = 0, hasPython: Bool = false) {
+            self.hasPython = hasPython
+            workload = Workload(seed: 7, jobs: 400, groups: groups, hasUnruly: hasPython)
             let enqueued = workload.items.filter {
                 !$0.isRolledBack && $0.parent.map { workload[$0].isRolledBack } != true
             }
@@ -67,18 +70,19 @@ struct CheckerTests {
             if item.parent == nil { note(item, .ok) }
             let state =
                 switch item.kind {
-                case .failing, .poison, .flawed: "discarded"
+                case .failing, .poison, .flawed, .hang, .crash: "discarded"
                 case .cancelled: "cancelled"
-                case .effect, .lock, .once, .pulled, .task, .novel, .parent: "succeeded"
+                case .effect, .lock, .once, .pulled, .task, .novel, .parent, .leak: "succeeded"
                 }
             let token = item.group == nil ? 1 : Int64(item.index)
             move(item.key, nil, "running", token: token)
-            move(item.key, "running", state, token: token)
+            let codes: [Workload.Kind: String] = [.hang: "timeout", .crash: "crash"]
+            move(item.key, "running", state, token: token, error: codes[item.kind])
             let steps: [EffectReport.Step] =
                 switch item.kind {
-                case .effect, .once, .pulled, .task, .novel, .parent: [.effect]
+                case .effect, .once, .pulled, .task, .novel, .parent, .leak: [.effect]
                 case .lock: [.begin, .end]
-                case .failing, .poison: [.attempt]
+                case .failing, .poison, .hang, .crash: [.attempt]
                 case .cancelled, .flawed: []
                 }
             for step in steps { addEffect(item, step, token: token) }
@@ -96,13 +100,21 @@ struct CheckerTests {
 
         mutating func move(
             _ key: String, _ old: String?, _ new: String, token: Int64, oldToken: Int64? = nil, isStolen: Bool = false,
-            at: Double = 1, worker: Int64 = 1
+            at: Double = 1, worker: Int64 = 1, error: String? = nil
         ) {
             transitions.append(
                 Observer.Transition(
                     at: at, key: key, oldState: old, newState: new, token: token,
                     oldToken: old == nil ? nil : oldToken ?? token, worker: worker, epoch: 1, isStolen: isStolen,
-                    application: "worker-1.1"))
+                    application: "worker-1.1", error: error))
+        }
+
+        /// Lets the first attempt of a good job end in a crash of its process.
+        mutating func crashGoodJob(on worker: Int64) {
+            let key = item(.pulled).key
+            transitions.removeAll { $0.key == key }
+            move(key, nil, "running", token: 1, worker: worker)
+            move(key, "running", "retrying", token: 1, worker: worker, error: "crash")
         }
 
         mutating func addEffect(
@@ -171,12 +183,13 @@ struct CheckerTests {
             Checker(
                 Evidence(
                     workload: workload, journal: journal, effects: effects, results: results, ledger: ledger,
-                    transitions: transitions, workerNames: [1: "worker-1.1", 9: "session-1.1"],
+                    transitions: transitions,
+                    workerNames: [1: "worker-1.1", 9: "session-1.1", 10: "session-2.1", 11: "session-3.1"],
                     staleWrites: staleWrites,
                     injections: injections,
                     ends: ends, footprint: footprint, connectionsMax: 66, deadLetters: deadLetters,
                     leftInQueues: left, deadlocks: deadlocks, epoch: 0, live: live, pipelines: pipelines, steps: steps,
-                    lastResultAt: lastResultAt)
+                    lastResultAt: lastResultAt, hasPython: hasPython, survivors: survivors)
             ).violations()
         }
     }
@@ -200,7 +213,25 @@ struct CheckerTests {
         }
     }
 
-    private static let defects = pipelineDefects + jobDefects
+    private static let defects = pipelineDefects + jobDefects + unrulyDefects
+
+    private static let unrulyDefects = [
+        Defect("a program that outlives its job", breaks: "unruly jobs harm no others") { $0.survivors = ["hang-1"] },
+        Defect("a good job that crashes in a process of its own", breaks: "unruly jobs harm no others") { run in
+            run = SampleRun(hasPython: true)
+            run.crashGoodJob(on: 10)
+        },
+        Defect("hanging jobs that never began", breaks: "unruly jobs harm no others") { run in
+            run = SampleRun(hasPython: true)
+            run.effects.removeAll { $0.key.hasPrefix("hang-") }
+        },
+        Defect("crashing jobs that end with another error", breaks: "unruly jobs harm no others") { run in
+            run = SampleRun(hasPython: true)
+            for index in run.transitions.indices where run.transitions[index].error == "crash" {
+                run.transitions[index].error = "timeout"
+            }
+        },
+    ]
 
     private static let jobDefects = [
         Defect("a confirmed job that is not in the ledger", breaks: "no confirmed job is lost") { run in
@@ -470,6 +501,34 @@ struct CheckerTests {
         #expect(broken(.pulled, after: 1.5).isEmpty)
         #expect(broken(.pulled, after: 0.5) == ["repeated results are explained"])
         #expect(broken(.effect, after: 1.5) == ["repeated results are explained"])
+    }
+
+    @Test("A crash can interrupt a good job that shares its process")
+    func sharedProcess() {
+        var run = SampleRun(hasPython: true)
+        run.crashGoodJob(on: 11)
+        let violations = run.violations
+        #expect(violations.isEmpty, "\(violations)")
+    }
+
+    @Test("A pause of a Python worker excuses no effect after the lease, because its handlers are not paused")
+    func pausedPython() {
+        func broken(worker: Int64, _ name: String) -> [String] {
+            var run = SampleRun(hasPython: true)
+            let item = run.item(.pulled)
+            run.transitions.removeAll { $0.key == item.key }
+            run.effects.removeAll { $0.key == item.key }
+            run.move(item.key, nil, "running", token: 1, at: 1, worker: worker)
+            run.move(item.key, "running", "running", token: 2, oldToken: 1, at: 8)
+            run.move(item.key, "running", "succeeded", token: 2, at: 9)
+            run.set(.pulled, state: "succeeded", token: 2)
+            run.addEffect(item, .effect, token: 2, at: 8)
+            run.addEffect(item, .effect, token: 1, isAccepted: false, at: 20)
+            run.inject(.sessionFreeze, at: 2, "\(name) stopped for 7000 ms")
+            return run.violations.map(\.invariant)
+        }
+        #expect(broken(worker: 9, "session-1.1").isEmpty)
+        #expect(broken(worker: 10, "session-2.1") == ["no job runs past its worker's lease"])
     }
 
     @Test("These tests cover every guarantee")

@@ -1,3 +1,4 @@
+import FleetModel
 import Testing
 
 @testable import FleetChaos
@@ -18,6 +19,16 @@ struct PlanTests {
             let (one, same) = (Workload(seed: seed, jobs: 200), Workload(seed: seed, jobs: 200))
             #expect(one.items.map(\.key) == same.items.map(\.key))
             #expect(one.items.map(\.key) != Workload(seed: seed + 1, jobs: 200).items.map(\.key))
+        }
+    }
+
+    @Test("A short run with Python gives each of its two workers jobs that hang, leak and crash")
+    func unrulyJobs() throws {
+        for seed in UInt64(1)...20 {
+            let items = Workload(seed: seed, jobs: 600, groups: 8, hasUnruly: true).items
+            let unruly = items.filter { $0.unrulyType != nil }
+            let types = try Set(unruly.map { try $0.job().type.name })
+            #expect(types.count == 6)
         }
     }
 

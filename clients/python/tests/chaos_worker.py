@@ -1,16 +1,28 @@
-"""The handlers of `gaia chaos run --python`. They do what ChaosSession.swift and Pipeline.swift do."""
+"""The handlers of `gaia chaos run --python`. They do what ChaosSession.swift and Pipeline.swift do.
+
+They also run the unruly jobs of Workload.swift, which hang, leak and crash.
+"""
 
 import asyncio
+import ctypes
 import json
 import os
+import resource
+import socket
+import subprocess
+import threading
 import time
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from urllib.parse import urlsplit
 
-from gaia_fleet import Failure, Fleet, Job
+from gaia_fleet import Failure, Fleet, Job, PlainJob
+from gaia_fleet.system import resident_bytes
 
+LEAK_BYTES = 100 << 20  # Above the worker's --max-memory, and below the checker's limit for a process.
 fleet = Fleet()
+leaked: list[object] = []
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
 
 @dataclass
@@ -29,7 +41,7 @@ class StepsWork:
     doubt: str
 
 
-async def report(job: Job, step: str, nonce: str, more: dict[str, str]) -> None:
+async def report(job: Job | PlainJob, step: str, nonce: str, more: dict[str, str]) -> None:
     """Has an effect on the run's target. Only the worker's cancellation keeps it from doing so after the end of the lease."""
     fields = {"step": step, "key": job.key, "token": job.token, "nonce": nonce, "process": os.getpid(), **more}
     target = urlsplit(os.environ["GAIA_CHAOS_TARGET"])
@@ -90,3 +102,40 @@ async def steps(work: StepsWork, job: Job) -> str:
         await read(2)
     await step("end")
     return work.role
+
+
+def begin_unruly(work: EffectWork, job: PlainJob, step: str) -> socket.socket:
+    """Returns a socket that stays open in this process. The run fails if /proc/net/unix still has its name at the end."""
+    asyncio.run(report(job, step, work.nonce, {}))
+    mark = socket.socket(socket.AF_UNIX)
+    mark.bind(f"\0{os.environ['CHAOS_MARK']}{job.token}:{job.key}")
+    leaked.append(mark)
+    return mark
+
+
+def start_program(mark: socket.socket) -> None:
+    """It has its own session, so a signal to the handler's process group does not reach it."""
+    leaked.append(subprocess.Popen(["sleep", "3600"], pass_fds=[mark.fileno()], start_new_session=True))
+
+
+def hang(work: EffectWork, job: PlainJob) -> None:
+    start_program(begin_unruly(work, job, "attempt"))
+    threading.Event().wait()
+
+
+def leak(work: EffectWork, job: PlainJob) -> None:
+    begin_unruly(work, job, "effect")
+    while resident_bytes(os.getpid()) < LEAK_BYTES:
+        leaked.append(b"x" * (1 << 20))
+
+
+def crash(work: EffectWork, job: PlainJob) -> None:
+    start_program(begin_unruly(work, job, "attempt"))
+    ctypes.string_at(0)
+
+
+# One worker gives each job a process, and the jobs of the other share one. Each selects its types with --types.
+for mode in ("alone", "shared"):
+    fleet.job(f"unruly.hang-{mode}.v1", attempts=1, timeout=timedelta(seconds=2))(hang)
+    fleet.job(f"unruly.leak-{mode}.v1")(leak)
+    fleet.job(f"unruly.crash-{mode}.v1", attempts=1)(crash)
