@@ -257,7 +257,7 @@ let package = Package(
         engine.library("FleetModel", ["DurationText", "JSONText"]),
         engine.library("FleetObservability", ["FleetModel", coreMetrics, tracing, log]),
         engine.library("FleetBroker", ["FleetModel", "AMQPClient", log]),
-        // Separate, so that a client builds without metrics and tracing.
+        // Separate, so that a client builds without metrics.
         engine.library("FleetBrokerHealth", ["FleetObservability", "AMQPClient"]),
         engine.library(
             "FleetStore", ["FleetModel", "FleetObservability", "JSONText", "PostgresClient", coreMetrics, log],
@@ -411,7 +411,7 @@ let package = Package(
             "FleetTracingTests",
             [
                 "WebTestKit", "FleetTracing", "FleetObservability", "FleetTestKit", "TestSupport", tracing, coreMetrics,
-                lifecycle, log,
+                "GAIAFleetTesting", lifecycle, log,
             ]),
         operations.tests(
             "FleetDoctorTests",
@@ -452,7 +452,8 @@ let package = Package(
             [
                 "GAIAFleet", "FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", metrics, lifecycle,
             ]),
-        api.library("GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", "CurlClient", log, lifecycle]),
+        api.library(
+            "GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", "CurlClient", log, lifecycle, tracing]),
         api.library("GAIAFleetTesting", ["FleetModel", "GAIAFleetClient"]),
         api.library(
             "GAIAFleetSubsystems",

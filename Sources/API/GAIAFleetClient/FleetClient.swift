@@ -161,7 +161,7 @@ public struct FleetClient: Service {
             var documents: [JobDocument] = []
             for (job, given) in zip(changed, jobs) {
                 if let flaw = given.options.after.flaw(for: [job]) { throw FleetClientError.invalid(flaw) }
-                documents.append(try given.options.document(job))
+                documents.append(try given.options.document(job).inCurrentTrace)
             }
             let replies = try await send(documents)
             handles = zip(changed, replies).map { JobHandle($0.identity, reply: $1, transport: transport) }

@@ -16,9 +16,9 @@ struct SwiftGuideTests {
         try read(page).components(separatedBy: "```swift\n").dropFirst().map { $0.components(separatedBy: "```")[0] }
     }
 
-    private func sources() throws -> [String] {
-        try FileManager.default.subpathsOfDirectory(atPath: "\(Program.root)/docs/examples/greeter")
-            .filter { $0.hasSuffix(".swift") && !$0.hasPrefix(".") }.map { try read("examples/greeter/\($0)") }
+    private func sources(of example: String = "greeter") throws -> [String] {
+        try FileManager.default.subpathsOfDirectory(atPath: "\(Program.root)/docs/examples/\(example)")
+            .filter { $0.hasSuffix(".swift") && !$0.hasPrefix(".") }.map { try read("examples/\(example)/\($0)") }
     }
 
     @Test("docs/reference/swift.md shows exactly the files of the example")
@@ -26,6 +26,13 @@ struct SwiftGuideTests {
         let (shown, built) = (Set(try snippets("reference/swift.md")), Set(try sources()))
         #expect(!built.isEmpty)
         #expect(shown.symmetricDifference(built) == [])
+    }
+
+    @Test("docs/how-to/hummingbird.md shows exactly the files of its example, except for the tracer")
+    func hummingbird() throws {
+        let (shown, built) = (Set(try snippets("how-to/hummingbird.md")), Set(try sources(of: "hummingbird-app")))
+        let tracer = try read("examples/hummingbird-app/Sources/shop/LoggingTracer.swift")
+        #expect(shown.symmetricDifference(built) == [tracer])
     }
 
     @Test("The README's worker is the first program of the reference, which the check of the public API compiles")
