@@ -155,7 +155,8 @@ public struct FleetClient: Service {
             throw FleetClientError.invalid("\(jobs.count) jobs are too many; send at most \(Self.jobsMax) at a time")
         }
         if jobs.isEmpty { return [] }
-        let unsent = try jobs.map { job -> Job in try job.options.job(job.parameters, key: job.key, producer: name) }
+        var unsent: [Job] = []
+        for (parameters, key, options) in jobs { unsent.append(try options.job(parameters, key: key, producer: name)) }
         var handles: [JobHandle<Parameters>] = []
         try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
             var documents: [JobDocument] = []
