@@ -19,7 +19,7 @@ from counters import count_job
 
 QUEUE = os.environ["PEER_QUEUE"]
 TUNED = "PEER_TUNED" in os.environ
-OPTIONS = os.environ.get("PEER_OPTIONS", "").split()
+OPTIONS = os.environ.get("PEER_CELERY_OPTIONS", "").split()
 POOL = "solo" if TUNED else "prefork"
 # For each process of a pool. 4 is Celery's own.
 PREFETCH = 300 if TUNED else 4

@@ -17,9 +17,12 @@ should be far larger than what the workers prefetch (20,000 or more).
 "database_microseconds" is PostgreSQL's part of it, if --database-pid names its main process.
 "wal_bytes" is what PostgreSQL logs for one job while the workers run, so without storing the job.
 
-PEER_LOOPS=1000000 makes each Python handler turn a loop so often, for CPU-bound jobs.
-PEER_OPTIONS has further options for the worker of "pull" or "celery". "pull" then has one worker. Compare
-"--processes 1" with "--processes 4", or "--process-per-job" with Celery's "--max-tasks-per-child 1".
+These variables also work with `./gaia bench compare --peers`:
+
+    PEER_LOOPS            how often each Python handler turns a loop, for CPU-bound jobs, such as 1000000
+    PEER_PULL_OPTIONS     further options for each worker of "pull", such as "--processes 4" or "--process-per-job"
+    PEER_CELERY_OPTIONS   the same for "celery", such as "--max-tasks-per-child 1"
+    PEER_PACKAGE          for "pull": the absolute path of clients/python/src in another checkout
 
 One line of JSON goes to stdout, all else to stderr. Exit status: 0 when all jobs
 were done, 69 when the peer is not installed, 70 for another failure,

@@ -7,8 +7,11 @@ from pathlib import Path
 
 from counters import count_job
 
-# The package of this checkout, here and in the workers.
-sys.path.append(PACKAGE := str(Path(__file__).resolve().parents[2] / "clients/python/src"))
+# The package to measure, here and in the workers.
+PACKAGE = os.environ.get("PEER_PACKAGE") or str(Path(__file__).resolve().parents[2] / "clients/python/src")
+if not (Path(PACKAGE).is_absolute() and Path(PACKAGE, "gaia_fleet").is_dir()):
+    raise ValueError(f"PEER_PACKAGE must be the absolute path of a folder that has gaia_fleet, not {PACKAGE}")
+sys.path.insert(0, PACKAGE)
 os.environ["PYTHONPATH"] = PACKAGE
 
 from gaia_fleet import Fleet
@@ -16,7 +19,7 @@ from gaia_fleet import Fleet
 SUBSYSTEM = "pulled"
 # A worker puts the jobs of all its slots into one request.
 WORKERS, SLOTS = (10, 1) if os.environ["PEER_NAME"] == "pull-single" else (1, 100)
-OPTIONS = ["--slots", str(SLOTS), *os.environ.get("PEER_OPTIONS", "").split()]
+OPTIONS = ["--slots", str(SLOTS), *os.environ.get("PEER_PULL_OPTIONS", "").split()]
 fleet = Fleet()
 
 
@@ -29,7 +32,7 @@ def describe(processes):
     from database import describe_server
 
     return {
-        "version": "of this checkout",
+        "version": os.environ.get("PEER_PACKAGE") or "of this checkout",
         "broker": describe_server(),
         "settings": f"{len(worker_commands(processes))} × gaia-fleet worker {' '.join(OPTIONS)}, with a plain handler",
         "keeps": "at least once, one outcome per job; results stored, published and confirmed",
@@ -53,8 +56,7 @@ def publish(jobs):
 
 
 def worker_commands(processes):
-    workers = 1 if "PEER_OPTIONS" in os.environ else processes * WORKERS
-    return [[sys.executable, "-m", "gaia_fleet", "worker", "pull_app:fleet", *OPTIONS]] * workers
+    return [[sys.executable, "-m", "gaia_fleet", "worker", "pull_app:fleet", *OPTIONS]] * (processes * WORKERS)
 
 
 def clean_up():
