@@ -86,7 +86,7 @@ class Fleet:
         default for the jobs that you send through the result. A worker sets the `schedule` when it starts.
         """
         if not isinstance(timeout, timedelta) or timeout <= timedelta(0):
-            raise ValueError(f"the timeout of {name} must be a positive timedelta")
+            raise ValueError(f"the timeout of {name} must be a positive timedelta, such as timedelta(seconds=30)")
         if not isinstance(schedule, Schedule | None):
             raise TypeError(f"the schedule of {name} must be a Schedule, such as Schedule('30 2 * * *')")
         if not isinstance(backoff, str | None):
@@ -280,7 +280,8 @@ class Handle(Generic[R]):
 
     def _poll(self, end: float, timeout: float | None) -> list[R]:
         """Sends one request. The list has the output, or is empty if the job goes on."""
-        record = self.record(wait=math.ceil(min(max(end - time.monotonic(), 0), 30))) or {"state": "queued"}
+        found = self.record(wait=math.ceil(min(max(end - time.monotonic(), 0), 30)))
+        record = found or {"state": "queued"}
         if self.sent and self.sent.differs_from(record):
             # Another job may have taken the key while this one was in the broker. If so, a repeat raises `key_conflict`.
             self.fleet.connection.request("POST", "/v1/jobs", self.sent.document)
@@ -292,6 +293,11 @@ class Handle(Generic[R]):
             error = (record.get("errors") or [{"code": record["state"], "message": "no error was recorded"}])[-1]
             raise JobError(self.id, record["state"], error["code"], error["message"])
         if time.monotonic() >= end:
+            if not found and not self.sent:
+                raise TimeoutError(
+                    f"{self.id} was not found in {timeout} s. If it is still in the broker, it goes on. "
+                    "Otherwise check its id, and that its transaction has committed"
+                )
             raise TimeoutError(f"{self.id} is still {record['state']} after {timeout} s; it goes on")
         return []
 

@@ -185,6 +185,8 @@ def _name(value: Any) -> str:
 def _advice(sent: Any, arrived: Any) -> str:
     if hasattr(sent, "get_secret_value"):
         return "the fleet stores and shows what you send, so send the name of the secret, and look it up in the handler"
+    if any(base.__module__ == "django.db.models.base" for base in type(sent).__mro__):
+        return "JSON cannot hold a Django model, so use its primary key, and load the row where you need it"
     if type(sent) is type(arrived):
         return "do not exclude it from the JSON, and let no serializer or validator change it"
     if isinstance(sent, type(arrived)):
