@@ -391,3 +391,14 @@ def test_values_pass_through_the_fleet_and_its_check_of_schemas(rig: Rig) -> Non
     assert "$" not in json.dumps(schema)
     assert schema["properties"]["row"]["properties"]["title"] == {"type": "string"}
     assert schema["properties"]["pet"]["anyOf"][0]["properties"]["kind"] == {"type": "string", "enum": ["cat"]}
+
+
+def test_an_int_that_other_processes_cannot_read_is_refused_also_without_the_limit_of_python() -> None:
+    limit = sys.get_int_max_str_digits()
+    sys.set_int_max_str_digits(0)
+    try:
+        assert values.encode(Any, ["1" * 5000, 10**4299], "output") == ["1" * 5000, 10**4299]
+        with pytest.raises(ValueError, match="4,300 digits"):
+            values.encode(Any, [10**4300], "output")
+    finally:
+        sys.set_int_max_str_digits(limit)

@@ -8,6 +8,7 @@ import copy
 import dataclasses
 import json
 import math
+import re
 import sys
 from collections import deque
 from collections.abc import Iterator, Mapping
@@ -33,6 +34,7 @@ _PLAIN = frozenset({NoneType, bool, int, str})
 _OBJECTS = (dict, dict[str, Any])
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")  # A model has its own configuration.
 _MISSING = object()
+_NUMBER = re.compile(r'"(?:[^"\\]++|\\.)*+"|([0-9]+)')  # It skips strings.
 
 
 def encode(kind: Any, value: Any, place: str, depth_max: int = DEPTH_MAX) -> Any:
@@ -83,7 +85,10 @@ def _dump(kind: Any, value: Any, place: str, depth_max: int) -> Any:
         ordered = _with_sorted_sets(value, [part for _, part in parts if type(part) in _SORTED])
         # A part that does not fit its type needs no warning, because `encode` then finds it and names its place.
         data = adapter.dump_python(ordered, mode="json", by_alias=True, round_trip=True, warnings=False, fallback=lambda _: None)
-        return json.loads(json.dumps(data, allow_nan=False))
+        text = json.dumps(data, allow_nan=False)
+        if not 0 < sys.get_int_max_str_digits() <= 4300 and any(len(digits) > 4300 for digits in _NUMBER.findall(text)):
+            raise ValueError("other processes read no int of more than 4,300 digits; send a str")
+        return json.loads(text)
     except Exception as error:  # Serializers can raise anything.
         binary = [at for at, part in parts if isinstance(part, bytes) and part.decode(errors="ignore").encode() != part]
         if binary and "utf-8" in str(error):
