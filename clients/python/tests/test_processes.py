@@ -107,8 +107,9 @@ def test_another_worker_knows_that_the_jobs_of_a_crash_must_run_alone(rig: Rig) 
 
 def test_a_job_sees_no_context_of_another_and_its_traceback_survives_dict_config(rig: Rig) -> None:
     worker = start(rig, "--slots", "1")
-    jobs = [rig.send(name, key=f"{name}-{number}") for name in ("context", "async-context") for number in range(2)]
-    assert [job.result(PATIENCE) for job in jobs] == ["nobody"] * 4
+    names = ("context", "async-context", "executor-context")
+    jobs = [rig.send(name, key=f"{name}-{number}") for name in names for number in range(2)]
+    assert [job.result(PATIENCE) for job in jobs] == ["nobody"] * 6
     ended(rig.send("bad", {"how": "raise"}))
     assert "KeyError: 'the traceback must appear'" in rig.processes.log(worker)
 
@@ -409,3 +410,44 @@ def test_a_payload_that_is_too_deep_for_pickle_never_reaches_a_worker(rig: Rig) 
     assert until(lambda: rig.sql(codes, rig.subsystem)) == [("invalid-json",)]
     rig.open()
     assert ended(good) == ("succeeded", 1, [])
+
+
+@pytest.mark.long
+def test_the_hung_threads_of_one_job_hold_up_no_other(rig: Rig) -> None:
+    start(rig)
+    rig.send("many-threads", {"seconds": 600}, key="hung")
+    rig.wait_for("hung")
+    assert ended(rig.send("many-threads", {"seconds": 0})) == ("succeeded", 1, [])
+
+
+@pytest.mark.long
+def test_a_cancelled_job_ends_only_with_its_tasks(rig: Rig) -> None:
+    start(rig)
+    job = rig.send("leave-task")
+    [pid] = until(rig.events)
+    job.cancel()
+    assert (ended(job)[0], is_alive(int(pid))) == ("cancelled", False)
+
+
+@pytest.mark.long
+def test_an_unsafe_failure_counts_although_its_thread_must_be_killed(rig: Rig) -> None:
+    start(rig)
+    assert ended(rig.send("unsure")) == ("indeterminate", 1, ["bank"])
+
+
+@pytest.mark.long
+def test_a_log_filter_that_raises_holds_up_no_job(rig: Rig) -> None:
+    worker = start(rig)
+    assert ended(rig.send("bad", {"how": "filter"})) == ("discarded", 1, ["KeyError"])
+    assert "KeyError: 'the traceback must appear'" in rig.processes.log(worker)
+
+
+@pytest.mark.long
+def test_a_crash_keeps_the_progress_of_its_job(rig: Rig) -> None:
+    start(rig)
+    job = rig.send("bad", {"how": "exit", "note": "page 7", "gate": "gate"})
+    until(lambda: record(job).get("progress"))
+    rig.open()
+    assert ended(job) == ("discarded", 1, ["crash", "crash"])
+    progress = record(job)["progress"]
+    assert (progress["fraction"], progress["note"]) == (0.5, f"{pool.SUSPECT_NOTE}. page 7")

@@ -16,7 +16,7 @@ from typing import Any
 
 from handlers import FOLDER, SUBSYSTEM, fleet, is_open, note
 
-from gaia_fleet import Hooks, Job, PlainJob
+from gaia_fleet import Failure, Hooks, Job, PlainJob
 
 logging.config.dictConfig({"version": 1})
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -60,6 +60,8 @@ def misbehave(params: dict[str, Any], job: PlainJob) -> int:
         subprocess.run(["sh", "-c", f"sleep 600 & echo $! > {job.key}.pid"], cwd=FOLDER, start_new_session=True, check=True)
     elif params.get("program"):
         start_program(job.key, start_new_session=params["program"] == "session")
+    if "note" in params:
+        job.progress(0.5, params["note"])
     note(job.key)
     while "gate" in params and not is_open(params["gate"]):
         time.sleep(0.01)
@@ -84,6 +86,9 @@ def misbehave(params: dict[str, Any], job: PlainJob) -> int:
             assert own.wait() == 7
         case "leak":
             leaked.append(b"x" * (150 << 20))
+        case "filter":
+            logging.root.handlers[0].addFilter(lambda _: ContextVar[bool]("request").get())
+            raise KeyError("the traceback must appear")
         case "raise":
             logging.config.dictConfig({"version": 1})
             raise KeyError("the traceback must appear")
@@ -123,3 +128,32 @@ async def abandon(params: dict[str, Any], job: Job) -> int:
     if params.get("fails"):
         raise TimeoutError
     return os.getpid()
+
+
+@fleet.job(f"{SUBSYSTEM}.executor-context.v1")
+async def executor_context(params: dict[str, Any], job: Job) -> str:
+    def swap() -> str:
+        before = customer.get()
+        customer.set(job.key)
+        return before
+
+    return await asyncio.get_running_loop().run_in_executor(None, swap)
+
+
+@fleet.job(f"{SUBSYSTEM}.many-threads.v1")
+async def many_threads(params: dict[str, Any], job: Job) -> None:
+    note(job.key)
+    await asyncio.gather(*(asyncio.to_thread(time.sleep, params["seconds"]) for _ in range(50)))
+
+
+@fleet.job(f"{SUBSYSTEM}.leave-task.v1")
+async def leave_task(params: dict[str, Any], job: Job) -> None:
+    note(str(os.getpid()))
+    await asyncio.wait([asyncio.create_task(asyncio.sleep(600))])
+
+
+@fleet.job(f"{SUBSYSTEM}.unsure.v1", attempts=2, timeout=timedelta(seconds=2))
+async def unsure(params: dict[str, Any], job: Job) -> None:
+    """It gives up a payment that goes on in a thread."""
+    asyncio.get_running_loop().run_in_executor(None, time.sleep, 600)
+    raise Failure("the bank has not answered", kind="unsafe", code="bank")

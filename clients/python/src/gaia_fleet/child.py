@@ -14,6 +14,7 @@ import sys
 import threading
 import time
 import traceback
+import weakref
 from collections.abc import Callable
 from concurrent import futures
 from concurrent.futures import thread
@@ -35,6 +36,7 @@ T = TypeVar("T")
 TICK_SECONDS = 0.2  # How often progress and log lines go to the supervisor.
 BLOCKED_SECONDS = 1
 ORPHANS_MAX = 100  # Only its exit frees a process of their zombies. To reap them could take the status of a subprocess.
+SHARED_THREADS_PER_JOB = 4  # For further calls a job gets a pool of its own, so that hung calls hold up no other job.
 NO_JOB = -1  # In place of the slot of a job, if other code blocks the event loop.
 _job_log = JobLog()
 
@@ -47,6 +49,8 @@ class Running:
     has_begun: bool = False
     task: asyncio.Task[None] | None = None  # The loop does not keep its tasks alive.
     threads: list[futures.Future[Any]] = field(default_factory=list)  # Its calls of `asyncio.to_thread` that have not ended.
+    executor: futures.Executor | None = None  # For the calls that get no shared thread.
+    tasks: weakref.WeakSet[asyncio.Task[Any]] = field(default_factory=weakref.WeakSet)  # Those that its handler has made.
 
 
 _running: ContextVar[Running | None] = ContextVar("running", default=None)
@@ -56,11 +60,21 @@ class _Executor(futures.ThreadPoolExecutor):
     """The default executor of the loop. A thread goes on when its task is cancelled, so its job must know it."""
 
     def submit(self, function: Callable[..., T], /, *arguments: Any, **keywords: Any) -> futures.Future[T]:
-        future = super().submit(function, *arguments, **keywords)
-        if job := _running.get():
+        executor: Any = super()
+        if (job := _running.get()) and len(job.threads) >= SHARED_THREADS_PER_JOB:
+            executor = job.executor = job.executor or futures.ThreadPoolExecutor()
+        future: futures.Future[T] = executor.submit(Context().run, partial(function, *arguments, **keywords))
+        if job:
             job.threads.append(future)
             future.add_done_callback(job.threads.remove)
         return future
+
+
+def _make_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    task = asyncio.Task(coroutine, loop=loop, **options)
+    if job := _running.get():
+        job.tasks.add(task)
+    return task
 
 
 class Child:
@@ -142,7 +156,8 @@ class Child:
             self.threads += 1
         if needs_loop and not self.loop:
             loop = asyncio.new_event_loop()
-            loop.set_default_executor(_Executor())
+            loop.set_default_executor(_Executor(max_workers=SHARED_THREADS_PER_JOB * len(self.begun)))
+            loop.set_task_factory(_make_task)
             start_thread(self.run_loop, loop)
             self.loop = loop
 
@@ -175,7 +190,12 @@ class Child:
     async def run_async(self, job: Running) -> None:
         _running.set(job)
         self.begin(job)
-        self.finish(job, await runner.run(job.attempt, self.fleet.hooks))
+        outcome = await runner.run(job.attempt, self.fleet.hooks)
+        job.executor = None  # Its threads end after their calls.
+        if job.attempt.stopped.done() and (left := [task for task in job.tasks if not task.done()]):
+            # They count like threads. To cancel them could break what other jobs share, such as a pool of connections.
+            job.threads.append(asyncio.run_coroutine_threadsafe(asyncio.wait(left), asyncio.get_running_loop()))
+        self.finish(job, outcome)
 
     def check_task(self, job: Running, task: asyncio.Task[None]) -> None:
         job.task = None
@@ -205,6 +225,9 @@ class Child:
         if threads := [one for one in job.threads.copy() if not one.done()]:
             self.must_retire = True  # They may never end, and would fill the executor.
             if is_stopped or outcome.verb != "complete":  # The next attempt must not run beside them.
+                with self.lock:
+                    self.updates.append((job.slot, "pending", vars(outcome), job.attempt.take_lines(), False, False))
+                    self.send()
                 threads[0].add_done_callback(lambda _: or_exit(self.finish, job, outcome))
                 return
         with self.lock:
@@ -265,6 +288,13 @@ class _AlwaysEnabled(logging.Logger):
     """By default, `dictConfig` disables all loggers that exist. A handler can call it just before its own error is logged."""
 
     disabled: Any = property(lambda _: False, lambda _, value: None)
+
+    def _log(self, level: int, message: object, *arguments: Any, **options: Any) -> None:  # type: ignore[override]
+        """The application's filters can raise errors, for example outside of a request. That must not end a thread."""
+        try:
+            super()._log(level, message, *arguments, **options, stacklevel=2)  # type: ignore[misc]
+        except Exception:
+            print(f"gaia-fleet: cannot log {message!r} with {arguments}\n{traceback.format_exc()}", file=sys.stderr)
 
 
 def log_to_standard_error() -> None:

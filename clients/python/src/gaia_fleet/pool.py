@@ -33,7 +33,7 @@ RESTART_SECONDS_MAX = 30  # After a child has failed to start, the pause doubles
 SILENT_SECONDS = 1  # After this time without a message, a handler is taken to hold Python's global lock.
 ABANDONED_MAX = JOBS_MAX - 10  # Above this, they do not wait for their neighbours, because the fleet would give us no more jobs.
 SUSPECT_NOTE = "runs in a process of its own, because its last process crashed or was killed"
-"""The progress note of a job that may have caused a crash or a hang. Each claim has it, so all workers know."""
+"""It begins the progress note of a job that may have caused a crash or a hang. Each claim has it, so all workers know."""
 _RELEASE = Outcome("release", {})
 Scan = Callable[[], list[system.ProcessInfo]]  # It reads /proc when it is first called.
 
@@ -63,7 +63,8 @@ class Slot:
         self.claim, self.rules, self.id = claim, rules, claim["id"]
         self.identity = {"id": claim["id"], "token": claim["token"]}
         self.is_running = True
-        self.runs_alone = bool(claim.get("progress")) and claim["progress"].get("note") == SUSPECT_NOTE
+        note = (claim.get("progress") or {}).get("note") or ""
+        self.runs_alone, self.old_note = note.startswith(SUSPECT_NOTE), note.removeprefix(f"{SUSPECT_NOTE}.").strip()
         self.is_suspect = False  # It must get that note before its outcome is written.
         self.process: Process | None = None
         self.number = 0  # What it is called in messages to its process.
@@ -72,6 +73,7 @@ class Slot:
         self.timeout_at = self.stopped_at = math.inf
         self.reason: Reason | None = None  # Why it must stop.
         self.held: Outcome | None = None  # The outcome of a handler that has stopped, while programs still run.
+        self.pending: Outcome | None = None  # That of a handler whose threads or tasks still run. It counts after a kill.
         self.is_hung = False
         self.progress: dict[str, Any] = {}
         self.sent_progress = self.progress
@@ -333,6 +335,8 @@ class Pool:
                 slot.lines_logged = lines["log_offset"] + len(lines["log"])
             if verb == "progress":
                 slot.progress = members
+            elif verb == "pending":
+                slot.pending = Outcome(**members)
             elif is_stopped and _has_programs(process, slot, scan):
                 slot.held = Outcome(verb, members, is_logged)
             else:
@@ -385,7 +389,7 @@ class Pool:
             if slot.held or slot not in begun:
                 self.finish(slot, slot.held or _RELEASE)
                 continue
-            outcome = _outcome_after_death(slot, process, end, is_alone=len(begun) == 1)
+            outcome = slot.pending or _outcome_after_death(slot, process, end, is_alone=len(begun) == 1)
             slot.is_suspect = outcome.verb == "fail"
             if slot.is_suspect and outcome.members["kind"] != "throttled" and not process.is_killed:
                 self.errors.append(f"attempt {slot.claim['attempt']} of {slot.id} failed: {outcome.members['message']}")

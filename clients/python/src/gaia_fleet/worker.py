@@ -308,7 +308,8 @@ class Epoch:
     def mark_suspects(self, slots: list[Slot]) -> None:
         try:
             if slots:
-                self.post("progress", {"jobs": [slot.identity | {"note": SUSPECT_NOTE} for slot in slots]})
+                notes = {slot: f"{SUSPECT_NOTE}. {slot.progress.get('note') or slot.old_note}".strip()[:200] for slot in slots}
+                self.post("progress", {"jobs": [slot.identity | {"note": note} for slot, note in notes.items()]})
         except FleetError as error:
             if error.code != "stale_token":  # Their outcomes get the same answer.
                 raise
