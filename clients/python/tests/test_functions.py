@@ -239,8 +239,7 @@ def test_a_declared_priority_applies_to_every_way_of_sending_unless_it_has_its_o
         asyncio.run(mail.send_async({}, key="async"))
         fleet.send([mail.new({}, key="batch")])
         mail.schedule({}, name="hourly", every="@hourly")
-        fleet.set_schedules()
-    jobs = sent + testing.run(mail, {}).enqueued
+    jobs = sent + fleet._schedule_documents() + testing.run(mail, {}).enqueued
     assert [job["key"] for job in jobs] == ["own", "sql", "async", "batch", "hourly", "shop.mail", "child"]
     assert [job["priority"] for job in jobs] == [0] + [7] * 6
     with pytest.raises(ValueError, match="two types"):
@@ -293,13 +292,42 @@ def test_workers_set_a_declared_schedule_once(rig: Rig) -> None:
 
 
 @pytest.mark.long
+def test_a_worker_sets_the_schedules_of_its_own_types_even_if_they_are_new(rig: Rig) -> None:
+    rig.worker()
+    other = 'fleet.job(report.name.replace("report", "other"), schedule=Schedule("@yearly"))(report)'
+    (rig.folder / "app.py").write_text(SCHEDULED + other)
+    rig.worker("--types", "*.report.v1", fleet="app:fleet", folder=rig.folder)
+    assert rig.sql("select name from gaia.cron where name like %s", f"{rig.subsystem}.%") == [(f"{rig.subsystem}.report",)]
+
+
+@pytest.mark.long
+def test_a_worker_whose_schedule_is_refused_names_the_grants_and_leaves(rig: Rig) -> None:
+    token = rig.gaia("token", "add", rig.subsystem, f"--grant=work:{rig.subsystem}").strip()
+    (rig.folder / "app.py").write_text(SCHEDULED.replace("Fleet()", f"Fleet(token={token!r})"))
+    for _ in range(2):  # The name is free again.
+        worker = rig.worker("--name", rig.subsystem, fleet="app:fleet", folder=rig.folder)
+        assert worker.wait(PATIENCE) == 78
+        assert f"operate and enqueue:{rig.subsystem}.report.v1" in rig.processes.log(worker)
+
+
+def test_a_declaration_needs_a_name_and_valid_attempts() -> None:
+    mistake: Any = as_a_worker
+    for declare in (Fleet().job, Fleet().type):
+        with pytest.raises(TypeError, match="give the name"):
+            declare(mistake)
+    for attempts in (0, 1001, True):
+        with pytest.raises(ValueError, match=r"attempts of shop\.mail\.v1"):
+            Fleet().job("shop.mail.v1", attempts=attempts)
+
+
+@pytest.mark.long
 def test_a_worker_with_a_schedule_waits_for_its_fleet(rig: Rig) -> None:
     (rig.folder / "app.py").write_text(SCHEDULED.replace("Fleet()", "Fleet(retry_for=__import__('datetime').timedelta(0))"))
     web = rig.own_web()
     web.kill()
     web.wait()
     worker = rig.processes.start([sys.executable, "-m", "gaia_fleet", "worker", "app:fleet"], rig.environment)
-    until(lambda: "waiting for the fleet" in rig.processes.log(worker))
+    until(lambda: "repeating POST" in rig.processes.log(worker))
     rig.own_web()
     until(lambda: " is worker " in rig.processes.log(worker))
     rig.gaia("cron", "show", f"{rig.subsystem}.report")

@@ -178,6 +178,16 @@ def test_a_cancelled_job_ends_only_with_its_programs_and_threads(rig: Rig, name:
 
 
 @pytest.mark.long
+def test_a_process_is_replaced_only_if_a_stopped_handler_leaves_a_thread(rig: Rig) -> None:
+    rig.worker("--grace", "1h", fleet="unruly:fleet")
+    pid = rig.send("bad", {"how": "return"}).result(PATIENCE)
+    for has_thread in (False, True):
+        assert ended(rig.send("brief", {"how": "check", "thread": has_thread}, key=str(has_thread)))[2] == ["timeout"]
+        assert (rig.send("bad", {"how": "return"}, key=f"after-{has_thread}").result(PATIENCE) != pid) == has_thread
+    until(lambda: not is_alive(pid))
+
+
+@pytest.mark.long
 def test_a_handler_that_blocks_the_loop_is_named_and_jobs_that_had_not_begun_lose_nothing(rig: Rig) -> None:
     worker = start(rig)
     neighbour = rig.send("async", {"how": "checks"})

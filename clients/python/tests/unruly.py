@@ -60,6 +60,8 @@ def misbehave(params: dict[str, Any], job: PlainJob) -> int:
         subprocess.run(["sh", "-c", f"sleep 600 & echo $! > {job.key}.pid"], cwd=FOLDER, start_new_session=True, check=True)
     elif params.get("program"):
         start_program(job.key, start_new_session=params["program"] == "session")
+    if params.get("thread"):
+        threading.Thread(target=time.sleep, args=[600]).start()
     if "note" in params:
         job.progress(0.5, params["note"])
     note(job.key)

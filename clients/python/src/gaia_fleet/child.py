@@ -27,7 +27,7 @@ from typing import Any, TypeVar
 
 from . import runner, traces
 from .attempt import Attempt, JobLog, Outcome, Reason
-from .connection import log, to_json
+from .connection import OwnThread, log, to_json
 from .fleet import Fleet
 from .hooks import around
 from .system import children, or_exit, start_thread
@@ -47,6 +47,7 @@ class Running:
     attempt: Attempt
     sent_progress: object
     has_begun: bool = False
+    older_threads: list[threading.Thread] = field(default_factory=threading.enumerate)
     task: asyncio.Task[None] | None = None  # The loop does not keep its tasks alive.
     threads: list[futures.Future[Any]] = field(default_factory=list)  # Its calls of `asyncio.to_thread` that have not ended.
     executor: futures.Executor | None = None  # For the calls that get no shared thread.
@@ -156,7 +157,9 @@ class Child:
             self.threads += 1
         if needs_loop and not self.loop:
             loop = asyncio.new_event_loop()
-            loop.set_default_executor(_Executor(max_workers=SHARED_THREADS_PER_JOB * len(self.begun)))
+            loop.set_default_executor(
+                _Executor(max_workers=SHARED_THREADS_PER_JOB * len(self.begun), thread_name_prefix="gaia-fleet")
+            )
             loop.set_task_factory(_make_task)
             start_thread(self.run_loop, loop)
             self.loop = loop
@@ -222,6 +225,9 @@ class Child:
             error = job.attempt.error
             os._exit(error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else int(error is not None))
         is_stopped = job.attempt.stopped.done()
+        for new in set(threading.enumerate()).difference(job.older_threads) if is_stopped else ():
+            if not isinstance(new, OwnThread) and not new.name.startswith("gaia-fleet"):
+                self.must_retire = True  # The handler may have started it, and it ends only with the process.
         if threads := [one for one in job.threads.copy() if not one.done()]:
             self.must_retire = True  # They may never end, and would fill the executor.
             if is_stopped or outcome.verb != "complete":  # The next attempt must not run beside them.

@@ -69,7 +69,7 @@ def _supervise(arguments: argparse.Namespace) -> int:
     """Returns the exit status. To reload, the worker drains, and then runs its command again."""
     sources = _sources() if arguments.reload else {}
     sys.dont_write_bytecode |= arguments.reload  # Python's cache misses a change in the same second that keeps the size.
-    server = ForkServer(partial(_prepare, arguments.fleet))
+    server = ForkServer(partial(_load, arguments.fleet))
     log_to_standard_error()
     stops: list[float] = []
     is_signalled, has_changed = False, threading.Event()
@@ -130,7 +130,7 @@ def _work(arguments: argparse.Namespace, server: ForkServer, stops: list[float])
         worker = Worker(connection, pool, types, name=arguments.name, drain_seconds=arguments.drain, release=arguments.release)
         if arguments.health_listen:
             health.serve(arguments.health_listen, worker.problem)
-        worker.run(stops)
+        worker.run(stops, [schedule for schedule in application["schedules"] if schedule["type"] in types])
         return 0
     except (AbortError, FleetError, ValueError) as error:
         return _explain(error)
@@ -154,20 +154,6 @@ def _choose(types: dict[str, Any], patterns: list[str] | None) -> dict[str, Rule
         if not any(fnmatchcase(name, pattern) for name in types):
             raise ValueError(f"'{pattern}' in --types matches none of {', '.join(types)}")
     return {name: Rules(**rules) for name, rules in types.items() if any(fnmatchcase(name, one) for one in patterns or ["*"])}
-
-
-def _prepare(path: str) -> Fleet:
-    """Runs in the fork server."""
-    fleet = _load(path)
-    while True:
-        try:
-            fleet.set_schedules()
-            return fleet
-        except (FleetError, ValueError) as error:
-            if not isinstance(error, FleetError) or (400 <= error.status < 500 and error.status not in (408, 429)):
-                sys.exit(_explain(error))
-            log.warning("waiting for the fleet: %s", error)  # As for the registration, there is no time limit.
-            time.sleep(1)
 
 
 def _load(path: str) -> Fleet:

@@ -33,6 +33,10 @@ def to_json(value: object) -> bytes:
     return text.encode(errors="backslashreplace")
 
 
+class OwnThread(threading.Thread):
+    """A thread that this package has started, and not a handler."""
+
+
 def in_thread(call: Callable[[], T]) -> Future[T]:
     """A socket cannot be interrupted, so another thread waits for the server. In a pool, long waits would hold up the others."""
     answer: Future[T] = Future()
@@ -44,7 +48,7 @@ def in_thread(call: Callable[[], T]) -> Future[T]:
         except BaseException as error:
             answer.set_exception(error)
 
-    threading.Thread(target=copy_context().run, args=[run], daemon=True).start()
+    OwnThread(target=copy_context().run, args=[run], daemon=True).start()
     return answer
 
 

@@ -85,6 +85,10 @@ class Fleet:
         is interrupted, it waits for an operator. `backoff` applies to all jobs without their own. `priority` is the
         default for the jobs that you send through the result. A worker sets the `schedule` when it starts.
         """
+        if not isinstance(name, str):
+            raise TypeError('give the name of the type, such as @fleet.job("shop.order.v1")')
+        if attempts is not None and (type(attempts) is not int or not 1 <= attempts <= 1000):
+            raise ValueError(f"the attempts of {name} must be an int from 1 to 1000")
         if not isinstance(timeout, timedelta) or timeout <= timedelta(0):
             raise ValueError(f"the timeout of {name} must be a positive timedelta, such as timedelta(seconds=30)")
         if not isinstance(schedule, Schedule | None):
@@ -124,20 +128,16 @@ class Fleet:
             raise ValueError(f"two types declare the schedule '{name}'; remove one, or give it another name")
         self._schedules[name] = job
 
-    def set_schedules(self) -> None:
-        """Creates or replaces the schedules that the types declare. A worker calls this when it starts."""
-        for name, job in self._schedules.items():
-            try:
-                self._set_schedule(job)
-            except FleetError as error:
-                raise FleetError(error.status, error.code, f"cannot set the schedule '{name}': {error.detail}") from error
-
-    def _set_schedule(self, job: NewJob) -> None:
-        with around_send(self.hooks, [job]):
-            self.connection.request("POST", "/v1/jobs", job.document)
+    def _schedule_documents(self) -> list[dict[str, Any]]:
+        """The declared schedules, as the hooks leave them. The supervisor sends them, and it runs no hooks."""
+        jobs = list(self._schedules.values())
+        with around_send(self.hooks, jobs):
+            return [job.document for job in jobs]
 
     def type(self, name: str, output: Any = Any, *, parameters: Any = values.OWN_CLASS) -> "JobType[Any, Any]":
         """A type whose handler is in another program, such as `api.request.v1`."""
+        if not isinstance(name, str):
+            raise TypeError('give the name of the type, such as fleet.type("shop.order.v1"); for a handler, use @fleet.job')
         values.check(output)
         values.check(parameters)
         return JobType(self, name, output, parameters)
@@ -170,6 +170,16 @@ class Fleet:
 
     def _post(self, body: dict[str, Any]) -> Any:
         return self.connection.request("POST", "/v1/jobs", body, traceparent=traces.traceparent())
+
+
+def set_schedule(connection: Connection, document: dict[str, Any], **options: Any) -> None:
+    try:
+        connection.request("POST", "/v1/jobs", document, **options)
+    except FleetError as error:
+        detail = error.detail
+        if error.code == "missing_grant":  # The server names only one of them, and not always its scope.
+            detail = f"the token needs the grants operate and enqueue:{document['type']}; an operator can run: gaia token set"
+        raise FleetError(error.status, error.code, f"cannot set the schedule '{document['key']}': {detail}") from error
 
 
 @dataclass(eq=False)
@@ -219,7 +229,9 @@ class JobType(Generic[P, R]):
     ) -> None:
         """Creates or replaces the schedule `name`. `every` has the five fields of cron."""
         schedule = Schedule(every, parameters, name=name, zone=zone, catch_up=catch_up, overlap=overlap)
-        self.fleet._set_schedule(self._scheduled(schedule, options))
+        job = self._scheduled(schedule, options)
+        with around_send(self.fleet.hooks, [job]):
+            set_schedule(self.fleet.connection, job.document)
 
     def _scheduled(self, schedule: Schedule, options: Options) -> NewJob:
         if not isinstance(schedule.every, str):

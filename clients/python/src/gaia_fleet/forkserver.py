@@ -52,7 +52,7 @@ class ForkServer:
         return bool(select.select([self._socket], [], [], seconds)[0])
 
     def application(self) -> Any:
-        """Its `url`, `token` and `types`, or None if the import has failed."""
+        """Its `url`, `token`, `types` and `schedules`, or None if the import has failed."""
         return json.loads(self._lines.readline() or "null")
 
     def events(self) -> Iterator[Any]:
@@ -90,12 +90,13 @@ def _start(load: Callable[[], Fleet], supervisor: socket.socket, begun: mmap.mma
     system.die_with_parent(True)  # During the import, nothing reads the socket.
     faulthandler.enable()
     fleet = load()
+    schedules = fleet._schedule_documents()
     system.die_with_parent(False)
     # A service manager can signal all processes, but only the supervisor must react. Programs would inherit SIG_IGN.
     for number in system.STOP_SIGNALS:
         signal.signal(number, lambda *_: None)
     gc.freeze()  # Otherwise the collector of each child would copy the memory that they share.
-    _Server(fleet, supervisor, begun).run()
+    _Server(fleet, supervisor, begun).run(schedules)
 
 
 class _Server:
@@ -110,14 +111,14 @@ class _Server:
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self.signal_writer.fileno(), warn_on_full_buffer=False)
 
-    def run(self) -> None:
+    def run(self, schedules: list[dict[str, Any]]) -> None:
         types = {
             name: {"description": one.description, "is_async": one.is_async, "timeout_seconds": one.timeout.total_seconds()}
             for name, one in self.fleet.definitions.items()
         }
         try:
             with suppress(ConnectionError, EOFError):  # The supervisor has ended.
-                self.tell(url=self.fleet.connection.url, token=self.fleet.connection.token, types=types)
+                self.tell(url=self.fleet.connection.url, token=self.fleet.connection.token, types=types, schedules=schedules)
                 while True:
                     self.serve()
         finally:

@@ -32,7 +32,7 @@ EXIT_SECONDS = 10  # How long they can take to leave.
 RESTART_SECONDS_MAX = 30  # After a child has failed to start, the pause doubles from a second up to this.
 SILENT_SECONDS = 1  # After this time without a message, a handler is taken to hold Python's global lock.
 ABANDONED_MAX = JOBS_MAX - 10  # Above this, they do not wait for their neighbours, because the fleet would give us no more jobs.
-SUSPECT_NOTE = "runs in a process of its own, because its last process crashed or was killed"
+SUSPECT_NOTE = "marked for a process of its own, because a process that ran it crashed or was killed"
 """It begins the progress note of a job that may have caused a crash or a hang. Each claim has it, so all workers know."""
 _RELEASE = Outcome("release", {})
 Scan = Callable[[], list[system.ProcessInfo]]  # It reads /proc when it is first called.

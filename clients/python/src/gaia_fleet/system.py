@@ -7,13 +7,12 @@ import selectors
 import signal
 import socket
 import sys
-import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from .connection import log
+from .connection import OwnThread, log
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _READ_BYTES = 65536
@@ -23,7 +22,7 @@ _PR_SET_CHILD_SUBREAPER = 36
 
 def start_thread(function: Callable[..., None], *arguments: Any) -> None:
     """Raises RuntimeError if the system has no room for another thread."""
-    threading.Thread(target=or_exit, args=[function, *arguments], daemon=True).start()
+    OwnThread(target=or_exit, args=[function, *arguments], daemon=True).start()
 
 
 def or_exit(function: Callable[..., None], *arguments: Any) -> None:

@@ -12,6 +12,8 @@ from contextvars import copy_context
 from queue import Empty, SimpleQueue
 from typing import Any
 
+from .connection import OwnThread
+
 IDLE_SECONDS_MAX = 60
 
 
@@ -56,7 +58,7 @@ class _Pool:
                 return self._idle.pop().put(call)
         inbox: SimpleQueue[Call] = SimpleQueue()
         inbox.put(call)
-        threading.Thread(target=self._serve, args=[inbox], daemon=True).start()
+        OwnThread(target=self._serve, args=[inbox], daemon=True).start()
 
     def _serve(self, inbox: SimpleQueue[Call]) -> None:
         def become_idle() -> None:

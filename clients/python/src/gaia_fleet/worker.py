@@ -20,6 +20,7 @@ from typing import Any
 from .attempt import Outcome, failed
 from .connection import Connection, log
 from .errors import FleetError
+from .fleet import set_schedule
 from .pool import SUSPECT_NOTE, Pool, Rules, Slot
 from .system import start_thread
 
@@ -59,7 +60,7 @@ class Worker:
         self.profile |= {"types": [rules.description for rules in types.values()], "instance": uuid.uuid4().hex}
         self.epoch: Epoch | None = None
 
-    def run(self, stops: list[float]) -> None:
+    def run(self, stops: list[float], schedules: list[dict[str, Any]]) -> None:
         """Works until it has drained. After a lost lease, it registers again. `stops` gets the time of each request to stop."""
         previous, sent_at = None, 0.0
 
@@ -75,9 +76,11 @@ class Worker:
                 if stops:
                     return
                 raise
-            log.info("%s is worker %d, and runs %s", self.profile["name"], me["worker"], ", ".join(self.types))
-            self.epoch, previous = Epoch(self, me, sent_at), me["worker"]
-            self.epoch.run(stops)
+            epoch, previous = Epoch(self, me, sent_at), me["worker"]
+            if epoch.set_schedules(schedules, stops):  # The fleet refuses a schedule until a worker has registered its type.
+                log.info("%s is worker %d, and runs %s", self.profile["name"], me["worker"], ", ".join(self.types))
+                self.epoch = epoch
+                epoch.run(stops)
 
     def register(self, slots: int, previous: int | None, retry_while: Callable[[], bool]) -> Any:
         """While the lease lasts, this changes only the number of slots."""
@@ -123,6 +126,18 @@ class Epoch:
 
     def is_safe(self) -> bool:
         return time.monotonic() < self.renewed_at + self.lease_seconds * 0.8 and not self.ended.is_set()
+
+    def set_schedules(self, schedules: list[dict[str, Any]], stops: list[float]) -> bool:
+        """Removes each one that it has set. Without an answer during the lease, it leaves the rest to the next epoch."""
+        try:
+            while schedules:
+                set_schedule(self.worker.connection, schedules[0], retry_while=lambda: not stops and self.is_safe())
+                del schedules[0]
+        except FleetError as error:
+            self.leave()
+            if 400 <= error.status < 500 and error.status not in (408, 429):
+                raise
+        return not schedules
 
     def run(self, stops: list[float]) -> None:
         duties = [self.renew, self.report, self.send_progress, self.claim]  # No job is claimed before all run.
