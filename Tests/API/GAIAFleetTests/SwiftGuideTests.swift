@@ -42,13 +42,14 @@ struct SwiftGuideTests {
     }
 
     @Test(
-        "Each snippet of a page is a part of the example",
+        "Each snippet of a page is a part of the example, or of a test",
         arguments: ["reference/swift-client.md", "reference/swift-testing.md"])
     func excerpts(page: String) throws {
         func unindented(_ text: String) -> String {
             text.split(separator: "\n").map { $0.drop { $0 == " " } }.joined(separator: "\n")
         }
-        let (shown, built) = (try snippets(page).map(unindented), try sources().map(unindented))
+        let others = try read("../Tests/API/GAIAFleetClientTests/GuideSnippets.swift")
+        let (shown, built) = (try snippets(page).map(unindented), try (sources() + [others]).map(unindented))
         #expect(!shown.isEmpty)
         for snippet in shown { #expect(built.contains { $0.contains(snippet) }, "\(snippet)") }
     }

@@ -97,6 +97,6 @@ create table gaia.job_type (
     repeatable boolean not null,
     -- When a worker last changed this row, for example by reporting a new schema.
     changed_at timestamptz not null default now(),
-    -- The backoff that a pull worker has declared, for jobs without their own. A Swift worker applies its retry policy itself.
+    -- The backoff for jobs without their own. Null if the type has none, or if its workers apply their retry policy themselves.
     backoff text
 );
