@@ -114,7 +114,16 @@ package final class BrokerTransport: JobTransport {
         { [requests] limit in
             // A longer limit would overflow the clock.
             let end = ContinuousClock.now + min(limit, JobDocument.delayMax)
-            return try await requests.use { try await $0.result(of: job, until: end)?.document }
+            return try await withThrowingTaskGroup(of: [UInt8]?.self) { group in
+                group.addTask { try await requests.use { try await $0.result(of: job, until: end)?.document } }
+                // The limit also holds if gaia web does not answer. The margin lets a last request of one second finish.
+                group.addTask {
+                    try await Task.sleep(until: max(end, .now) + .seconds(2))
+                    return nil
+                }
+                defer { group.cancelAll() }
+                return try await group.next() ?? nil
+            }
         }
     }
 

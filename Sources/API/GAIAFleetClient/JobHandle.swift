@@ -66,11 +66,20 @@ public final class JobHandle<Parameters>: Sendable {
         payload: (any Encodable)? = nil, patch: (any Encodable)? = nil, repeating steps: [String] = [],
         confirm: Bool = false
     ) async throws -> RawJSON {
-        let answer = try await transport.request(
-            "POST", identity.path + "/retry", ["payload": payload, "patch": patch, "repeat": steps, "confirm": confirm])
-        // The reply has the earlier result.
-        reply.withLock { $0 = nil }
-        return answer
+        // The reply has the result from before the retry. A request without an answer can have had its effect too.
+        var isUnchanged = false
+        defer { if !isUnchanged { reply.withLock { $0 = nil } } }
+        do {
+            return try await transport.request(
+                "POST", identity.path + "/retry",
+                ["payload": payload, "patch": patch, "repeat": steps, "confirm": confirm])
+        } catch {
+            switch error as? FleetClientError {
+            case .invalid?, .refused?: isUnchanged = true
+            default: break
+            }
+            throw error
+        }
     }
 
     /// Waits until the job has ended, and returns its output as JSON. A timeout or a cancelled task ends only the wait, not the job.

@@ -4,7 +4,7 @@ import FoundationEssentials
 import Synchronization
 
 /// The address of `gaia web`, and a token. A client needs them for all that reads or changes the ledger, such as a cancellation.
-public struct WebAccess: Sendable {
+public struct WebAccess: Sendable, CustomReflectable {
     private let url, token: String
 
     /// - Parameters:
@@ -19,6 +19,9 @@ public struct WebAccess: Sendable {
         else { return nil }
         return WebAccess(url: url, token: token)
     }
+
+    /// Keeps the token out of `dump` and string interpolation.
+    public var customMirror: Mirror { Mirror(self, children: ["url": url]) }
 
     /// Nil if the URL is not one of HTTP.
     package func connect(patience: Duration, timeout: Duration, isHopeless: @escaping @Sendable (any Error) -> Bool)

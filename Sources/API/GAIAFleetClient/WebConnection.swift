@@ -4,7 +4,7 @@ import FleetModel
 /// Sends requests to `gaia web` with a token, and repeats each until the fleet itself has answered.
 ///
 /// All copies of a request have the same ``ChangeID``, so it takes effect at most once.
-package struct WebConnection: Sendable {
+package struct WebConnection: Sendable, CustomReflectable {
     /// The fleet has refused the request, or only a proxy has answered.
     package struct Failure: Error, CustomStringConvertible {
         package let status: Int
@@ -43,6 +43,9 @@ package struct WebConnection: Sendable {
         (self.token, self.curl, self.isHopeless) = (token, curl, isHopeless)
         (self.patience, self.timeout) = (patience, timeout)
     }
+
+    /// Keeps the token out of `dump` and string interpolation.
+    package var customMirror: Mirror { Mirror(self, children: ["urls": urls]) }
 
     package static func isHTTP(_ url: String) -> Bool {
         ["http://", "https://"].contains { url.lowercased().hasPrefix($0) }
@@ -109,8 +112,14 @@ package struct WebConnection: Sendable {
     /// - Returns: nil if the job has not ended in time.
     package func result(of job: JobIdentity, until end: ContinuousClock.Instant) async throws -> JobResult? {
         repeat {
-            let record = try await record(of: job, wait: Self.wait(until: end))
+            // A request can break at the end of its wait, and must still be repeated then.
+            let wait = Self.wait(until: end)
+            var patient = self
+            patient.patience = patience.map { $0 + .seconds(wait) }
+            let record = try await patient.record(of: job, wait: wait)
             if let result = record.flatMap({ JobResult(of: job, record: $0) }) { return result }
+            // A server can answer at once, for example while it shuts down.
+            try await Task.sleep(until: min(end, .now + .milliseconds(250)))
         } while ContinuousClock.now < end
         return nil
     }

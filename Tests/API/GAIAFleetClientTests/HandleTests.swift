@@ -145,6 +145,17 @@ struct HandleTests {
         }
     }
 
+    @Test("If gaia web does not answer, a wait still ends at its limit, and the token is never printed")
+    func unreachable() async throws {
+        let web = WebAccess(url: "http://127.0.0.1:1", token: "gaia_secret")
+        let client = try FleetClient(url: "amqp://localhost/", web: web, timeout: .seconds(86_400))
+        let job = client.handle(Work.self, key: "k")
+        await #expect(throws: FleetClientError.timedOut(job.identity)) { try await job.output(within: .zero) }
+        var printed = "\(web)"
+        dump(client, to: &printed)
+        #expect(!printed.contains("gaia_secret"))
+    }
+
     @Test("Without a usable address of gaia web, it says what to set")
     func missingAccess() async throws {
         for web in [nil, WebAccess(url: "localhost:8080", token: "a")] {
