@@ -196,8 +196,7 @@ public final class Worker: Service {
                         logger: logger)
                     try await FleetBroker.awaitReady(
                         configuration.amqp, FleetBroker.topology(subsystems: subsystems),
-                        limit: configuration.startWait,
-                        logger: logger)
+                        limit: configuration.startWait, logger: logger)
                 }
                 try await limits.prepare()
                 try await register()

@@ -27,7 +27,6 @@ struct BrowserMetrics: Sendable {
 
     init(_ factory: any MetricsFactory) {
         self.factory = factory
-        func counter(_ name: String) -> Counter { Counter(label: "gaia_browser_\(name)_total", factory: factory) }
         active = Meter(label: "gaia_browser_active", factory: factory)
         seconds = Dictionary(label: "type") {
             Timer(label: "gaia_browser_job_seconds", dimensions: $0, factory: factory)
@@ -35,7 +34,7 @@ struct BrowserMetrics: Sendable {
         stages = Dictionary(label: "stage") {
             Timer(label: "gaia_browser_stage_seconds", dimensions: $0, factory: factory)
         }
-        fileBytes = counter("file_bytes")
+        fileBytes = Counter(label: "gaia_browser_file_bytes_total", factory: factory)
     }
 
     /// Runs a job, counts it by type and outcome, and measures its time.
@@ -44,7 +43,8 @@ struct BrowserMetrics: Sendable {
         var outcome = "succeeded"
         active.increment()
         defer {
-            count("jobs", [("type", job.rawValue), ("outcome", outcome)])
+            let labels = [("type", job.rawValue), ("outcome", outcome)]
+            Counter(label: "gaia_browser_jobs_total", dimensions: labels, factory: factory).increment()
             active.decrement()
             seconds[job]?.record(duration: ContinuousClock.now - begin)
         }
@@ -62,8 +62,4 @@ struct BrowserMetrics: Sendable {
     }
 
     func wroteFile(_ bytes: Int64) { fileBytes.increment(by: bytes) }
-
-    private func count(_ name: String, _ dimensions: [(String, String)]) {
-        Counter(label: "gaia_browser_\(name)_total", dimensions: dimensions, factory: factory).increment()
-    }
 }

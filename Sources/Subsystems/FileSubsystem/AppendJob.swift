@@ -61,7 +61,7 @@ extension AppendParameters {
         let output = try await files.exclusively(exclusive, path, context) {
             try await files.pathLocks.withLock("\(path)") { try await append(content, to: path, files, context) }
         }
-        if output.repeated { files.metrics.repeated() } else { files.metrics.wrote(output.length) }
+        files.metrics.wrote(output.length, isRepeat: output.repeated)
         return output
     }
 

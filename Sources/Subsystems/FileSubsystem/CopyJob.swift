@@ -54,7 +54,7 @@ extension CopyParameters {
         let isPlaced = try await files.exclusively(exclusive, to, context) {
             try await write.run(files) { try source.copyStep(to: &$0, context) }
         }
-        if isPlaced { files.metrics.wrote(Int(source.status.bytes)) } else { files.metrics.repeated() }
+        files.metrics.wrote(Int(source.status.bytes), isRepeat: !isPlaced)
         return CopyOutput(from: "\(from)", to: "\(to)", bytes: source.status.bytes, repeated: !isPlaced)
     }
 }

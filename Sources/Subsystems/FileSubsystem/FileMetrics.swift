@@ -11,11 +11,11 @@ struct FileMetrics: Sendable {
     private let threadsActive: Meter
     private let stepsQueued: Meter
     /// Bytes that were returned in results, hashed or parsed.
-    private let bytesRead: Counter
+    let bytesRead: Counter
     /// Bytes written to files.
     private let bytesWritten: Counter
     /// Entries that listings returned.
-    private let entriesListed: Counter
+    let entriesListed: Counter
     /// Jobs that did nothing because an earlier attempt had already done the work.
     private let repeats: Counter
 
@@ -30,10 +30,7 @@ struct FileMetrics: Sendable {
         repeats = Counter(label: "gaia_file_repeats_total", factory: factory)
     }
 
-    func read(_ bytes: Int) { bytesRead.increment(by: bytes) }
-    func wrote(_ bytes: Int) { bytesWritten.increment(by: bytes) }
-    func listed(_ entries: Int) { entriesListed.increment(by: entries) }
-    func repeated() { repeats.increment() }
+    func wrote(_ bytes: Int, isRepeat: Bool) { isRepeat ? repeats.increment() : bytesWritten.increment(by: bytes) }
 
     /// Runs an operation, counts it and measures its time.
     func measured<Value>(
@@ -47,7 +44,8 @@ struct FileMetrics: Sendable {
         var outcome = "succeeded"
         defer {
             // Finished operations by outcome: `succeeded`, or the kind of failure.
-            count("operations", [("op", operation), ("outcome", outcome)])
+            let labels = [("op", operation), ("outcome", outcome)]
+            Counter(label: "gaia_file_operations_total", dimensions: labels, factory: factory).increment()
             active.decrement()
             // How long operations take, including the wait for a thread.
             Timer(label: "gaia_file_operation_seconds", dimensions: [("op", operation)], factory: factory)
@@ -57,9 +55,5 @@ struct FileMetrics: Sendable {
             outcome = JobFailure(error).kind.name
             throw error
         }
-    }
-
-    private func count(_ name: String, _ dimensions: [(String, String)]) {
-        Counter(label: "gaia_file_\(name)_total", dimensions: dimensions, factory: factory).increment()
     }
 }

@@ -52,7 +52,7 @@ extension HashParameters {
         let reading = try await file.read(on: files.threads) { context.progress($0) }
         if reading.hasChanged { throw FileError(.busy, "\(path)", "changed while it was being read") }
         let output = HashOutput(path: "\(path)", algorithm: algorithm, digest: reading.digest, bytes: reading.bytes)
-        files.metrics.read(Int(output.bytes))
+        files.metrics.bytesRead.increment(by: Int(output.bytes))
         if let expected, expected.lowercased() != output.digest {
             throw JobFailure(
                 .permanent, code: "file.checksum-mismatch",

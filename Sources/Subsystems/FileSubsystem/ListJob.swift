@@ -108,7 +108,7 @@ extension ListParameters {
                     ListOutput(path: "\(path)", entries: listing.entries, nextCursor: listing.nextCursor))
             }
         }
-        files.metrics.listed(listing.entries.count)
+        files.metrics.entriesListed.increment(by: listing.entries.count)
         return listing
     }
 }

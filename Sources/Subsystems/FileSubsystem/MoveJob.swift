@@ -51,7 +51,7 @@ extension MoveParameters {
         let output = try await files.exclusively(exclusive, to, context) {
             try await move(from, to, mark, files, context)
         }
-        if output.repeated { files.metrics.repeated() } else if output.copied { files.metrics.wrote(Int(output.bytes)) }
+        files.metrics.wrote(output.copied ? Int(output.bytes) : 0, isRepeat: output.repeated)
         return output
     }
 

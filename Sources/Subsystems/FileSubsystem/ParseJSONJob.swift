@@ -117,7 +117,7 @@ extension ParseJSONParameters {
             let isEnough = try await files.feed(document, context) { piece in try reader.use { try $0.feed(piece) } }
             if !isEnough { try await files.parseThreads.run { try reader.use { try $0.finish() } } }
             let lines = reader.use { $0 }
-            files.metrics.read(lines.nextOffset)
+            files.metrics.bytesRead.increment(by: lines.nextOffset)
             let end = (offset ?? 0) + Int64(lines.nextOffset)
             return ParseJSONOutput(path, lines, start: offset ?? 0, isLast: end >= document.bytes)
         }
@@ -129,7 +129,7 @@ extension ParseJSONParameters {
         let (finding, bytes) = try await files.parseThreads.run {
             try reader.use { (try $0.finish(), $0.bytes) }
         }
-        files.metrics.read(bytes)
+        files.metrics.bytesRead.increment(by: bytes)
         return ParseJSONOutput(path, finding, bytesRead: bytes)
     }
 }

@@ -81,7 +81,7 @@ extension ParseXMLParameters {
                     more: isEnough || reader.matches > (skip ?? 0) + findings.count, bytesRead: reader.bytes)
             }
         }
-        files.metrics.read(Int(output.bytesRead))
+        files.metrics.bytesRead.increment(by: Int(output.bytesRead))
         return output
     }
 }

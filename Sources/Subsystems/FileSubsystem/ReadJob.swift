@@ -80,7 +80,7 @@ extension ReadParameters {
             let isText = try self.isText(file, bytes)
             return try self.output(path, bytes, offset, piece, isText: isText)
         }
-        files.metrics.read(output.length)
+        files.metrics.bytesRead.increment(by: output.length)
         return output
     }
 

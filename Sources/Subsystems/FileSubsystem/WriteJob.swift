@@ -60,7 +60,7 @@ extension WriteParameters {
                 return .done(())
             }
         }
-        if isPlaced { files.metrics.wrote(bytes.count) } else { files.metrics.repeated() }
+        files.metrics.wrote(bytes.count, isRepeat: !isPlaced)
         return WriteOutput(path: "\(path)", bytes: Int64(bytes.count), sha256: sha256, repeated: !isPlaced)
     }
 }

@@ -249,6 +249,23 @@ struct MigrationTests {
         }
     }
 
+    @Test(
+        "A migration changes nothing while a live worker is too old for it",
+        arguments: [[], [Self.column]],
+        ["state = 'gone'", "lease_until = now()", "version = '90.8.0'", "mode = 'remote'"])
+    func oldWorker(migrations: [String], change: String) async throws {
+        let new = Self.later(migrations, oldest: "90.8.0")
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.migrate([Self.toy(Self.answer(1))])
+            _ = try await ledger.worker("forgotten")
+            let error = await #expect(throws: NotReady.self) { try await ledger.store.migrate(new) }
+            #expect(error?.description.contains("the worker 'forgotten'") == true)
+            #expect(try await Self.number("select count(*) from gaia.migration where name = 'toy'", ledger) == 1)
+            try await ledger.pool.script("update gaia.worker set \(change)")
+            #expect(try await ledger.store.migrate(new) == ["toy"])
+        }
+    }
+
     @Test("Constraints that a migration left unvalidated are validated by the next call")
     func validation() async throws {
         try await Ledger.with { ledger in

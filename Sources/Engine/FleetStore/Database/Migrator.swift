@@ -15,7 +15,7 @@ extension FleetStore {
     ///   - revertsFunctions: also applies functions that a newer program has replaced. Tables never go back.
     ///   - progress: gets a line before each step that can take long.
     /// - Returns: the names of the schemas whose functions were applied.
-    /// - Throws: ``NotReady`` if this program is too old for the database.
+    /// - Throws: ``NotReady`` if this program is too old for the database, or if a live worker is too old for the new schemas.
     @discardableResult
     package func migrate(
         _ schemas: [Schema], ifPresent unused: [Schema] = [], revertsFunctions: Bool = false,
@@ -26,13 +26,14 @@ extension FleetStore {
             applied = try await withMigrationLock(progress) { session, history in
                 let wanted = try schemas + unused.filter { try history.state(of: $0) != .missing }
                 let states = try wanted.map { try history.state(of: $0) }
-                for (schema, state) in zip(wanted, states) {
+                let due = zip(wanted, states).filter { $0.1 != .current && ($0.1 != .replaced || revertsFunctions) }
+                for (schema, state) in due {
+                    if try history.state(of: .engine) != .missing { try await refuseOldWorkers(of: schema, session) }
                     guard case .migrating(let number) = state else { continue }
                     progress("applying migration \(number) of \(schema.name)")
                     try await apply(migration: number, of: schema, in: session)
                     return nil
                 }
-                let due = zip(wanted, states).filter { $0.1 != .current && ($0.1 != .replaced || revertsFunctions) }
                 if !history.isEmpty, !due.isEmpty {
                     progress("locking the tables")
                     try await session.script(SQL.migrationLockTables.sql)
@@ -68,6 +69,16 @@ extension FleetStore {
             if tries % 150 == 0 { progress("waiting for another migration; pg_stat_activity shows what it does") }
             tries += 1
             try await Task.sleep(for: .milliseconds(200))
+        }
+    }
+
+    /// A process checks the schema only when it starts. So the migration must look for those that it would break.
+    private func refuseOldWorkers(of schema: Schema, _ session: PostgresSession) async throws {
+        for row in try await session.execute(SQL.migrationWorkers) {
+            let (name, release): (String, String) = try (row.get("name"), row.get("version"))
+            guard SchemaHistory.isOlder(release, than: schema.oldestRelease) else { continue }
+            let advice = "first stop or upgrade all processes that are older than \(schema.oldestRelease)"
+            throw NotReady("the worker '\(name)' (\(release)) is too old for the new schema; \(advice)")
         }
     }
 
@@ -158,7 +169,7 @@ private struct SchemaHistory {
     }
 
     /// Compares versions such as 0.10.2, without a suffix such as `-rc.1`.
-    private static func isOlder(_ release: String, than other: String) -> Bool {
+    static func isOlder(_ release: String, than other: String) -> Bool {
         func numbers(_ version: String) -> [Int] {
             version.prefix { $0.isNumber || $0 == "." }.split(separator: ".").compactMap { Int($0) }
         }

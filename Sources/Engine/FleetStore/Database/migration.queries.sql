@@ -38,6 +38,9 @@ select to_regclass('gaia.migration') is not null;
 -- name: migrationHistory
 select name, version, release, oldest_release, functions_hash from gaia.migration order by id;
 
+-- name: migrationWorkers
+select name, version from gaia.worker where state <> 'gone' and lease_until > now() and mode <> 'remote' order by name;
+
 -- name: migrationIndex
 -- Returns a row if a migration builds an index concurrently.
 -- $1 namespace, $2 the migration

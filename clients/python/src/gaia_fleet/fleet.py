@@ -179,7 +179,8 @@ def set_schedule(connection: Connection, document: dict[str, Any], **options: An
     except FleetError as error:
         detail = error.detail
         if error.code == "missing_grant":  # The server names only one of them, and not always its scope.
-            detail = f"the token needs the grants operate and enqueue:{document['type']}; an admin can run: gaia token set"
+            advice = "an admin can replace its grants: gaia token set"
+            detail = f"the token needs the grants operate and enqueue:{document['type']}; {advice}"
         raise FleetError(error.status, error.code, f"cannot set the schedule '{document['key']}': {detail}") from error
 
 
