@@ -74,8 +74,9 @@ def test_the_examples_work_as_shown(directory: str, processes: Processes) -> Non
 
     until(lambda: consumers() == [4] * 5)
 
-    # Nothing that belongs to the start follows the banner.
-    assert not re.search("connected to|listens on| serves | leads|HAProxy", processes.log(up).partition("\nTry: ")[2])
+    # Nothing that belongs to the start follows the banner. Only the intake can, because its jobs wait in their queues.
+    later = processes.log(up).partition("\nTry: ")[2]
+    assert not re.search(r"connected to|listens on|(worker|gateway) \S+ serves | leads|HAProxy", later)
     up.send_signal(signal.SIGINT)
     assert up.wait(PATIENCE) == 0, processes.log(up)
 
