@@ -48,7 +48,7 @@ extension Checks {
             let isStream = wanted.arguments["x-queue-type"] == .string("stream")
             let otherwise = isStream ? "; if the broker has no streams, add live to features.off" : ""
             return add(
-                .queueMissing, place, "It does not exist.", remedy: applyRemedy + otherwise,
+                .queueMissing, place, "It does not exist, or its node is down.", remedy: applyRemedy + otherwise,
                 advice: "apply the topology, or import the definitions" + otherwise)
         }
         let single = "x-single-active-consumer"
