@@ -252,7 +252,7 @@ let package = Package(
 
         // MARK: Engine: jobs, queues, the ledger, workers and dispatchers.
 
-        engine.library("FleetModel", ["DurationText", "JSONText"]),
+        engine.library("FleetModel", ["DurationText", "JSONText", "SystemThreads"]),
         engine.library("FleetObservability", ["FleetModel", coreMetrics, tracing, log]),
         engine.library("FleetBroker", ["FleetModel", "AMQPClient", log]),
         // Separate, so that a client builds without metrics.
@@ -276,7 +276,7 @@ let package = Package(
                 .product(name: "Yams", package: "Yams"),
             ]),
 
-        engine.tests("FleetModelTests", ["FleetModel", "TestSupport"]),
+        engine.tests("FleetModelTests", ["FleetModel", "SystemThreads", "TestSupport"]),
         engine.tests(
             "FleetObservabilityTests",
             ["FleetTestKit", "FleetObservability", "FleetModel", "TestSupport", metrics, log], exclude: ["Resources"]),

@@ -2,6 +2,7 @@ import AMQPClient
 import FleetBroker
 import FleetModel
 import Logging
+import SystemThreads
 
 /// Keeps the order of groups when jobs are sent in several parts. If a job must be sent again, the later jobs of its group are not
 /// sent: they would overtake it.
@@ -128,7 +129,7 @@ package final class BrokerTransport: JobTransport {
                 }
                 // The limit also holds if gaia web does not answer. The margin lets a last request of one second finish.
                 group.addTask {
-                    try await Task.sleep(until: max(end, .now) + .seconds(2))
+                    try await awaitTimeout(max(end - .now, .zero) + .seconds(2))
                     return nil
                 }
                 defer { group.cancelAll() }

@@ -62,11 +62,7 @@ package final class AsyncSemaphore: Sendable {
 
     /// Call it when the waiter is in the queue, because the timer fires only once.
     private func wait(as waiter: OneShot<Bool>, atMost limit: Duration) async -> Bool {
-        let timer = Task {
-            // It also ends here when it is cancelled, because nobody waits any more.
-            do { try await Task.sleep(for: limit) } catch { return }
-            reject(waiter)
-        }
+        let timer = startTimer(limit) { self.reject(waiter) }
         defer { timer.cancel() }
         return await waiter.waitUncancelled(onCancel: { reject(waiter) })
     }

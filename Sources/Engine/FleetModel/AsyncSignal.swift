@@ -1,4 +1,5 @@
 import Synchronization
+import SystemThreads
 
 /// A signal that a task can wait for, with a timeout. It wakes a periodic task before its next round is due.
 ///
@@ -56,11 +57,7 @@ package final class AsyncSignal: Sendable {
                 if let isSignalled { return continuation.resume(returning: isSignalled) }
                 // Start the timer only after the waiter is stored. Otherwise it could fire too early, find no waiter, and the
                 // wait would never end.
-                timer = Task {
-                    // `try?`: if the sleep is cancelled, nobody is waiting any more.
-                    try? await Task.sleep(for: pause)
-                    release(number)
-                }
+                timer = startTimer(pause) { self.release(number) }
             }
         } onCancel: {
             release(number)

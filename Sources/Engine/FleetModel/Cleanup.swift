@@ -1,3 +1,5 @@
+import SystemThreads
+
 /// Runs `cleanup` after `body`, also if that throws. An error of `cleanup` replaces the result of `body`.
 package func withCleanup<Value>(
     isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value, cleanup: () async throws -> Void
@@ -13,10 +15,7 @@ package func runDespiteCancellation<Value: Sendable>(
     within limit: Duration, _ body: @escaping @Sendable () async throws -> Value
 ) async throws -> Value {
     let task = Task { try await body() }
-    let timer = Task {
-        try await Task.sleep(for: limit)
-        task.cancel()
-    }
+    let timer = startTimer(limit) { task.cancel() }
     defer { timer.cancel() }
     return try await task.value
 }

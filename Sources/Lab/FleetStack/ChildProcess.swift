@@ -177,10 +177,7 @@ package final class ChildProcess: Sendable {
     package func exitStatus(within limit: Duration) async -> ExitStatus? {
         // In a task of its own, so that a cancelled caller still waits.
         let waiting = Task { await status.wait() }
-        let timer = Task {
-            try await Task.sleep(for: limit)
-            waiting.cancel()
-        }
+        let timer = startTimer(limit) { waiting.cancel() }
         defer { timer.cancel() }
         return await waiting.value
     }

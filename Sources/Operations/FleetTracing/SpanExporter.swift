@@ -61,14 +61,8 @@ package final class SpanExporter: Service {
 
     package func run() async throws {
         await cancelWhenGracefulShutdown { await self.send() }
-        // No more spans are created now. Send the remaining ones in a separate task, so that cancellation does not stop it.
-        let rest = Task { await self.sendRest() }
-        let timer = Task {
-            try await Task.sleep(for: configuration.timeout)
-            rest.cancel()
-        }
-        await rest.value
-        timer.cancel()
+        // No more spans are created now. `try?`: sending the remaining ones does not throw.
+        try? await runDespiteCancellation(within: configuration.timeout) { await self.sendRest() }
         await http.close()
     }
 

@@ -46,10 +46,8 @@ final class PoolCore: Sendable {
         let answer = OneShot<Lease>()
         requestTab(id, answer)
         // Start the timer only now, when the waiter is registered: it fires only once.
-        let timer = Task {
-            // It also ends here when it is cancelled, because nobody waits any more.
-            do { try await Task.sleep(for: limit) } catch { return }
-            reject(id, BrowserPoolError(.exhausted, "no browser tab became free within \(limit)"))
+        let timer = startTimer(limit) {
+            self.reject(id, BrowserPoolError(.exhausted, "no browser tab became free within \(limit)"))
         }
         defer { timer.cancel() }
         let tab = try await answer.waitUncancelled(onCancel: { reject(id, Self.cancelled) }).get()
