@@ -16,8 +16,8 @@ struct EnduranceBench: Benchmark {
             Of 100 jobs, 40 call an HTTP server that takes 50 ms, 40 write or read 4 KB, 9 run a program, 5 look up a name, \
             5 download 64 KB and 1 visits a page. They are published at a steady rate. A job's time runs from when it was due \
             until its result is read. The fleet adds all of a call's time but the server's 50 ms. It uses the settings \
-            browser.executable, browser.user and browser.sandbox. It fails if the memory, descriptors or threads of a process \
-            grow by more than a tenth and by more than 4.
+            browser.executable, browser.user and browser.sandbox. It fails if the private memory, descriptors or threads of a \
+            process grow by more than a tenth and by more than 4.
             """)
 
     @Option(name: .customLong("for"), duration: "The length of the run.", in: .seconds(1) ... .seconds(86_400))
@@ -31,7 +31,11 @@ struct EnduranceBench: Benchmark {
 
     private static let serverMilliseconds = 50
     private static let content = String(repeating: "x", count: 4_096)
-    private static let units = ["MB", "descriptors", "threads"]
+    /// The title of each panel, and the end of its rows' names.
+    private static let titles = [
+        ("private memory, MB", "private memory"), ("descriptors", "descriptors"), ("threads", "threads"),
+        ("memory of browsers and programs, MB", "with programs"),
+    ]
     private static let repeated = PostgresStatement(
         name: "endurance-repeated", sql: "select count(*) from gaia.job where attempt > 1")
 
@@ -121,7 +125,11 @@ struct EnduranceBench: Benchmark {
         var children: [Int32] = []
         for name in names {
             guard let id = lab.fleet.processID(of: name) else { continue }
-            lab.report.add("\(name): memory", bytes: lab.largest([name]))
+            // The pages of the program's files would hide a leak, because the kernel drops them when it needs memory.
+            guard let bytes = Fleet.bytes("RssAnon:", in: "/proc/\(id)/status") else {
+                throw failure("\(name) has ended")
+            }
+            lab.report.add("\(name): private memory", bytes: bytes)
             for (directory, unit) in [("fd", "descriptors"), ("task", "threads")] {
                 let count = try FileManager.default.contentsOfDirectory(atPath: "/proc/\(id)/\(directory)").count
                 lab.report.add("\(name): \(unit)", Double(count), unit)
@@ -165,9 +173,9 @@ struct EnduranceBench: Benchmark {
             let points = row.values.indices.map { (x: Double($0) * minutes, y: row.values[$0]) }
             return Plot.Curve(name: String(row.name.prefix { $0 != ":" }), points: points)
         }
-        return Self.units.compactMap { (unit: String) -> Plot.Panel? in
-            let curves = contents.rows.filter { $0.unit == unit }.map(curve)
-            return curves.isEmpty ? nil : Plot.Panel(title: unit == "MB" ? "memory, MB" : unit, curves: curves)
+        return Self.titles.compactMap { (title: String, end: String) -> Plot.Panel? in
+            let curves = contents.rows.filter { $0.name.hasSuffix(end) }.map(curve)
+            return curves.isEmpty ? nil : Plot.Panel(title: title, curves: curves)
         }
     }
 }
