@@ -407,53 +407,82 @@ struct PullChoiceTests {
     @Test(
         "A claim reads few rows, although 100,000 tasks wait and most need a capability that the session lacks", .long)
     func backlog() async throws {
+        try await withOneConnection { pull, pool in
+            let me = try await pull.session("me")
+            func rowsRead(for key: String) async throws -> Int {
+                let before = try await allRowsRead(pull, pool)
+                try await pull.offer(key, lesson: "l", priority: 1, paths: [key])
+                _ = try await pull.store.match(
+                    [me.owner.worker], atMost: 2, for: SessionTask.pullType, affinityWait: .zero)
+                let claim = try #require(try await pull.claim(me, atMost: 1, request: key).first)
+                _ = try await pull.claim(me, request: key)
+                try await pull.store.withdraw([claim], of: PullRequest(me, id: key, jobsMax: 1))
+                _ = try await pull.store.extend([(claim, 0.5, "half")], by: me)
+                _ = try await pull.store.renew(me, lease: noTimeLimit)
+                _ = try await pull.store.sessions()
+                try await pull.sweep()
+                #expect(try await pull.settle(claim, by: me) == .succeeded)
+                try await pull.offer(key, lesson: "l", priority: 1, paths: [key])
+                return try await allRowsRead(pull, pool) - before
+            }
+            // The plans are made while the tables are empty.
+            _ = try await rowsRead(for: "first")
+            try await pool.script(
+                """
+                set statement_timeout = 0;
+                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash)
+                select 'session', n, 'session.task.v1', 'queued', 3, '{}', '' from generate_series(1, 100000) n;
+                insert into gaia.ready_task (key, bucket, priority, capabilities, subject, paths, prefixes, since, turn)
+                select n, lpad((n % 10)::text, 32, '0')::uuid, n % 10, case n % 10 when 0 then '{}' else array['gpu'] end,
+                    '', '{}', '{}', now(), n
+                from generate_series(1, 100000) n;
+                """)
+            let read = try await rowsRead(for: "second")
+            #expect(read < 1_000)
+        }
+    }
+
+    @Test("Registering, claiming and renewing read no other session more than a few times")
+    func manySessions() async throws {
+        try await withOneConnection { pull, pool in
+            let others = 80
+            func work(as name: String) async throws {
+                let me = try await pull.session(name) { $0.lesson = name }
+                try await pull.offer(name, lesson: name, paths: [name])
+                let claim = try #require(try await pull.claim(me, atMost: 1).first)
+                _ = try await pull.store.renew(me, lease: noTimeLimit)
+                #expect(try await pull.settle(claim, by: me) == .succeeded)
+            }
+            // The plans are made while the tables are empty.
+            try await work(as: "first")
+            for number in 1...others { _ = try await pull.session("other-\(number)") }
+            let before = try await allRowsRead(pull, pool)
+            try await work(as: "last")
+            #expect(try await allRowsRead(pull, pool) - before < 20 * others)
+        }
+    }
+
+    /// Plans and statistics belong to a connection.
+    private func withOneConnection(_ body: @escaping @Sendable (PullLedger, PostgresPool) async throws -> Void)
+        async throws
+    {
         try await PullLedger.with { pull in
             var single = pull.ledger.configuration
-            // Plans and statistics belong to a connection.
             single.poolSize = 1
             try await withPool(single) { [single] pool in
                 let ledger = Ledger(store: FleetStore(pool: pool), pool: pool, configuration: single)
-                let pull = PullLedger(ledger: ledger, intake: pull.intake, term: pull.term, token: pull.token)
-                let me = try await pull.session("me")
-                func rowsRead(for key: String) async throws -> Int {
-                    func total() async throws -> Int {
-                        try await pool.script("select pg_stat_force_next_flush()")
-                        return try await pull.value(
-                            """
-                            select (select sum(seq_tup_read) from pg_stat_user_tables)::int8
-                                + (select sum(idx_tup_read) from pg_stat_user_indexes)::int8
-                            """)
-                    }
-                    let before = try await total()
-                    try await pull.offer(key, lesson: "l", priority: 1, paths: [key])
-                    _ = try await pull.store.match(
-                        [me.owner.worker], atMost: 2, for: SessionTask.pullType, affinityWait: .zero)
-                    let claim = try #require(try await pull.claim(me, atMost: 1, request: key).first)
-                    _ = try await pull.claim(me, request: key)
-                    try await pull.store.withdraw([claim], of: PullRequest(me, id: key, jobsMax: 1))
-                    _ = try await pull.store.extend([(claim, 0.5, "half")], by: me)
-                    _ = try await pull.store.renew(me, lease: noTimeLimit)
-                    _ = try await pull.store.sessions()
-                    try await pull.sweep()
-                    #expect(try await pull.settle(claim, by: me) == .succeeded)
-                    try await pull.offer(key, lesson: "l", priority: 1, paths: [key])
-                    return try await total() - before
-                }
-                // The plans are made while the tables are empty.
-                _ = try await rowsRead(for: "first")
-                try await pool.script(
-                    """
-                    set statement_timeout = 0;
-                    insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash)
-                    select 'session', n, 'session.task.v1', 'queued', 3, '{}', '' from generate_series(1, 100000) n;
-                    insert into gaia.ready_task (key, bucket, priority, capabilities, subject, paths, prefixes, since, turn)
-                    select n, lpad((n % 10)::text, 32, '0')::uuid, n % 10, case n % 10 when 0 then '{}' else array['gpu'] end,
-                        '', '{}', '{}', now(), n
-                    from generate_series(1, 100000) n;
-                    """)
-                let read = try await rowsRead(for: "second")
-                #expect(read < 1_000)
+                try await body(
+                    PullLedger(ledger: ledger, intake: pull.intake, term: pull.term, token: pull.token), pool)
             }
         }
+    }
+
+    private func allRowsRead(_ pull: PullLedger, _ pool: PostgresPool) async throws -> Int {
+        try await pool.script("select pg_stat_force_next_flush()")
+        return try await pull.value(
+            """
+            select (select sum(seq_tup_read) from pg_stat_user_tables)::int8
+                + (select sum(idx_tup_read) from pg_stat_user_indexes)::int8
+            """)
     }
 }

@@ -138,8 +138,10 @@ final class SessionRun: Sendable {
         try await awaitResults("kill")
         let events = try events("kill")
         let times = claims.compactMap { row -> Duration? in
-            guard let token = Int(row[1]), let end = ends[row[2]] else { return nil }
-            return events[row[0]]?.first { $0.token > token }.map { .seconds($0.at - end) }
+            guard let token = Int(row[1]), let end = ends[row[2]], let events = events[row[0]] else { return nil }
+            // A claim that never reached its session is taken back before the lease ends.
+            guard events.contains(where: { $0.token == token }) else { return nil }
+            return events.first { $0.token > token }.map { .seconds($0.at - end) }
         }
         let moves = try await number(
             "select coalesce(sum(jsonb_array_length(errors)), 0) from gaia.job where key like 'kill-%'")

@@ -156,8 +156,7 @@ end $$;
 create or replace function gaia.make_room_for_worker(the_principal text, workers_max integer) returns void
 language plpgsql as $$
 begin
-    if (select count(*) from gaia.worker join gaia.pull_worker on pull_worker.worker = worker.id
-        where mode = 'remote' and state <> 'gone' and principal = the_principal) >= workers_max then
+    if (select count(*) from gaia.live_pull_worker where principal = the_principal) >= workers_max then
         raise exception 'this token has % live workers; let some leave, or raise pull.workers', workers_max using errcode = 'GA008';
     end if;
     with deleted as (
