@@ -21,7 +21,7 @@ final class Connection {
         /// If a cancelled unit has not ended by this time, its connection is closed.
         var cancelDeadline: MonotonicInstant?
         var isRepeat: Bool
-        /// Number of leading results that are not for the caller (ROLLBACK, BEGIN, settings).
+        /// Number of leading results that are not for the caller (ROLLBACK, BEGIN, settings, DISCARD PLANS).
         var hidden: Int
     }
 
@@ -82,6 +82,8 @@ final class Connection {
     /// The pool that uses it now.
     var lane: Lane?
     var busyTime: Stopwatch
+    /// How long the server has worked with its present plans.
+    private var planUse = Stopwatch(period: .zero, .now)
     /// Set behind a pooler: the statement that applies the settings to one transaction.
     private var localSettings: String?
     var isPooled: Bool { localSettings != nil }
@@ -149,7 +151,8 @@ final class Connection {
                 outbox.put(next.unit, .failure(refusal))
                 continue
             }
-            send(next)
+            planUse.set(true, now)
+            send(next, now)
             if answerDeadline == nil { answerDeadline = configuration.answerTimeout.map { now + $0 } }
         }
         flush()
@@ -187,7 +190,7 @@ final class Connection {
         }
     }
 
-    private func send(_ next: Queued) {
+    private func send(_ next: Queued, _ now: MonotonicInstant) {
         var entry = InFlight(unit: next.unit, isRepeat: next.isRepeat, hidden: 0)
         var steps: [ExpectedResults.Step] = []
         var sent = true
@@ -199,7 +202,10 @@ final class Connection {
             let script = settings.map { "\($0);\n\(sql)" } ?? sql
             sent = PQexitPipelineMode(handle.raw) == 1 && PQsendQuery(handle.raw, script) == 1
         case .calls(let calls):
-            for sql in [next.rollsBackFirst ? "ROLLBACK" : nil, next.unit.begin, settings] {
+            let isStale = planUse.time(now) >= configuration.replansAfter
+            let discard = isStale && next.unit.context == .alone && next.unit.fitsTransaction ? "DISCARD PLANS" : nil
+            if discard != nil { planUse.beginPeriod(now) }
+            for sql in [next.rollsBackFirst ? "ROLLBACK" : nil, next.unit.begin, settings, discard] {
                 guard let sql else { continue }
                 entry.hidden += 1
                 sent = sent && execute(WorkUnit.Call(sql: sql), &steps)
@@ -392,6 +398,7 @@ final class Connection {
 
     private func endFirst(_ now: MonotonicInstant) {
         guard var entry = inFlight.popFirst() else { return }
+        planUse.set(!inFlight.isEmpty, now)
         answerDeadline = inFlight.isEmpty ? nil : configuration.answerTimeout.map { now + $0 }
         if case .settling = cancelling { cancelling = .none }
         defer { cancelFirstIfAsked(now) }

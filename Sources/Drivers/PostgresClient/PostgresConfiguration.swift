@@ -51,6 +51,9 @@ package struct PostgresConfiguration: Sendable {
     package var acceptsReadOnlyPrimary = false
     /// More settings for each session, such as `plan_cache_mode`. Names and values as in postgresql.conf.
     package var sessionSettings: [String: String] = [:]
+    /// After a connection has waited this long in all for answers, the server plans its statements again. A plan for a small table can
+    /// read every row, and the server would keep it until the next ANALYZE, however much the table grows.
+    package var replansAfter: Duration = .seconds(3)
     /// Maximum number of callers that wait for a connection. More are refused with ``PostgresError/Kind/acquireTimeout``.
     package var maxWaiters = 10_000
     /// Maximum number of units in flight on one connection.

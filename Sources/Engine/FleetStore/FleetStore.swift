@@ -74,7 +74,7 @@ package struct FleetStore: Sendable {
     ///
     /// With the default settings the planner sees a batch of hundreds of jobs and a table that was small when it was last
     /// analysed. It joins them with a sequential scan, and keeps that plan while the table grows, so each batch reads all jobs.
-    /// With these settings it uses the index and plans once.
+    /// With these settings it uses the index and keeps its plans.
     ///
     /// - Parameter searchesText: whether statements use GIN indexes, which need bitmap scans.
     package static func keyed(_ database: PostgresConfiguration, searchesText: Bool = false) -> PostgresConfiguration {

@@ -2,9 +2,10 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 
-/// Statements are planned when a fleet starts and its tables are empty, and these plans are kept.
+/// Statements are planned when a fleet starts and its tables are empty, and these plans are kept for a while.
 @Suite("Plans made with empty tables", .timeLimit(.minutes(30)))
 struct PlanTests {
     private static let jobs = 2_000
@@ -16,7 +17,7 @@ struct PlanTests {
         try await Ledger.with { ledger in
             var single = ledger.configuration
             // Each connection keeps its own statistics until they are flushed.
-            single.poolSize = 1
+            (single.poolSize, single.replansAfter) = (1, noTimeLimit)
             try await withPool(single) { pool in
                 let store = FleetStore(pool: pool)
                 let term = try await store.beginTerm(name: "d")
@@ -27,6 +28,7 @@ struct PlanTests {
                     _ = try await store.releaseOrphans(term: term)
                     try await store.postponeRechecks(term: term)
                     _ = try await store.waiters(of: [Ledger.identity("k-1")])
+                    _ = try await store.claim([Ledger.request("claimed")], by: owner, replacing: [])
                 }
                 try await ask()
                 let fill = PostgresStatement(
@@ -37,6 +39,11 @@ struct PlanTests {
                         from generate_series(1, \(Self.jobs)) n
                         """)
                 _ = try await pool.execute(fill)
+                try await pool.script(
+                    """
+                    insert into gaia.cancellation (subsystem, key, reason, ended_job)
+                    select 'test', 'c-' || n, '', true from generate_series(1, \(Self.jobs)) n
+                    """)
                 let before = try await rowsRead(pool)
                 try await ask()
                 let after = try await rowsRead(pool)
@@ -49,11 +56,36 @@ struct PlanTests {
         }
     }
 
+    @Test("A plan that was made after an ANALYZE of few jobs is replaced when it has cost some time")
+    func replanning() async throws {
+        try await Ledger.with { ledger in
+            var single = ledger.configuration
+            (single.poolSize, single.replansAfter) = (1, .microseconds(1))
+            try await withPool(single) { pool in
+                let ledger = Ledger(store: FleetStore(pool: pool), pool: pool, configuration: ledger.configuration)
+                let owner = try await ledger.worker()
+                func run(_ key: String) async throws {
+                    _ = try await ledger.complete(key, ledger.own(key, by: owner), .succeed(output: "null"))
+                }
+                try await pool.script("analyze gaia.job")
+                try await run("first")
+                try await pool.script(
+                    """
+                    insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash)
+                    select 'test', n, 'test.do.v1', 'queued', 1, '{}', '' from generate_series(1, \(Self.jobs)) n
+                    """)
+                let before = try await rowsRead(pool)["job", default: 0]
+                try await run("second")
+                #expect(try await rowsRead(pool)["job", default: 0] - before <= Self.rowsMax)
+            }
+        }
+    }
+
     @Test("Retention reads no job that is too young, and old ones that have not ended only once")
     func retention() async throws {
         try await Ledger.with { ledger in
             var single = ledger.configuration
-            single.poolSize = 1
+            (single.poolSize, single.replansAfter) = (1, noTimeLimit)
             try await withPool(single) { pool in
                 let store = FleetStore(pool: pool)
                 let term = try await store.beginTerm(name: "d")
@@ -85,7 +117,7 @@ struct PlanTests {
     func paused() async throws {
         try await Ledger.with { ledger in
             var single = ledger.configuration
-            single.poolSize = 1
+            (single.poolSize, single.replansAfter) = (1, noTimeLimit)
             try await withPool(single) { pool in
                 let store = FleetStore(pool: pool)
                 let owner = try await ledger.worker()

@@ -468,7 +468,7 @@ struct PullChoiceTests {
     {
         try await PullLedger.with { pull in
             var single = pull.ledger.configuration
-            single.poolSize = 1
+            (single.poolSize, single.replansAfter) = (1, noTimeLimit)
             try await withPool(single) { [single] pool in
                 let ledger = Ledger(store: FleetStore(pool: pool), pool: pool, configuration: single)
                 try await body(

@@ -1,7 +1,7 @@
 -- Lookups that always use the right index, even if the planner's statistics about a table are wrong.
 --
--- A connection plans each statement once, often while the tables are still empty. For an empty table every plan looks cheap, also one that
--- reads a whole index to find one row. That plan stays in use while the table grows to millions of rows. The settings of
+-- A connection keeps its plans, and often makes them while the tables are empty. For an empty table every plan looks cheap, also one that
+-- reads a whole index to find one row. As the table grows, that plan is slow until `replansAfter` has passed. The settings of
 -- `FleetStore.keyed` rule out most such plans. Three idioms rule out the others, and `PlanTests` checks the result:
 --
 -- - `offset 0` makes PostgreSQL run a subquery as it is written: once for each outer row, and only with its own conditions. The functions

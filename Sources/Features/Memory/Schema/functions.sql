@@ -33,7 +33,7 @@ begin
     delete from gaia.memory_job n
     where n.key = any (array(
             select key from gaia.memory_job where owner = the_owner order by created_at limit 2 for update skip locked))
-      and not exists (select from gaia.job j where j.subsystem = 'memory' and j.key = n.key);
+      and not exists (select from gaia.job_by_key('memory', n.key));
     insert into gaia.memory_job as n (key, owner, memories) values (the_key, the_owner, ids)
     on conflict (key) do update set owner = the_owner, memories = n.memories || ids, created_at = now();
     return array(select id from gaia.memory where id = any (ids));

@@ -35,7 +35,7 @@ returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as
 -- this epoch is claimed again. Otherwise a delayed copy of this statement could take a job away from an attempt that has started since.
 -- $1 worker, $2 epoch; then one array per column, with one element per job; $18 the claims whose answer was lost, as TOKEN/SUBSYSTEM/KEY
 with arrived as (
-    select given.*, exists (select from gaia.cancellation where subsystem = given.subsystem and key = given.key)
+    select given.*, exists (select from gaia.cancellation_by_key(given.subsystem, given.key))
         or gaia.run_cancel_reason(given.run, false) is not null as is_cancelled
     from unnest(
         $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[],
