@@ -17,7 +17,8 @@ extension Worker {
             let isLock = DatabaseFault.isLock(error)
             if isLock { databaseErrors.withLock { $0.lockedAt = .now } }
             if databaseErrors.withLock({ $0.fail("\(error)", isClaim: request.isClaim, at: .now) }) {
-                let what = isLock ? "another transaction keeps a job's row locked" : "the database does not answer"
+                let other = error is NotReady ? "this worker gets no new lease" : "the database does not answer"
+                let what = isLock ? "another transaction keeps a job's row locked" : other
                 logger.warning("\(what): \((error as? PostgresError)?.message ?? "\(error)")")
             }
             return .unanswered(request, isLock || isFaultOfOneSubsystem(error, in: request) ? .locked : .noAnswer)
@@ -91,6 +92,8 @@ extension Worker {
             let isHeld = try await store.renew(owner, lease: configuration.lease, load: load, draining: isDraining)
             return .renewed(isHeld, owner, asked: asked)
         case .beginEpoch(let last, let asked):
+            // A migration does not wait for a worker without a lease. This throws if we are too old for the schema now.
+            _ = try await store.schemaStatus(configuration.schemas)
             try await store.restoreWorker(registration, as: last)
             try await store.noteLivenessLock(of: last.worker)
             let owner = try await store.beginEpoch(worker: last.worker, lease: configuration.lease)

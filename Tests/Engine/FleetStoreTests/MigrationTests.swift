@@ -180,6 +180,20 @@ struct MigrationTests {
         }
     }
 
+    @Test("A failed index build is also repeated for the table of workers, which the migration itself reads")
+    func interruptedOnWorkers() async throws {
+        let index = "create unique index concurrently worker_release on gaia.worker (version);"
+        let new = [Schema(name: "toy", tables: "", migrations: [index])]
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.migrate([Schema(name: "toy", tables: "")])
+            for name in ["a", "b"] { _ = try await ledger.worker(name) }
+            await #expect(throws: PostgresError.self) { try await ledger.store.migrate(new) }
+            try await ledger.pool.script("delete from gaia.worker")
+            try await ledger.store.migrate(new)
+            #expect(try await ledger.store.schemaStatus(new) == .current)
+        }
+    }
+
     @Test("If the server still builds the index of a killed migration, the next one waits and keeps that index")
     func orphanedBuild() async throws {
         let building = "select count(*) from pg_stat_progress_create_index where datname = current_database()"
@@ -263,6 +277,25 @@ struct MigrationTests {
             #expect(try await Self.number("select count(*) from gaia.migration where name = 'toy'", ledger) == 1)
             try await ledger.pool.script("update gaia.worker set \(change)")
             #expect(try await ledger.store.migrate(new) == ["toy"])
+        }
+    }
+
+    @Test(
+        "A migration also notices an old worker that starts while it waits for the tables",
+        arguments: [[], [Self.column]])
+    func lateWorker(migrations: [String]) async throws {
+        let new = Self.later(migrations, oldest: "90.8.0")
+        let waiting = "select count(*) from pg_locks where relation = 'toy.thing'::regclass and not granted"
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.migrate([Self.toy(Self.answer(1))])
+            let task: Task<[String], any Error> = try await ledger.pool.withTransaction { session in
+                try await session.script("select from toy.thing")
+                let task = Task<[String], any Error> { try await ledger.store.migrate(new) }
+                try await eventually("the migration waits") { try await Self.number(waiting, ledger) > 0 }
+                _ = try await ledger.worker("late")
+                return task
+            }
+            await #expect(throws: NotReady.self) { try await task.value }
         }
     }
 

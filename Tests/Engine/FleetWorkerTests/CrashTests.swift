@@ -72,6 +72,25 @@ struct CrashTests {
         }
     }
 
+    @Test("A worker that has lost its lease gets no new one if the schema has become too new for it")
+    func outdated() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            try await ProgramGroup.use(environment: fleet.place.environment) { programs in
+                let worker = try await programs.serve("worker", "old")
+                try await fleet.place.withPool {
+                    try await $0.script("update gaia.migration set oldest_release = '90.0.0'; delete from gaia.worker")
+                }
+                try await eventually("the worker's answer") {
+                    try await fleet.store.askForReports()
+                    return ["install 90.0.0 or later", "claims jobs again"].contains(
+                        where: worker.capturedOutput.contains)
+                }
+                #expect(!worker.capturedOutput.contains("claims jobs again"))
+                #expect(try await worker.stop(grace: testTimeout) == .exited(0))
+            }
+        }
+    }
+
     @Test("The job of a killed worker runs on another worker before the lease is over, and has one result")
     func killed() async throws {
         let never = Gate()

@@ -27,9 +27,7 @@ extension FleetStore {
                 let wanted = try schemas + unused.filter { try history.state(of: $0) != .missing }
                 let states = try wanted.map { try history.state(of: $0) }
                 let due = zip(wanted, states).filter { $0.1 != .current && ($0.1 != .replaced || revertsFunctions) }
-                for (schema, state) in due {
-                    if try history.state(of: .engine) != .missing { try await refuseOldWorkers(of: schema, session) }
-                    guard case .migrating(let number) = state else { continue }
+                for case (let schema, .migrating(let number)) in due {
                     progress("applying migration \(number) of \(schema.name)")
                     try await apply(migration: number, of: schema, in: session)
                     return nil
@@ -37,6 +35,7 @@ extension FleetStore {
                 if !history.isEmpty, !due.isEmpty {
                     progress("locking the tables")
                     try await session.script(SQL.migrationLockTables.sql)
+                    try await refuseOldWorkers(for: due.map(\.0), in: session)
                 }
                 for (schema, state) in due {
                     try await applyFunctions(of: schema, isNew: state == .missing, in: session)
@@ -73,11 +72,13 @@ extension FleetStore {
     }
 
     /// A process checks the schema only when it starts. So the migration must look for those that it would break.
-    private func refuseOldWorkers(of schema: Schema, _ session: PostgresSession) async throws {
+    private func refuseOldWorkers(for schemas: [Schema], in session: PostgresSession) async throws {
+        guard try await session.execute(SQL.migrationTableExists, [.text("worker")]).single().get(0) else { return }
         for row in try await session.execute(SQL.migrationWorkers) {
             let (name, release): (String, String) = try (row.get("name"), row.get("version"))
-            guard SchemaHistory.isOlder(release, than: schema.oldestRelease) else { continue }
-            let advice = "first stop or upgrade all processes that are older than \(schema.oldestRelease)"
+            let needed = schemas.map(\.oldestRelease).first { SchemaHistory.isOlder(release, than: $0) }
+            guard let needed else { continue }
+            let advice = "first stop or upgrade all processes that are older than \(needed)"
             throw NotReady("the worker '\(name)' (\(release)) is too old for the new schema; \(advice)")
         }
     }
@@ -85,6 +86,8 @@ extension FleetStore {
     private func apply(migration number: Int, of schema: Schema, in session: PostgresSession) async throws {
         let script = schema.migrations[number - 2]
         if let index = try await session.execute(SQL.migrationIndex, [.text(schema.namespace), .text(script)]).first {
+            // In another transaction, because the removal of an index on the table of workers would wait for ours forever.
+            try await pool.withTransaction { try await refuseOldWorkers(for: [schema], in: $0) }
             // The build runs on a second connection, while this one keeps the lock. It would wait for the snapshot of our last
             // statement, which stays open until we send a script.
             try await session.script("set local idle_in_transaction_session_timeout = 0")
@@ -95,6 +98,7 @@ extension FleetStore {
             }
         } else {
             try await session.script(SQL.migrationLockTables.sql)
+            try await refuseOldWorkers(for: [schema], in: session)
             // The whole fleet waits now. So a migration must fail if it reads or rewrites a large table.
             try await session.script("set local statement_timeout = '5s'")
             try await session.script(script)
@@ -112,7 +116,9 @@ extension FleetStore {
 
     /// - Throws: ``NotReady`` if this program is too old for the database.
     package func schemaStatus(_ schemas: [Schema] = [.engine]) async throws -> SchemaStatus {
-        guard try await pool.execute(SQL.migrationTableExists).single().get(0, as: Bool.self) else { return .empty }
+        guard try await pool.execute(SQL.migrationTableExists, [.text("migration")]).single().get(0) else {
+            return .empty
+        }
         let history = try SchemaHistory(await pool.execute(SQL.migrationHistory))
         let behind = try schemas.filter { try ![.current, .replaced].contains(history.state(of: $0)) }
         if !behind.isEmpty { return .behind(behind.map(\.name)) }

@@ -33,7 +33,7 @@ create table if not exists gaia.migration (
 );
 
 -- name: migrationTableExists
-select to_regclass('gaia.migration') is not null;
+select to_regclass('gaia.' || $1) is not null;
 
 -- name: migrationHistory
 select name, version, release, oldest_release, functions_hash from gaia.migration order by id;
