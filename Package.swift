@@ -253,7 +253,7 @@ let package = Package(
         // MARK: Engine: jobs, queues, the ledger, workers and dispatchers.
 
         engine.library("FleetModel", ["DurationText", "JSONText", "SystemThreads"]),
-        engine.library("FleetObservability", ["FleetModel", coreMetrics, tracing, log]),
+        engine.library("FleetObservability", ["FleetModel", "SystemThreads", coreMetrics, tracing, log]),
         engine.library("FleetBroker", ["FleetModel", "AMQPClient", log]),
         // Separate, so that a client builds without metrics.
         engine.library("FleetBrokerHealth", ["FleetObservability", "AMQPClient"]),

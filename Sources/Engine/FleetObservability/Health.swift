@@ -1,4 +1,6 @@
+import FleetModel
 import Synchronization
+import SystemThreads
 
 /// The health of one component of a process, such as its connection to the database.
 public struct ComponentHealth: Sendable, Equatable {
@@ -149,31 +151,22 @@ package final class HealthMonitor: Sendable {
     /// Shares one run of a check between concurrent requests.
     private actor CachedCheck {
         let part: HealthCheck
-        private var isRunning = false
+        private var running: OneShot<ComponentHealth>?
         private var last: (at: ContinuousClock.Instant, health: ComponentHealth)?
-        private var waiters: [Int: CheckedContinuation<ComponentHealth?, Never>] = [:]
-        private var waitersMade = 0
 
         init(_ part: HealthCheck) { self.part = part }
 
         /// - Returns: nil if the check did not answer in time.
         func health(_ timeout: Duration, _ cacheTime: Duration) async -> ComponentHealth? {
             if let last, .now - last.at < cacheTime { return last.health }
-            waitersMade += 1
-            let id = waitersMade
-            // Both tasks run on this actor, so they begin only after the waiter is stored.
-            if !exchange(&isRunning, with: true) { Task { answerAll(await part.run()) } }
-            let timer = Task {
-                try await Task.sleep(for: timeout)
-                waiters.removeValue(forKey: id)?.resume(returning: nil)
-            }
-            defer { timer.cancel() }
-            return await withCheckedContinuation { waiters[id] = $0 }
+            let answer = running ?? OneShot()
+            if exchange(&running, with: answer) == nil { Task { finish(await part.run()) } }
+            return try? await runDespiteCancellation(within: timeout) { await answer.wait() }
         }
 
-        private func answerAll(_ health: ComponentHealth) {
-            (isRunning, last) = (false, (.now, health))
-            for waiter in exchange(&waiters, with: [:]).values { waiter.resume(returning: health) }
+        private func finish(_ health: ComponentHealth) {
+            last = (.now, health)
+            running.take()?.set(health)
         }
     }
 }

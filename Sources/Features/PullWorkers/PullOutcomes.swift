@@ -148,22 +148,11 @@ final class PullOutcomes: Sendable {
         guard !all.isEmpty, publisher.isOpen, bypassedUntil.withLock({ $0 <= .now }) else {
             return messages.map(\.isEmpty)
         }
-        var outcomes = await withTaskGroup(of: [AMQPPublishOutcome]?.self) { group in
-            group.addTask { await self.publisher.publish(all) }
-            group.addTask {
-                // `try?`: the sleep is cancelled when the broker has answered.
-                if (try? await Task.sleep(for: Self.confirmWait)) != nil {
-                    self.bypassedUntil.withLock { $0 = .now + Self.bypassTime }
-                }
-                return nil
-            }
-            var outcomes: [AMQPPublishOutcome] = []
-            for await answer in group {
-                group.cancelAll()
-                outcomes += answer ?? []
-            }
-            return outcomes[...]
+        let answer = try? await runDespiteCancellation(within: Self.confirmWait) {
+            defer { if Task.isCancelled { self.bypassedUntil.withLock { $0 = .now + Self.bypassTime } } }
+            return await self.publisher.publish(all)
         }
+        guard var outcomes = answer?[...] else { return messages.map(\.isEmpty) }
         return messages.map { own in
             defer { outcomes.removeFirst(own.count) }
             return outcomes.prefix(own.count).allSatisfy { $0 == .confirmed }

@@ -1,4 +1,5 @@
 import CLinux
+import FleetModel
 import FoundationEssentials
 import Glibc
 import Spawning
@@ -175,11 +176,7 @@ package final class ChildProcess: Sendable {
 
     /// Waits until the child has ended, and returns how; nil if it still runs after the time limit.
     package func exitStatus(within limit: Duration) async -> ExitStatus? {
-        // In a task of its own, so that a cancelled caller still waits.
-        let waiting = Task { await status.wait() }
-        let timer = startTimer(limit) { waiting.cancel() }
-        defer { timer.cancel() }
-        return await waiting.value
+        try? await runDespiteCancellation(within: limit) { await self.status.wait() }
     }
 
     /// Stops the child with SIGTERM, or with SIGKILL after the grace period. Returns how it ended.
