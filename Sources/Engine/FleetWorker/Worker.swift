@@ -237,6 +237,8 @@ public final class Worker: Service {
         let (asked, owner) = try await retryingLocks {
             (ContinuousClock.now, try await store.register(registration, lease: configuration.lease, hasLock: false))
         }
+        // A migration sees us only from now on. This throws if one has made the schema too new since our start.
+        _ = try await store.schemaStatus(configuration.schemas)
         await liveness?.take(for: owner.worker)
         var settings = WorkerCore.Settings(
             slots: Dictionary(uniqueKeysWithValues: subsystems.map { ($0, configuration.slotCount(of: $0)) }),

@@ -92,11 +92,12 @@ extension Worker {
             let isHeld = try await store.renew(owner, lease: configuration.lease, load: load, draining: isDraining)
             return .renewed(isHeld, owner, asked: asked)
         case .beginEpoch(let last, let asked):
-            // A migration does not wait for a worker without a lease. This throws if we are too old for the schema now.
+            // A migration ignores a worker without a lease. The checks throw if one has made the schema too new, also meanwhile.
             _ = try await store.schemaStatus(configuration.schemas)
             try await store.restoreWorker(registration, as: last)
             try await store.noteLivenessLock(of: last.worker)
             let owner = try await store.beginEpoch(worker: last.worker, lease: configuration.lease)
+            _ = try await store.schemaStatus(configuration.schemas)
             logger.notice("new lease: \(owner) claims jobs again")
             return .epochBegan(owner, asked: asked)
         case .disown(let identities, let owner):
