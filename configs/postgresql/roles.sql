@@ -75,17 +75,32 @@ select to_regclass('gaia.migration') is not null as is_migrated, 'gaia' as schem
 -- If another role migrated the fleet, change the owner. Sequences of identity columns follow their tables.
 select format('alter schema %s owner to %I', name, :'owner') from unnest(:'namespaces'::regnamespace[]) as name
 \gexec
-select format('alter table %s owner to %I', c.oid::regclass, :'owner')
+select string_agg(format('alter table %s owner to %I', c.oid::regclass, :'owner'), '; ' order by c.relkind <> 'v', c.relname) as changes
 from pg_class c
-where c.relnamespace = any (:'namespaces'::regnamespace[]) and c.relkind in ('r', 'p', 'v', 'm')
-  and c.relowner <> (select oid from pg_roles where rolname = :'owner')
-\gexec
-select format('alter sequence %s owner to %I', c.oid::regclass, :'owner')
-from pg_class c
-where c.relnamespace = any (:'namespaces'::regnamespace[]) and c.relkind = 'S'
-  and c.relowner <> (select oid from pg_roles where rolname = :'owner')
-  and not exists (select from pg_depend d where d.objid = c.oid and d.deptype in ('a', 'i'))
-\gexec
+where c.relnamespace = any (:'namespaces'::regnamespace[]) and c.relowner <> (select oid from pg_roles where rolname = :'owner')
+  and (c.relkind in ('r', 'p', 'v', 'm')
+    or c.relkind = 'S' and not exists (select from pg_depend d where d.objid = c.oid and d.deptype in ('a', 'i')))
+\gset
+\if :{?changes}
+    -- These changes lock their tables, and the running fleet locks them in another order. To avoid a deadlock, a try that has to wait
+    -- gives up all its locks, and lets the fleet continue.
+    set local gaia.changes = :'changes';
+    do $$
+    begin
+        for round in 1..300 loop
+            begin
+                set local lock_timeout = '200ms';
+                execute current_setting('gaia.changes');
+                set local lock_timeout = 0;
+                return;
+            exception when lock_not_available or deadlock_detected then
+                perform pg_sleep(0.3);
+            end;
+        end loop;
+        raise exception 'the tables of the fleet are locked by other transactions'
+            using hint = 'end the long transactions that pg_stat_activity shows, and run this file again';
+    end $$;
+\endif
 select format('alter type %s owner to %I', t.oid::regtype, :'owner')
 from pg_type t left join pg_class c on c.oid = t.typrelid
 where t.typnamespace = any (:'namespaces'::regnamespace[]) and (t.typtype in ('d', 'e') or c.relkind = 'c')
