@@ -71,7 +71,7 @@ extension FleetStore {
         }
     }
 
-    /// A process checks the schema only when it starts. So the migration must look for those that it would break.
+    /// A worker checks the schema only when it gets a lease. So the migration must look for live workers that it would break.
     private func refuseOldWorkers(for schemas: [Schema], in session: PostgresSession) async throws {
         guard try await session.execute(SQL.migrationTableExists, [.text("worker")]).single().get(0) else { return }
         for row in try await session.execute(SQL.migrationWorkers) {
