@@ -33,6 +33,7 @@ enum ManagementDocument {
         let name: String
         let type: String?
         let arguments: JSONValue
+        /// Nil until the broker has collected it, some seconds after it has created the queue.
         var effectivePolicyDefinition: JSONValue?
         /// The nodes that have a replica. Nil until the broker has collected them.
         var members: [String]?

@@ -1,5 +1,4 @@
 import AMQPClient
-import FleetBroker
 import FleetModel
 import FleetStatus
 
@@ -13,7 +12,7 @@ extension Checks {
             let place = "queue \(wanted.name)"
             deliveryLimit(wanted, traits, place)
             deadLetters(wanted, traits, place)
-            length(wanted, traits, place)
+            if traits.effectivePolicyDefinition != nil { length(traits, place) }
             members(traits, place, broker.server?.nodes ?? [])
         }
     }
@@ -57,15 +56,11 @@ extension Checks {
     }
 
     /// Accepts any limit: the operator decides how long a queue can get.
-    private func length(_ wanted: AMQPQueue, _ traits: ManagementDocument.Queue, _ place: String) {
+    private func length(_ traits: ManagementDocument.Queue, _ place: String) {
         guard traits.least("max-length") == nil, traits.least("max-length-bytes") == nil else { return }
-        let isIntake = ![FleetBroker.deadQueue, FleetBroker.unroutableQueue].contains(wanted.name)
         add(
-            .queueUnlimited, place,
-            "The queue has no length limit; the policy \(isIntake ? "gaia-intake" : "gaia-dead-letters") would set one.",
-            remedy:
-                "run rabbitmqctl import_definitions configs/rabbitmq/definitions.json, or rabbitmqctl set_policy",
-            advice: "import configs/rabbitmq/definitions.json, or set a policy")
+            .queueUnlimited, place, "The queue has no length limit.",
+            remedy: "set the policy of docs/how-to/production.md")
     }
 
     /// RabbitMQ gives a quorum queue up to five members.
@@ -75,16 +70,9 @@ extension Checks {
         guard let members = traits.members else { return }
         let wanted = min(nodes.count, Self.membersMax)
         guard members.count < wanted else { return }
-        let grow = "run rabbitmq-queues grow NODE all for each node without a member"
-        if members.count == 1 {
-            return add(
-                .queueSingleMember, place,
-                "Only 1 of \(nodes.count) nodes has a replica of the queue: \(members[0]).",
-                remedy: grow)
-        }
         add(
-            .queueMembersFew, place,
-            "\(members.count) of \(nodes.count) nodes have a replica of the queue; \(wanted) could.",
-            remedy: grow)
+            members.count == 1 ? .queueSingleMember : .queueMembersFew, place,
+            "Of \(nodes.count) nodes, the queue has replicas only on \(members.joined(separator: ", ")).",
+            remedy: "run rabbitmq-queues grow NODE all for each node without a member")
     }
 }

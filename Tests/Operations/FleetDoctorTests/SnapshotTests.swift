@@ -151,6 +151,15 @@ struct SnapshotTests {
         #expect(deployment.findings.map(\.fault) == [.databaseStandby, .featureFlag])
     }
 
+    @Test("A new queue is not called unlimited before the broker reports its policy")
+    func unknownPolicy() {
+        var deployment = Self.healthy
+        deployment.broker?.queues["gaia.jobs.api"]?.traits?.effectivePolicyDefinition = nil
+        #expect(deployment.findings.isEmpty)
+        deployment.broker?.queues["gaia.jobs.api"]?.traits?.effectivePolicyDefinition = .object([:])
+        #expect(deployment.findings.map(\.fault) == [.queueUnlimited])
+    }
+
     @Test("A queue's own consumer timeout overrides the broker's")
     func ownTimeout() {
         var deployment = Self.healthy
