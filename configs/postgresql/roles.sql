@@ -75,13 +75,28 @@ select to_regclass('gaia.migration') is not null as is_migrated, 'gaia' as schem
 -- If another role migrated the fleet, change the owner. Sequences of identity columns follow their tables.
 select format('alter schema %s owner to %I', name, :'owner') from unnest(:'namespaces'::regnamespace[]) as name
 \gexec
-select string_agg(format('alter table %s owner to %I', c.oid::regclass, :'owner'), '; ' order by c.relkind <> 'v', c.relname) as changes
+select string_agg(format('alter table %s owner to %I', c.oid::regclass, :'owner'), '; ' order by c.relkind <> 'v', c.relname) as changes,
+    string_agg(format('lock table %s in share update exclusive mode', c.oid::regclass), '; ') filter (where c.relkind in ('r', 'p')) as locks
 from pg_class c
 where c.relnamespace = any (:'namespaces'::regnamespace[]) and c.relowner <> (select oid from pg_roles where rolname = :'owner')
   and (c.relkind in ('r', 'p', 'v', 'm')
     or c.relkind = 'S' and not exists (select from pg_depend d where d.objid = c.oid and d.deptype in ('a', 'i')))
 \gset
 \if :{?changes}
+    -- 'gaia migrate' holds this lock. It needs the same tables, so each would wait for the other.
+    do $$
+    begin
+        if not pg_try_advisory_xact_lock(x'4741494100000001'::int8) then
+            raise exception 'gaia migrate or this file is already running' using hint = 'run this file again when it has ended';
+        end if;
+    end $$;
+    -- If psql freezes with the locks, the whole fleet waits until the server ends its session.
+    set local idle_in_transaction_session_timeout = '10s';
+    \if :{?locks}
+        -- PostgreSQL cancels an autovacuum only for a request that has waited for a while. These weak locks do not block the fleet.
+        set local lock_timeout = '60s';
+        :locks;
+    \endif
     -- These changes lock their tables, and the running fleet locks them in another order. To avoid a deadlock, a try that has to wait
     -- gives up all its locks, and lets the fleet continue.
     set local gaia.changes = :'changes';

@@ -65,7 +65,7 @@ package struct PostgresError: Error, Sendable, Hashable, CustomStringConvertible
         case .server(let state):
             if isStalePlan { return true }
             switch state {
-            case "40001", "40P01", "55P03", Self.readOnly: return true
+            case "25P03", "40001", "40P01", "55P03", Self.readOnly: return true
             default: return state.hasPrefix("57P0") || state.hasPrefix("08") || state.hasPrefix("53")
             }
         }

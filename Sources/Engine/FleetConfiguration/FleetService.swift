@@ -107,6 +107,8 @@ extension FleetConfiguration {
             configuration.password = password
             configuration.applicationName = name
             configuration.poolSize = databasePoolSize
+            // A process that freezes in a transaction must not keep its locks.
+            configuration.sessionSettings["idle_in_transaction_session_timeout"] = "30s"
             setting = FleetStore.directSetting
             if let databaseDirectURL { try configuration.setDirectURL(databaseDirectURL) }
             return configuration

@@ -60,7 +60,8 @@ package struct ProcessFailure: Error, CustomStringConvertible {
         case let error as PostgresError where error.concernsData:
             (status, description) = (.refused, "the database rejected a value: \(error)")
         case let error as PostgresError:
-            let advice = RequiredRole.text(for: error) ?? "check database.url (GAIA_DATABASE_URL)"
+            let suspect = DatabaseFault.isLock(error) ? "pg_stat_activity" : "database.url (GAIA_DATABASE_URL)"
+            let advice = RequiredRole.text(for: error) ?? "check \(suspect)"
             (status, description) = (.unavailable, "the database: \(error); \(advice)")
         default: (status, description) = (.internalError, "\(error)")
         }

@@ -175,7 +175,7 @@ private struct HandlerDatabase: Subsystem {
         configuration.poolSize = 3
         configuration.retriesFirstLogin = true
         configuration.waitsAfterCancellation = false
-        // A worker that hangs must not keep its locks.
+        // Another worker repeats the job if this one hangs, and needs its locks soon.
         configuration.sessionSettings["idle_in_transaction_session_timeout"] = "5s"
         self.logger = logger
         configuration.keepsConnection = false

@@ -39,7 +39,8 @@ package struct FleetDoctor: Sendable {
         } catch let error as NotReady {
             unreachable.append("the database: \(error)")
         } catch {
-            unreachable.append("the database: \(error); check database.url (GAIA_DATABASE_URL)")
+            let suspect = DatabaseFault.isLock(error) ? "pg_stat_activity" : "database.url (GAIA_DATABASE_URL)"
+            unreachable.append("the database: \(error); check \(suspect)")
         }
 
         // Other services can have job types that this program does not know. The ledger has them, unless it was restored.

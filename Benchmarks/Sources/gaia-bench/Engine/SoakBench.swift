@@ -44,6 +44,7 @@ struct SoakBench: Benchmark {
             for phase in 1...3 { peaks.append(try await run(phase, lab)) }
             let held: [String: Int] = try await lab.configuration.withStore("long transaction") { store in
                 try await store.pool.withTransaction(isolation: .repeatableRead) { session in
+                    try await session.script("set local idle_in_transaction_session_timeout = 0")
                     _ = try await session.execute(Self.sizes)
                     return try await run(4, lab)
                 }

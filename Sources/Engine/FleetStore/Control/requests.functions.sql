@@ -10,8 +10,6 @@ $$;
 create or replace function gaia.find_request(principal text, the_id text) returns setof gaia.request
 language plpgsql as $$
 begin
-    -- If the client freezes during this transaction, end its session, so that it does not keep jobs locked.
-    perform set_config('idle_in_transaction_session_timeout', '30s', true);
     perform pg_advisory_xact_lock(1195460936, hashtext(principal || the_id));
     return query select * from gaia.request where sender = gaia.request_sender(principal) and id = the_id;
 end $$;

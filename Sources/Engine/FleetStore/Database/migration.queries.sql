@@ -94,6 +94,8 @@ declare
         select string_agg(format('alter view %I.%I owner to %I', schemaname, viewname, viewowner), '; ')
         from pg_views where schemaname in (select namespace from gaia.migration));
 begin
+    -- If this program freezes with the locks, the whole fleet waits until the server ends its session.
+    perform set_config('idle_in_transaction_session_timeout', '10s', true);
     begin
         -- A running autovacuum would block us. PostgreSQL cancels it only for a lock request that has waited for deadlock_timeout, which is
         -- longer than the 200 ms below. So we first wait up to 60 s for a weak lock, which blocks only vacuum and other migrations.

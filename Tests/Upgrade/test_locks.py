@@ -1,0 +1,96 @@
+"""A migration and roles.sql lock all tables. Neither they nor another process may keep locks for long."""
+
+import contextlib
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import psycopg
+import pytest
+from rig import PATIENCE, private_database, until
+
+from release import TRIAL
+from test_dumps import THIS, migrate
+
+ROLES = Path(__file__).parents[2] / "configs/postgresql/roles.sql"
+WAITS = "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
+pytestmark = pytest.mark.long
+
+
+def exists(url: str, query: str) -> bool:
+    with psycopg.connect(url) as connection:
+        return connection.execute(query.encode()).rowcount > 0
+
+
+@contextlib.contextmanager
+def started(url: str, *command: str) -> Iterator[subprocess.Popen[str]]:
+    settings = os.environ | {"GAIA_DATABASE_URL": url}
+    with subprocess.Popen(command, env=settings, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def ended(process: subprocess.Popen[str]) -> tuple[int, str]:
+    output = process.communicate(timeout=PATIENCE)[0]
+    return process.returncode, output
+
+
+def roles(url: str) -> list[str]:
+    """The command for roles.sql. Its roles are named after the database."""
+    return ["psql", "-Xq", url, "--set", f"prefix={urlsplit(url).path[1:]}", "--file", str(ROLES)]
+
+
+@pytest.fixture
+def url() -> Iterator[str]:
+    with private_database() as url:
+        migrate(THIS, url)
+        yield url
+
+
+@pytest.mark.parametrize("name", ["migrate", "roles.sql", "token"])
+def test_a_frozen_process_loses_its_locks(url: str, name: str) -> None:
+    with started(url, THIS, "token", "add", "shop", "--grant", "view") as process:
+        assert ended(process)[0] == 0
+    command = {"migrate": [TRIAL, "migrate"], "roles.sql": roles(url), "token": [THIS, "token", "rotate", "shop"]}[name]
+    with psycopg.connect(url) as holder:
+        holder.execute("lock table gaia.token_secret in share mode")
+        with started(url, *command) as process:
+            until(lambda: exists(url, WAITS))
+            process.send_signal(signal.SIGSTOP)
+            holder.commit()
+            holder.execute(f"set lock_timeout = '{PATIENCE}s'".encode())
+            holder.execute("lock table gaia.token_secret in share mode")
+            holder.commit()
+            process.send_signal(signal.SIGCONT)
+            assert ended(process)[0] != 0
+    with started(url, *command) as process:
+        status, output = ended(process)
+        assert status == 0, output
+
+
+def test_roles_are_refused_during_a_migration(url: str) -> None:
+    with psycopg.connect(url) as holder:
+        holder.execute("select from gaia.job")
+        with started(url, TRIAL, "migrate") as migration:
+            until(lambda: exists(url, WAITS))
+            with started(url, *roles(url)) as process:
+                assert "run this file again when it has ended" in ended(process)[1]
+            holder.commit()
+            assert ended(migration)[0] == 0
+
+
+def test_a_migration_waits_for_the_roles(url: str) -> None:
+    with psycopg.connect(url) as holder:
+        holder.execute("select from gaia.job")
+        with started(url, *roles(url)) as process:
+            until(lambda: exists(url, WAITS))
+            with started(url, TRIAL, "migrate") as migration:
+                assert migration.stdout
+                assert "waiting for another migration" in migration.stdout.readline()
+                holder.commit()
+                assert (ended(process)[0], ended(migration)[0]) == (0, 0)
