@@ -94,10 +94,11 @@ def run_job(system: Kubernetes, job_type: str) -> None:
 
 
 def uninstall(system: Kubernetes) -> None:
-    system.helm("uninstall", "gaia", "--cascade=foreground", *WAIT)
+    # With this cascade, a deployment outlives its pods. Helm 4's own --wait can end before that, or miss a deletion and time out.
+    system.helm("uninstall", "gaia", "--cascade=foreground")
     kinds = "deployments,services,ingresses,hpa,pdb,serviceaccounts,roles,rolebindings"
-    left = system.run("get", kinds, "--selector=app.kubernetes.io/instance=gaia", "--output=name")
-    expect(not left, f"helm uninstall has left {left}")
+    selector = "--selector=app.kubernetes.io/instance=gaia"
+    wait_until("the removal of the fleet", lambda: not system.run("get", kinds, selector, "--output=name"), 240)
 
 
 def check_refusals(system: Kubernetes) -> None:
