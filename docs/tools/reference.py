@@ -189,6 +189,19 @@ def errors_page(program: dict[str, Any]) -> Blocks:
     yield table(["status", "meaning"], ([code(status), f"{text.capitalize()}."] for status, text in statuses))
 
 
+def doctor_page(faults: list[dict[str, str]]) -> Blocks:
+    yield NOTICE.format("`gaia doctor --list`")
+    yield "# Findings of gaia doctor"
+    yield "[`gaia doctor`](commands.md#gaia-doctor) checks a deployment and says how to fix each problem. It changes nothing."
+    yield "    GAIA_MANAGEMENT_URL=http://gaia-monitor:password@broker:15672 gaia doctor"
+    yield (
+        "To check users, it needs an administrator of the broker. It tries to log in as `guest` once, which appears in the "
+        "broker's log.\nIt reports shared or wide rights, except those of a superuser, only once a fleet has "
+        "[separate roles](../how-to/hardening.md)."
+    )
+    yield table(["code", "level", "meaning"], ([code(fault["code"]), fault["level"], fault["meaning"]] for fault in faults))
+
+
 def states_page() -> Blocks:
     source = "Sources/Engine/FleetStore/Jobs/States/states.functions.sql"
     paragraphs = (ROOT / source).read_text().split("\n--\n")
@@ -220,6 +233,7 @@ def generate(directory: Path) -> dict[Path, str]:
         "settings.md": settings_page(ask(directory / "gaia", "settings", "--json")),
         "metrics.md": metrics_page(),
         "errors.md": errors_page(programs[0]),
+        "doctor.md": doctor_page(ask(directory / "gaia", "doctor", "--list", "--json")),
         "states.md": states_page(),
     }
     files = {name: "\n\n".join(blocks) + "\n" for name, blocks in pages.items()} | {"asyncapi.yaml": asyncapi(directory / "gaia")}
