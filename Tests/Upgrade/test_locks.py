@@ -17,6 +17,10 @@ from test_dumps import THIS, migrate
 
 ROLES = Path(__file__).parents[2] / "configs/postgresql/roles.sql"
 WAITS = "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
+TRANSACTIONS = """
+    select from pg_stat_activity
+    where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid() and xact_start is not null
+"""
 pytestmark = pytest.mark.long
 
 
@@ -40,6 +44,12 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str]:
     return process.returncode, output
 
 
+def succeed(url: str, *command: str) -> None:
+    with started(url, *command) as process:
+        status, output = ended(process)
+        assert status == 0, output
+
+
 def roles(url: str) -> list[str]:
     """The command for roles.sql. Its roles are named after the database."""
     return ["psql", "-Xq", url, "--set", f"prefix={urlsplit(url).path[1:]}", "--file", str(ROLES)]
@@ -52,28 +62,31 @@ def url() -> Iterator[str]:
         yield url
 
 
-@pytest.mark.parametrize("name", ["migrate", "roles.sql", "token"])
+@pytest.mark.parametrize("name", ["migrate", "roles.sql", "roles.sql again", "token"])
 def test_a_frozen_process_loses_its_locks(url: str, name: str) -> None:
-    with started(url, THIS, "token", "add", "shop", "--grant", "view") as process:
-        assert ended(process)[0] == 0
-    command = {"migrate": [TRIAL, "migrate"], "roles.sql": roles(url), "token": [THIS, "token", "rotate", "shop"]}[name]
+    succeed(url, THIS, "token", "add", "shop", "--grant", "view")
+    command = {"migrate": [TRIAL, "migrate"], "token": [THIS, "token", "rotate", "shop"]}.get(name) or roles(url)
+    lock = "lock table gaia.token_secret in share mode"
+    if name == "roles.sql again":
+        # The second run changes no owners, so it locks only the server's catalog.
+        succeed(url, *command)
+        lock = "lock table pg_default_acl in share mode"
     with psycopg.connect(url) as holder:
-        holder.execute("lock table gaia.token_secret in share mode")
+        holder.execute(lock.encode())
         with started(url, *command) as process:
             until(lambda: exists(url, WAITS))
             process.send_signal(signal.SIGSTOP)
             holder.commit()
-            holder.execute(f"set lock_timeout = '{PATIENCE}s'".encode())
-            holder.execute("lock table gaia.token_secret in share mode")
-            holder.commit()
+            until(lambda: not exists(url, TRANSACTIONS))
             process.send_signal(signal.SIGCONT)
             ended(process)
-    with started(url, *command) as process:
-        status, output = ended(process)
-        assert status == 0, output
+    succeed(url, *command)
 
 
-def test_roles_are_refused_during_a_migration(url: str) -> None:
+@pytest.mark.parametrize("is_repeat", [False, True])
+def test_roles_are_refused_during_a_migration(url: str, is_repeat: bool) -> None:
+    if is_repeat:
+        succeed(url, *roles(url))
     with psycopg.connect(url) as holder:
         holder.execute("select from gaia.job")
         with started(url, TRIAL, "migrate") as migration:

@@ -36,6 +36,15 @@
 begin;
 -- Hide notices about objects that already exist, and warnings about the functions of extensions, which everybody can call anyway.
 set local client_min_messages = error;
+-- If psql freezes with its locks, the fleet or a migration waits until the server ends its session.
+set local idle_in_transaction_session_timeout = '10s';
+-- 'gaia migrate' holds this lock. It changes the same objects, so each would wait for the other.
+do $$
+begin
+    if not pg_try_advisory_xact_lock(x'4741494100000001'::int8) then
+        raise exception 'gaia migrate or this file is already running' using hint = 'run this file again when it has ended';
+    end if;
+end $$;
 
 select format('create role %I %s', name, can)
 from (values
@@ -83,15 +92,6 @@ where c.relnamespace = any (:'namespaces'::regnamespace[]) and c.relowner <> (se
     or c.relkind = 'S' and not exists (select from pg_depend d where d.objid = c.oid and d.deptype in ('a', 'i')))
 \gset
 \if :{?changes}
-    -- 'gaia migrate' holds this lock. It needs the same tables, so each would wait for the other.
-    do $$
-    begin
-        if not pg_try_advisory_xact_lock(x'4741494100000001'::int8) then
-            raise exception 'gaia migrate or this file is already running' using hint = 'run this file again when it has ended';
-        end if;
-    end $$;
-    -- If psql freezes with the locks, the whole fleet waits until the server ends its session.
-    set local idle_in_transaction_session_timeout = '10s';
     \if :{?locks}
         -- PostgreSQL cancels an autovacuum only for a request that has waited for a while. These weak locks do not block the fleet.
         set local lock_timeout = '60s';
