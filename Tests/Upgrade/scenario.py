@@ -1,11 +1,14 @@
 """Brings jobs into every state and every kind of wait, and later lets them end."""
 
 import os
+import re
 import signal
 import sys
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import urllib3
 from gaia_fleet import Fleet, always, on_failure
@@ -36,6 +39,11 @@ WAITING = {
     "paused": ("queued", None),
     "in-broker": ("queued", None),
 }
+
+
+def timeless(text: str) -> str:
+    """Removes the time from the key of a tick, because it depends on the day of the test."""
+    return re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\dZ", "tick", text)
 
 
 class Scenario:
@@ -71,6 +79,11 @@ class Scenario:
         token: int | None = self.sql("select gaia.lock_try(%s, 'a service', interval '1 day')", name)[0][0]
         return token
 
+    def session(self, name: str) -> Callable[..., Any]:
+        """Registers a coding session. Returns a function that sends its requests."""
+        me = self.http("POST", "/v1/workers", {"name": name, "host": "somewhere", "subsystems": ["session"]})
+        return lambda verb, **body: self.http("POST", f"/v1/workers/{me['worker']}/{verb}", {"epoch": me["epoch"], **body})
+
     def begin(self) -> None:
         """Ends with a killed worker, whose jobs are still running in the ledger."""
         self.gaia("subsystem", "add", "shop", "--pull")
@@ -83,6 +96,7 @@ class Scenario:
         self.sql("select gaia.lock_queue('held', 'another service', interval '1 day', interval '1 day')")
         self.gaia("cron", "set", "yearly", "--every", "@yearly", "--type", "shop.plain.v1", "--payload", "{}")
         self.gaia("cron", "pause", "yearly")
+        self.hold_tick()
 
         def differences() -> dict[str, Any]:
             found = {key: (state, wait) for key, state, wait in self.sql("select key, state, waits_for from gaia.job")}
@@ -93,7 +107,33 @@ class Scenario:
             until(lambda: self.sql("select from gaia.step where key = 'running'") and "paying pay" in self.effects.read_text())
         finally:
             assert not differences(), differences()
+        self.gaia("bulk", "add", "cancel", "--type", "shop", "--key", "undoing")
+        self.ask_question()
         os.killpg(worker.pid, signal.SIGKILL)
+
+    def hold_tick(self) -> None:
+        """Makes a tick wait for an earlier job of its schedule, whose type is paused."""
+        self.gaia(
+            "cron", "set", "report", "--every", "@yearly", "--overlap", "wait", "--type", "shop.paused.v1", "--payload", "{}"
+        )
+        self.gaia("cron", "run", "report", "--id", "first")
+        self.sql("update gaia.cron set next_at = now() where name = 'report' returning name")
+        until(lambda: self.sql("select from gaia.cron where waits_for is not null"))
+
+    def ask_question(self) -> None:
+        """One task waits for a person's answer, and the other for a session."""
+        send = self.session("before")
+        (job,) = until(lambda: send("claim?wait=1", request=str(uuid4()))["jobs"])
+        send("progress", jobs=[{"id": job["id"], "token": job["token"], "question": "Tabs or spaces?"}])
+
+    def finish_tasks(self) -> None:
+        ((number,),) = self.sql("select number from gaia.task_question where state = 'open'")
+        self.gaia("session", "answer", str(number), "Tabs")
+        send = self.session("after")
+        for _ in range(2):
+            (job,) = until(lambda: send("claim?wait=1", request=str(uuid4()))["jobs"])
+            answers = [question["answer"] for question in job["briefing"].get("questions", [])]
+            send("complete", jobs=[{"id": job["id"], "token": job["token"], "output": {"summary": f"answers: {answers}"}}])
 
     def use_features(self) -> None:
         worker = self.swift_worker()
@@ -110,7 +150,8 @@ class Scenario:
         self.fleet.type("usability.record.v1").send({"app": "maths", "events": [event]}, key="events").result(timeout=120)
         self.gaia("route", "add", "/api/chat", "--service", "chat")
         self.http("PUT", "/v1/services/chat/chat-1", {"address": "10.1.0.7", "port": 8000})
-        self.fleet.type("session.task.v1").send({"lesson": "parser", "title": "Write the lexer"}, key="task")
+        for key, priority in ("asking", 5), ("task", 0):
+            self.fleet.type("session.task.v1").send({"lesson": "parser", "title": "Write the lexer"}, key=key, priority=priority)
         self.fleet.type("gaia.noop.v1").send({}, key="noop").result(timeout=120)
         worker.terminate()
         worker.wait()
@@ -152,12 +193,14 @@ class Scenario:
         self.effects.write_text("")
         tokens = dict(self.sql("select key, token from gaia.job where state not in ('succeeded', 'cancelled')"))
         (held,) = self.sql("select token from gaia.lock where name = 'held'")[0]
-        # The lease of the killed worker ends now.
-        self.sql("update gaia.worker set lease_until = now() where 'shop' = any (subsystems) returning id")
+        # The leases of the killed worker and of the session end now.
+        self.sql("update gaia.worker set lease_until = now() where subsystems && '{shop,session}' returning id")
         self.python_worker()
         self.swift_worker()
         self.end_waits()
-        unfinished = "select key, state from gaia.job where finished_at is null and subsystem <> 'session'"
+        self.finish_tasks()
+        until(lambda: not self.sql("select from gaia.cron where name = 'report' and next_at <= now()"))
+        unfinished = "select key, state from gaia.job where finished_at is null"
         try:
             until(lambda: not self.sql(unfinished))
         finally:
@@ -174,9 +217,10 @@ class Scenario:
         jobs = (
             "select subsystem || '/' || key, json_build_array(state, attempt, output, jsonb_path_query_array(errors, '$.code'))"
         )
+        ends = self.sql(f"{jobs} from gaia.job where type not like 'usability.%' or key = 'events'")
         return {
-            "jobs": dict(self.sql(f"{jobs} from gaia.job where type not like 'usability.%' or key = 'events'")),
-            "effects": effects,
+            "jobs": {timeless(name): end for name, end in ends},
+            "effects": [timeless(line) for line in effects],
             "memories": "football" in self.http("GET", "/memories/context?user=mina&about=football")["text"],
             "rows": {
                 table: self.sql(f"select count(*) from {table}")[0][0]
@@ -189,7 +233,8 @@ class Scenario:
         self.send("plain", "late")
         self.gaia("resume", "shop.paused.v1")
         self.gaia("limit", "open", "mail")
-        self.fleet.handle("shop/undoing").cancel()
+        ((cancel,),) = self.sql("select id from gaia.bulk_action")
+        self.gaia("bulk", "start", cancel, "--wait")
         ((child,),) = self.sql("select key from gaia.job where is_child")
         for key in ("signal", "group-1", child):
             self.fleet.handle(f"shop/{key}").signal("approved", "after the dump")
