@@ -23,6 +23,10 @@ class Provider:
         self.folder, self.processes, self.password = folder, Processes(folder), secrets.token_hex(12)
         self.environment = {"PATH": f"{POSTGRES}{os.pathsep}{os.environ['PATH']}", "HOME": str(folder), "LANG": "C.UTF-8"}
         self.database_port, self.amqp_port, self.management_port = free_port(), free_port(), free_port()
+        self.make_certificates(folder)
+
+    @staticmethod
+    def make_certificates(folder: Path) -> None:
         subprocess.run([ROOT / "configs/tls/make-certificates", folder, "--server", "server", "localhost"], check=True)
         if AS_SERVER:
             subprocess.run(["chown", "--recursive", "postgres", folder], check=True)
@@ -49,8 +53,9 @@ class Provider:
         self.sql(f"create role gaia login createrole createdb password '{self.password}'", "postgres")
         self.sql("create database gaia owner gaia", "postgres")
 
-    def start_database(self, name: str) -> None:
-        tls = ["--ssl=on", f"--ssl_cert_file={self.folder}/server.pem", f"--ssl_key_file={self.folder}/server-key.pem"]
+    def start_database(self, name: str, certificates: Path | None = None) -> None:
+        folder = certificates or self.folder
+        tls = ["--ssl=on", f"--ssl_cert_file={folder}/server.pem", f"--ssl_key_file={folder}/server-key.pem"]
         options = " ".join(["-h 127.0.0.1", f"-p {self.database_port}", f"-k {self.folder}", *tls])
         self.run("pg_ctl", "start", f"--pgdata={name}", f"--log={name}.log", f"--timeout={PATIENCE}", "-o", options)
 

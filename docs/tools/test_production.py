@@ -177,6 +177,28 @@ def test_one_role_and_one_user_run_a_fleet_that_can_be_hardened_later(machine: M
     until(lambda: "queue-unserved queue gaia.jobs.late" in machine.findings())
 
 
+def test_running_processes_read_the_certificate_of_a_new_authority(machine: Machine) -> None:
+    servers, units = machine.servers, machine.units
+    servers.start_broker()
+    machine.run(machine.block("production", "Prepare the servers"))
+    machine.start()
+
+    servers.stop_database()
+    servers.make_certificates(servers.folder / "new")
+    servers.start_database("primary", certificates=servers.folder / "new")
+    until(lambda: all("certificate verify failed" in units.log(unit) for unit in units.started))
+
+    # The broker still needs the old authority.
+    with (servers.folder / "ca.pem").open("a") as authorities:
+        authorities.write((servers.folder / "new/ca.pem").read_text())
+    # A delayed job needs the dispatcher too.
+    machine.run(f"gaia enqueue --type gaia.noop.v1 --delay 100ms --wait --timeout {PATIENCE}s")
+    token = machine.run("gaia token add reader --grant view 2>/dev/null").strip()
+    url, headers = f"http://127.0.0.1:{machine.web_port}/v1/status", {"Authorization": f"Bearer {token}"}
+    until(lambda: urllib3.request("GET", url, headers=headers, timeout=PATIENCE).status == 200)
+    machine.stop()
+
+
 def test_the_owner_gets_everything_whoever_migrates(machine: Machine) -> None:
     machine.run("GAIA_FEATURES_OFF=memory gaia migrate; psql --file configs/postgresql/roles.sql; gaia migrate")
     owned = "pg_shdepend, pg_identify_object(classid, objid, 0) where refobjid = 'gaia'::regrole and deptype = 'o'"
