@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from rig import PATIENCE, private_database, until
 
-from release import TRIAL
+from release import TRIAL, psql
 from test_dumps import THIS, migrate
 
 ROLES = Path(__file__).parents[2] / "configs/postgresql/roles.sql"
@@ -107,3 +107,31 @@ def test_a_migration_waits_for_the_roles(url: str) -> None:
                 assert "waiting for another migration" in migration.stdout.readline()
                 holder.commit()
                 assert (ended(process)[0], ended(migration)[0]) == (0, 0)
+
+
+def test_a_migration_waits_for_the_index_of_a_killed_one(url: str) -> None:
+    migrate(TRIAL, url)
+    psql(url, "drop index gaia.job_trial; delete from gaia.migration where name = 'engine' and version > 2")
+    with psycopg.connect(url) as holder:
+        # The server keeps the statement of the killed program, although that has not begun to build the index.
+        holder.execute("lock table gaia.job in share update exclusive mode")
+        with started(url, TRIAL, "migrate"):
+            until(lambda: exists(url, WAITS))
+        with started(url, TRIAL, "migrate") as migration:
+            assert migration.stdout
+            assert "waiting for another migration" in migration.stdout.readline()
+            holder.commit()
+            assert ended(migration)[0] == 0
+    assert exists(url, "select from pg_index where indexrelid = 'gaia.job_trial'::regclass and indisvalid")
+
+
+@pytest.mark.parametrize("order", ["roles migrate", "migrate roles", "roles migrate roles"])
+def test_only_the_owner_can_write_the_history_of_migrations(order: str) -> None:
+    """A migration and roles.sql make statements from its rows, and run them with the owner's rights."""
+    writers = """
+        select from pg_roles where starts_with(rolname, current_database()) and rolname <> current_database() || '_owner'
+            and has_table_privilege(oid, 'gaia.migration', 'insert, update, delete, truncate, trigger')"""
+    with private_database() as url:
+        for step in order.split():
+            succeed(url, *(roles(url) if step == "roles" else [THIS, "migrate"]))
+        assert not exists(url, writers)

@@ -20,6 +20,7 @@
 -- tables that gaia_owner creates later. Run this again after an upgrade only if the changelog says so.
 
 \set ON_ERROR_STOP on
+\set QUIET on
 \if :{?prefix}
 \else
     \set prefix gaia
@@ -141,6 +142,11 @@ grant usage, select on all sequences in schema :schemas to :"runtime";
 grant execute on all functions in schema :schemas to :"runtime";
 grant select on all tables in schema :schemas to :"reader";
 grant select on all sequences in schema :schemas to :"reader";
+-- This file and 'gaia migrate' act on the rows of gaia.migration with the owner's rights, so a worker must not write them.
+-- If the table does not exist yet, 'gaia migrate' revokes these permissions when it creates it.
+\if :is_migrated
+    revoke insert, update, delete on gaia.migration from :"runtime";
+\endif
 
 -- The same permissions for everything that the owner creates later in this database.
 alter default privileges for role :"owner" grant usage on schemas to :"runtime", :"reader";

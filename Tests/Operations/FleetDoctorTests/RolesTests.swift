@@ -88,6 +88,7 @@ struct RolesTests {
                 for sql in [
                     "create table gaia.more (x int)", "create schema more", "drop table gaia.waiter",
                     "alter table gaia.job add column more int", "truncate gaia.waiter",
+                    "update gaia.migration set signatures = '{}'",
                     "create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb language sql as 'select $1'",
                 ] {
                     #expect(try await isRefused(Self.writable + sql, database), "\(part): \(sql)")

@@ -152,8 +152,7 @@ private struct SchemaHistory {
 
     init(_ found: PostgresRows) throws {
         for row in found {
-            let name = try row.get("name", as: String.self)
-            rows[name, default: []].append(
+            rows[try row.get("name"), default: []].append(
                 try (row.get("version"), row.get("release"), row.get("oldest_release"), row.get("functions_hash")))
         }
     }

@@ -1,11 +1,11 @@
 -- Applies schemas and records them: see Migrator.swift.
 
 -- name: migrationLock
--- If a migration was killed while it built an index, the server can still be building it. That counts as a taken lock.
+-- If a migration was killed while it built an index, the server can still build it, or wait to begin. That counts as a taken lock.
 select pg_try_advisory_xact_lock($1::int8) and not exists (
-    select from pg_stat_progress_create_index join pg_stat_activity using (pid, datname)
-    where datname = current_database() and command = 'CREATE INDEX CONCURRENTLY' and usename = session_user
-        and application_name = current_setting('application_name'));
+    select from pg_stat_activity
+    where datname = current_database() and application_name = current_setting('application_name')
+        and (pid in (select pid from pg_stat_progress_create_index) or state = 'active' and query ~ '(?n)^[a-z ]+ index concurrently '));
 
 -- name: migrationBegin
 set local client_min_messages = warning;
@@ -31,6 +31,14 @@ create table if not exists gaia.migration (
     signatures text[] not null,
     applied_at timestamptz not null default now()
 );
+-- We make statements from these rows, and run them with the owner's rights. So no other role may write them, whatever its defaults are.
+do $$
+begin
+    execute (
+        select coalesce(string_agg(format('revoke %s on gaia.migration from %I', privilege_type, coalesce(rolname, 'public')), '; '), '')
+        from pg_class, aclexplode(relacl) left join pg_roles on pg_roles.oid = grantee
+        where pg_class.oid = 'gaia.migration'::regclass and grantee <> relowner and privilege_type <> 'SELECT');
+end $$;
 
 -- name: migrationTableExists
 select to_regclass('gaia.' || $1) is not null;
@@ -96,25 +104,23 @@ declare
 begin
     -- If this program freezes with the locks, the whole fleet waits until the server ends its session.
     perform set_config('idle_in_transaction_session_timeout', '10s', true);
-    begin
-        -- A running autovacuum would block us. PostgreSQL cancels it only for a lock request that has waited for deadlock_timeout, which is
-        -- longer than the 200 ms below. So we first wait up to 60 s for a weak lock, which blocks only vacuum and other migrations.
-        perform set_config('lock_timeout', '60s', true);
-        execute format('lock table %s in share update exclusive mode', tables);
-        for round in 1..300 loop
-            begin
-                perform set_config('lock_timeout', '200ms', true);
-                execute coalesce(lock_views, '');
-                execute format('lock table %s in access exclusive mode', tables);
-                perform set_config('lock_timeout', '0', true);
-                return;
-            exception when lock_not_available then
-                perform pg_sleep(0.3);
-            end;
-        end loop;
-    exception when lock_not_available then
-        null;
-    end;
+    -- A running autovacuum would block us. PostgreSQL cancels it only for a lock request that has waited for deadlock_timeout, which is
+    -- longer than the 200 ms below. So we first wait up to 60 s for a weak lock, which blocks only vacuum and other migrations.
+    perform set_config('lock_timeout', '60s', true);
+    execute format('lock table %s in share update exclusive mode', tables);
+    for round in 1..300 loop
+        begin
+            perform set_config('lock_timeout', '200ms', true);
+            execute coalesce(lock_views, '');
+            execute format('lock table %s in access exclusive mode', tables);
+            perform set_config('lock_timeout', '0', true);
+            return;
+        exception when lock_not_available then
+            perform pg_sleep(0.3);
+        end;
+    end loop;
+    raise lock_not_available;
+exception when lock_not_available then
     raise exception 'the tables of the schema gaia are locked by other transactions' using errcode = 'lock_not_available',
         hint = 'end the long transactions that pg_stat_activity shows, and run gaia migrate again';
 end $$;
