@@ -156,4 +156,22 @@ alter default privileges for role :"owner" grant execute on functions to :"runti
 alter default privileges for role :"owner" grant select on tables to :"reader";
 alter default privileges for role :"owner" grant select on sequences to :"reader";
 
+-- A role that can create a temporary type can make the fleet's security definer functions run its code as the owner. By default, all
+-- roles can. Those of other applications keep this right if they have objects or permissions in this database.
+select format('grant temporary on database %I to %I', current_database(), rolname)
+from pg_roles r
+where has_database_privilege('public', current_database(), 'temporary')
+  and rolname <> :'owner' and not pg_has_role(r.oid, :'runtime', 'member') and not pg_has_role(r.oid, :'reader', 'member')
+  and r.oid in (select refobjid from pg_shdepend join pg_database on pg_database.oid = dbid where datname = current_database())
+\gexec
+revoke temporary on database :"DBNAME" from public;
+select string_agg(format('revoke temporary on database %I from %s;', datname, grantee::regrole), ' ') as revokes
+from pg_database, aclexplode(datacl)
+where datname = current_database() and privilege_type = 'TEMPORARY'
+  and has_schema_privilege(grantee, 'gaia', 'usage') and not pg_has_role(grantee, :'owner', 'member') and grantee <> datdba
+\gset
+\if :{?revokes}
+    \warn Some roles can get the rights of :owner through temporary objects. If they need none, run: :revokes
+\endif
+
 commit;
