@@ -46,6 +46,12 @@ def timeless(text: str) -> str:
     return re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\dZ", "tick", text)
 
 
+def claim(send: Callable[..., Any]) -> Any:
+    """Waits for a task. Claims do not renew the session's lease."""
+    (job,) = until(lambda: send("renew") and send("claim?wait=1", request=str(uuid4()))["jobs"])
+    return job
+
+
 class Scenario:
     def __init__(self, servers: Servers, folder: Path, token: str) -> None:
         self.servers, self.gaia, self.token = servers, servers.gaia, token
@@ -123,7 +129,7 @@ class Scenario:
     def ask_question(self) -> None:
         """One task waits for a person's answer, and the other for a session."""
         send = self.session("before")
-        (job,) = until(lambda: send("claim?wait=1", request=str(uuid4()))["jobs"])
+        job = claim(send)
         send("progress", jobs=[{"id": job["id"], "token": job["token"], "question": "Tabs or spaces?"}])
 
     def finish_tasks(self) -> None:
@@ -131,7 +137,7 @@ class Scenario:
         self.gaia("session", "answer", str(number), "Tabs")
         send = self.session("after")
         for _ in range(2):
-            (job,) = until(lambda: send("claim?wait=1", request=str(uuid4()))["jobs"])
+            job = claim(send)
             answers = [question["answer"] for question in job["briefing"].get("questions", [])]
             send("complete", jobs=[{"id": job["id"], "token": job["token"], "output": {"summary": f"answers: {answers}"}}])
 
@@ -193,8 +199,8 @@ class Scenario:
         self.effects.write_text("")
         tokens = dict(self.sql("select key, token from gaia.job where state not in ('succeeded', 'cancelled')"))
         (held,) = self.sql("select token from gaia.lock where name = 'held'")[0]
-        # The leases of the killed worker and of the session end now.
-        self.sql("update gaia.worker set lease_until = now() where subsystems && '{shop,session}' returning id")
+        # The leases of the killed worker and of the session end now. The leader goes by their length, so we make that zero.
+        self.sql("update gaia.worker set lease_until = renewed_at where mode = 'remote' returning id")
         self.python_worker()
         self.swift_worker()
         self.end_waits()
