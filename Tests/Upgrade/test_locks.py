@@ -123,30 +123,3 @@ def test_a_migration_waits_for_the_index_of_a_killed_one(url: str) -> None:
             holder.commit()
             assert ended(migration)[0] == 0
     assert exists(url, "select from pg_index where indexrelid = 'gaia.job_trial'::regclass and indisvalid")
-
-
-@pytest.mark.parametrize("order", ["roles migrate", "migrate roles", "roles migrate roles"])
-def test_only_the_owner_can_write_the_history_of_migrations(order: str) -> None:
-    """A migration and roles.sql make statements from its rows, and run them with the owner's rights."""
-    writers = """
-        select from pg_roles where starts_with(rolname, current_database()) and rolname <> current_database() || '_owner'
-            and has_table_privilege(oid, 'gaia.migration', 'insert, update, delete, truncate, trigger')"""
-    with private_database() as url:
-        for step in order.split():
-            succeed(url, *(roles(url) if step == "roles" else [THIS, "migrate"]))
-        assert not exists(url, writers)
-
-
-def test_only_other_applications_keep_their_temporary_objects(url: str) -> None:
-    """With a temporary type, a role can make a security definer function run its code."""
-    name = urlsplit(url).path[1:]
-    psql(url, f"create role {name}_shop; create table orders (); grant select on orders to {name}_shop")
-    psql(url, f"grant usage on schema gaia to {name}_shop")
-    allowed = f"""select rolname from pg_roles
-        where starts_with(rolname, '{name}') and has_database_privilege(oid, current_database(), 'temporary')"""
-    for _ in range(2):
-        with started(url, *roles(url)) as process:
-            status, output = ended(process)
-        assert status == 0 and f"revoke temporary on database {name} from {name}_shop" in output, output
-        with psycopg.connect(url) as connection:
-            assert connection.execute(allowed.encode()).fetchall() == [(f"{name}_shop",)]

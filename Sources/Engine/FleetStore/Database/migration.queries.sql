@@ -31,7 +31,7 @@ create table if not exists gaia.migration (
     signatures text[] not null,
     applied_at timestamptz not null default now()
 );
--- We make statements from these rows, and run them with the owner's rights. So no other role may write them, whatever its defaults are.
+-- We make statements from these rows, and run them with the owner's rights. So we revoke all other roles' rights to write them.
 do $$
 begin
     execute (
