@@ -321,7 +321,9 @@ let package = Package(
             ],
             isTestable: true),
         subsystems.library("SubsystemKit", ["FleetModel", "Digests", "RootedFiles"]),
-        subsystems.library("Outbound", ["FleetModel", "CurlClient"]),
+        subsystems.library(
+            "Outbound",
+            ["FleetModel", "AddressPolicy", "CurlClient", "Digests", "RootedFiles", "SubsystemKit", "SystemThreads"]),
         subsystems.library(
             "APISubsystem",
             [
@@ -380,14 +382,14 @@ let package = Package(
             "ProcessSubsystemTests",
             [
                 "FleetTestKit", "process-tricks", "ProcessSubsystem", "ProcessRunner", "LoadGenerators", "FleetModel",
-                "FleetObservability", "RootedFiles", "TestSupport",
+                "FleetObservability", "Outbound", "RootedFiles", "TestSupport",
             ],
             exclude: ["Resources"]),
         subsystems.tests(
             "BrowserSubsystemTests",
             [
                 "BrowserSubsystem", "LoadGenerators", "BrowserPool", "DevTools", "AddressPolicy", "FleetModel",
-                "FleetStack", "RootedFiles", "TestSupport", metrics, metricsTestKit,
+                "FleetStack", "Outbound", "RootedFiles", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
 
         // MARK: Operations: what the people who run a fleet look at it with.
@@ -432,7 +434,7 @@ let package = Package(
             "FleetWeb",
             process + hummingbird + [
                 "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
-                "CurlClient", "Digests", "SystemThreads", coreMetrics, tracing,
+                "CurlClient", "Digests", "RootedFiles", "SystemThreads", coreMetrics, tracing,
             ], hasTexts: true),
         web.library(
             "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],

@@ -45,7 +45,15 @@ services:
     environment:
       <<: *servers
       GAIA_FILE_ROOTS: data=/srv/files
-      GAIA_PROCESS_EXECUTABLES: /usr/bin/echo,/usr/bin/false,/usr/bin/seq,/usr/bin/sleep,/usr/bin/tr,/usr/bin/uname
+      GAIA_PROCESS_COMMANDS: |
+        echo: {run: [/usr/bin/echo, -n, "{text}"], values: {text: text}}
+        fail: {run: [/usr/bin/false]}
+        seq: {run: [/usr/bin/seq, "{last}"], values: {last: integer}}
+        sleep: {run: [/usr/bin/sleep, "{seconds}"], values: {seconds: number}}
+        uname: {run: [/usr/bin/uname]}
+        upper: {run: [/usr/bin/tr, a-z, A-Z]}
+      # Docker Desktop's kernel can lack Landlock. Remove this line if you add a command that reads files.
+      GAIA_PROCESS_REQUIRE_LANDLOCK: "false"
       # Jobs can reach public addresses and these hosts. Add your own services.
       GAIA_API_ALLOW: &hosts fleet,rabbitmq
       GAIA_BROWSER_ALLOW: *hosts

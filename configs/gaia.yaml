@@ -2,8 +2,8 @@
 # variable of a setting is GAIA_ and its path in capitals, as in GAIA_AMQP_URL. 'gaia settings' lists them all. An unknown key is
 # an error. An unknown variable is logged as a warning. Most deployments set only these: amqp.url, amqp.password_file,
 # database.url, database.password_file, database.pool_size, management.url, worker.subsystems, worker.slots.default,
-# worker.drain_ms, worker.secrets, features.off, http.listen, admin.listen, admin.token_file, log.level, log.format,
-# retention.succeeded_hours, api.allow, file.roots, process.executables.
+# worker.drain_ms, worker.credentials, features.off, http.listen, admin.listen, admin.token_file, log.level, log.format,
+# retention.succeeded_hours, api.allow, file.roots, process.commands.
 
 # RabbitMQ.
 amqp:
@@ -39,9 +39,9 @@ worker:
     default: 200
   # How long running jobs may take after SIGTERM before they are returned, without using an attempt.
   drain_ms: 25000
-  # Secrets that jobs can name. An entry is NAME=file:PATH or NAME=env:VARIABLE, followed by the hosts and programs that can get
-  # it (docs/how-to/secrets.md).
-  # secrets: ["github=file:/run/secrets/github api.github.com /usr/bin/gh"]
+  # Credentials that jobs can name. Each says where its secret is, in which form it is sent, and who gets it
+  # (docs/how-to/secrets.md).
+  # credentials: {github: {kind: header, name: Authorization, value: "Bearer {}", file: /run/secrets/github, hosts: [api.github.com]}}
   # The worker's name in the database, in logs and in RabbitMQ. The default is host name and process id.
   # name: worker-1
   # Whether a subsystem whose jobs wait can use slots that other subsystems of the worker do not need.
@@ -130,12 +130,15 @@ file:
   # Directories that jobs can use, as NAME=DIRECTORY. Add :ro to make one read-only.
   # roots: [data=/srv/data, "templates=/srv/templates:ro"]
 
-# Programs (docs/reference/jobs/process.md). Without executables, process jobs are not served.
+# Programs (docs/reference/jobs/process.md). Without commands, process jobs are not served.
 process:
-  # Programs that jobs can run, as absolute paths.
-  # executables: [/usr/bin/sort, /usr/local/bin/render]
-  # Environment variables that jobs can set.
-  # variables: [LC_ALL]
+  # The commands that jobs can run. Each has a program, a template of its arguments, and the roots that it can use
+  # (docs/reference/jobs/process.md).
+  # commands: {sort: {run: [/usr/bin/sort, "--key={column}"], values: {column: integer}}}
+  # Where each run gets a private directory, for its temporary files and its outputs.
+  temporary_directory: /tmp
+  # If false, programs also run on a kernel without Landlock. There they can use all files that their user can.
+  require_landlock: true
   # The user of programs when the worker is root: 'separate' (each run has its own user id), a range of ids such as 100000-165535,
   # or a name.
   user: separate

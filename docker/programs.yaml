@@ -8,7 +8,8 @@ services:
     tmpfs: [/tmp, "/run/gaia:mode=0700"]
     environment:
       GAIA_WORKER_SUBSYSTEMS: process
-      GAIA_PROCESS_EXECUTABLES: /usr/bin/sort
+      GAIA_PROCESS_COMMANDS: |
+        sort: {run: [/usr/bin/sort]}
       GAIA_ADMIN_TOKEN_FILE: /run/gaia/admin-token
       GAIA_AMQP_PASSWORD_FILE: /run/gaia/amqp-password
       GAIA_DATABASE_PASSWORD_FILE: /run/gaia/database-password

@@ -6,7 +6,7 @@ image:
   # tag: 0.1.0
   # pullPolicy: Always
 
-# Write no password into a URL. It is in a Secret of yours.
+# Write no password into a URL, and no other secret into these values. Each is in a Secret of yours.
 database:
   url: ""  # postgres://gaia@db.example/gaia?sslmode=verify-full&sslrootcert=/etc/gaia/ca.pem
   password: {name: gaia, key: database-password}

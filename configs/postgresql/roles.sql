@@ -18,6 +18,13 @@
 --
 -- The permissions belong to two group roles: gaia_runtime can write, gaia_reader can only read. Default privileges apply to
 -- tables that gaia_owner creates later. Run this again after an upgrade only if the changelog says so.
+--
+-- Four more group roles are for your applications. They can only call functions: see docs/how-to/database.md.
+--
+--     gaia_enqueue     enqueues jobs, also those of a workflow
+--     gaia_signal      sends signals
+--     gaia_lock        takes locks
+--     gaia_step        records a step in its own transaction
 
 \set ON_ERROR_STOP on
 \set QUIET on
@@ -33,10 +40,16 @@
 \set web :prefix _web
 \set operator :prefix _operator
 \set monitor :prefix _monitor
+\set enqueue :prefix _enqueue
+\set signal :prefix _signal
+\set lock :prefix _lock
+\set step :prefix _step
 
 begin;
--- Hide notices about objects that already exist, and warnings about the functions of extensions, which everybody can call anyway.
+-- Hide notices about objects that already exist.
 set local client_min_messages = error;
+-- Otherwise a role that can create functions in the schema public could have one of them called with your rights.
+set local search_path = pg_catalog, pg_temp;
 -- If psql freezes with its locks, the fleet or a migration waits until the server ends its session.
 set local idle_in_transaction_session_timeout = '10s';
 -- 'gaia migrate' holds this lock. It changes the same objects, so each would wait for the other.
@@ -50,7 +63,8 @@ end $$;
 select format('create role %I %s', name, can)
 from (values
     (:'owner', 'login'), (:'runtime', 'nologin'), (:'reader', 'nologin'), (:'worker', 'login'), (:'dispatcher', 'login'),
-    (:'web', 'login'), (:'operator', 'login'), (:'monitor', 'login')) as wanted (name, can)
+    (:'web', 'login'), (:'operator', 'login'), (:'monitor', 'login'),
+    (:'enqueue', 'nologin'), (:'signal', 'nologin'), (:'lock', 'nologin'), (:'step', 'nologin')) as wanted (name, can)
 where not exists (select from pg_roles where rolname = name)
 \gexec
 
@@ -67,8 +81,7 @@ select current_setting('server_version_num')::int < 160000 or pg_has_role('pg_mo
 \else
     \warn You cannot grant pg_monitor, so :monitor does not see the transactions of other roles.
 \endif
--- The monitor cannot write to tables, but it could call the functions for locks. Read-only transactions prevent this, unless the
--- monitor turns the setting off.
+-- The monitor has no right to write. With this setting, its commands fail at once and name the role that they need.
 alter role :"monitor" set default_transaction_read_only = on;
 
 -- 'gaia migrate' runs "create schema if not exists", which needs this permission even if the schema exists.
@@ -139,7 +152,6 @@ select format('grant usage on schema %s to %I', extnamespace::regnamespace, :'ow
 grant usage on schema :schemas to :"runtime", :"reader";
 grant select, insert, update, delete on all tables in schema :schemas to :"runtime";
 grant usage, select on all sequences in schema :schemas to :"runtime";
-grant execute on all functions in schema :schemas to :"runtime";
 grant select on all tables in schema :schemas to :"reader";
 grant select on all sequences in schema :schemas to :"reader";
 -- This file and 'gaia migrate' act on the rows of gaia.migration with the owner's rights, so a worker must not write them.
@@ -152,26 +164,16 @@ grant select on all sequences in schema :schemas to :"reader";
 alter default privileges for role :"owner" grant usage on schemas to :"runtime", :"reader";
 alter default privileges for role :"owner" grant select, insert, update, delete on tables to :"runtime";
 alter default privileges for role :"owner" grant usage, select on sequences to :"runtime";
+alter default privileges for role :"owner" revoke execute on functions from public;
 alter default privileges for role :"owner" grant execute on functions to :"runtime";
 alter default privileges for role :"owner" grant select on tables to :"reader";
 alter default privileges for role :"owner" grant select on sequences to :"reader";
 
--- A role that can create a temporary type can make the fleet's security definer functions run its code as the owner. By default, all
--- roles can. Those of other applications keep this right if they have objects or permissions in this database.
-select format('grant temporary on database %I to %I', current_database(), rolname)
-from pg_roles r
-where has_database_privilege('public', current_database(), 'temporary')
-  and rolname <> :'owner' and not pg_has_role(r.oid, :'runtime', 'member') and not pg_has_role(r.oid, :'reader', 'member')
-  and r.oid in (select refobjid from pg_shdepend join pg_database on pg_database.oid = dbid where datname = current_database())
-\gexec
-revoke temporary on database :"DBNAME" from public;
-select string_agg(format('revoke temporary on database %I from %s;', datname, grantee::regrole), ' ') as revokes
-from pg_database, aclexplode(datacl)
-where datname = current_database() and privilege_type = 'TEMPORARY'
-  and has_schema_privilege(grantee, 'gaia', 'usage') and not pg_has_role(grantee, :'owner', 'member') and grantee <> datdba
-\gset
-\if :{?revokes}
-    \warn Some roles can get the rights of :owner through temporary objects. If they need none, run: :revokes
+-- Applications get no right on any table. The ledger knows which functions each group role can call. If it does not exist yet,
+-- 'gaia migrate' grants them.
+grant usage on schema gaia to :"enqueue", :"signal", :"lock", :"step";
+\if :is_migrated
+    select gaia.protect_functions() \gset
 \endif
 
 commit;

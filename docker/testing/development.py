@@ -44,7 +44,7 @@ def run_built_in_jobs(system: Compose, variables: dict[str, str]) -> None:
         "api.request.v1": {"url": page},
         "network.download.v1": {"url": page, "path": "data:page.html"},
         "file.stat.v1": {"path": "data:page.html"},
-        "process.run.v1": {"executable": "/usr/bin/uname"},
+        "process.run.v1": {"command": "uname"},
     } | ({"browser.visit.v1": {"url": page}} if system.has_browser else {})
     with pika.BlockingConnection(pika.URLParameters(variables["GAIA_AMQP_URL"])) as connection:
         channel = connection.channel()

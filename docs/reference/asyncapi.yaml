@@ -834,12 +834,21 @@ components:
       description: makes one HTTP call; the response is the output
       properties:
         body: {description: sent unchanged, type: string}
+        credentials:
+          description: names of credentials in the setting worker.credentials
+          items: {format: gaia-credential, maxLength: 200, type: string}
+          type: array
         expected_status:
           description: the statuses that mean success; 200 to 299 when absent
           items: {maximum: 599, minimum: 100, type: integer}
           type: array
-        file: {description: 'the file for the body, as root:path; when absent, a path derived from the job''s key', type: string}
+        file: {description: 'the file for the body, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
+          type: string}
         follow_redirects: {description: maximum number of redirects to follow; none when absent, maximum: 20, minimum: 0, type: integer}
+        form:
+          additionalProperties: {type: string}
+          description: the fields of a URL-encoded form, in place of body
+          type: object
         headers:
           additionalProperties: {type: string}
           description: Idempotency-Key is added with the job's key, unless it is set here
@@ -857,10 +866,6 @@ components:
           description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
           items: {maximum: 599, minimum: 202, type: integer}
           type: array
-        secrets:
-          additionalProperties: {type: string}
-          description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
-          type: object
         timeout_ms: {description: for the whole call with its redirects; 30000 when absent, maximum: 240000, minimum: 1, type: integer}
         url: {description: 'http:// or https://', format: uri, maxLength: 16384, type: string}
       required: [url]
@@ -886,6 +891,9 @@ components:
           additionalProperties: {type: string}
           type: object
         status: {type: integer}
+        withheld:
+          items: {type: string}
+          type: array
       required: [bytes, duration_ms, headers, status]
       type: object
     browser.script.v1:
@@ -914,6 +922,10 @@ components:
                 required: [name, value]
                 type: object
               type: array
+            credentials:
+              description: names of credentials in the setting worker.credentials
+              items: {format: gaia-credential, maxLength: 200, type: string}
+              type: array
             dialogs:
               description: the answer to alert, confirm and prompt; dismiss when absent
               enum: [accept, dismiss]
@@ -923,10 +935,6 @@ components:
               description: sent only to the origins of the URLs in the job's parameters
               type: object
             locale: {description: a BCP 47 tag such as de-DE, type: string}
-            secrets:
-              additionalProperties: {type: string}
-              description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
-              type: object
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
@@ -954,12 +962,15 @@ components:
               background: {description: print background colours and images; true when absent, type: boolean}
               clear: {description: 'type: clear the field first', type: boolean}
               count: {description: 'click: 2 for a double click; 1 when absent', maximum: 3, minimum: 1, type: integer}
+              credential: {description: 'type: in place of text, a password in worker.credentials; the next step must send the form',
+                format: gaia-credential, maxLength: 200, type: string}
               do:
                 description: the action; the other members depend on it
                 enum: [goto, click, type, press, select, scroll, wait, evaluate, screenshot, pdf]
                 type: string
               expression: {description: 'evaluate: JavaScript; a promise is awaited, the value must be JSON', maxLength: 262144, type: string}
-              file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', type: string}
+              file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
+                type: string}
               frame: {description: run the step in the iframe with this CSS selector, type: string}
               full_page: {description: 'capture the whole page, up to 16384 pixels, instead of the viewport', type: boolean}
               key: {description: 'press: a character, or a name such as Enter, ArrowDown or Control+A', type: string}
@@ -1063,7 +1074,10 @@ components:
             type: object
           type: array
         title: {type: string}
-      required: [duration_ms, final_url, report, steps, title]
+        withheld:
+          items: {type: string}
+          type: array
+      required: [duration_ms, report, steps]
       type: object
     browser.visit.v1:
       additionalProperties: false
@@ -1094,6 +1108,10 @@ components:
                 required: [name, value]
                 type: object
               type: array
+            credentials:
+              description: names of credentials in the setting worker.credentials
+              items: {format: gaia-credential, maxLength: 200, type: string}
+              type: array
             dialogs:
               description: the answer to alert, confirm and prompt; dismiss when absent
               enum: [accept, dismiss]
@@ -1103,10 +1121,6 @@ components:
               description: sent only to the origins of the URLs in the job's parameters
               type: object
             locale: {description: a BCP 47 tag such as de-DE, type: string}
-            secrets:
-              additionalProperties: {type: string}
-              description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
-              type: object
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
@@ -1125,7 +1139,8 @@ components:
           description: print the page to a PDF file
           properties:
             background: {description: print background colours and images; true when absent, type: boolean}
-            file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', type: string}
+            file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
+              type: string}
             landscape: {type: boolean}
             paper:
               description: a4 when absent
@@ -1140,7 +1155,8 @@ components:
           additionalProperties: false
           description: take a screenshot, as a PNG file
           properties:
-            file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', type: string}
+            file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
+              type: string}
             full_page: {description: 'capture the whole page, up to 16384 pixels, instead of the viewport', type: boolean}
           type: object
         selector: {description: a CSS selector; the page counts as loaded when a matching element is visible, maxLength: 4096, type: string}
@@ -1255,7 +1271,10 @@ components:
           type: object
         title: {type: string}
         value: {}
-      required: [duration_ms, final_url, report, title]
+        withheld:
+          items: {type: string}
+          type: array
+      required: [duration_ms, report]
       type: object
     file.append.v1:
       additionalProperties: false
@@ -1267,7 +1286,7 @@ components:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
         mode: {description: 'permissions of a new file, in octal; 0640 when absent', type: string}
         parents: {description: create missing directories; false when absent, type: boolean}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
       required: [path]
       title: file.append.v1
       type: object
@@ -1286,11 +1305,11 @@ components:
       description: copies a file; the copy appears complete or not at all
       properties:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
-        from: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        from: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
         mode: {description: 'permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than
             a copy''s source', type: string}
         parents: {description: create missing directories; false when absent, type: boolean}
-        to: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        to: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
           enum: [any, absent, present]
@@ -1316,7 +1335,7 @@ components:
           description: 'if the path does not exist: done, the default, means that the job succeeds; error, that it fails'
           enum: [done, error]
           type: string
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
         recursive: {description: delete a directory with its contents; false when absent, type: boolean}
       required: [path]
       title: file.delete.v1
@@ -1337,7 +1356,7 @@ components:
           enum: [sha256, sha512, sha1, md5, crc32]
           type: string
         expected: {description: hexadecimal digits; the job fails if the file has another checksum, type: string}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
       required: [path]
       title: file.hash.v1
       type: object
@@ -1361,7 +1380,7 @@ components:
         glob: {description: 'a pattern for names, such as *.txt; with a / for paths under the directory, such as **/a/*.txt', maxLength: 256,
           type: string}
         limit: {description: page size, minimum: 1, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
         types:
           description: kinds of entries to return; all when absent
           items:
@@ -1397,9 +1416,9 @@ components:
       description: moves or renames a file
       properties:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
-        from: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        from: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
         parents: {description: create missing directories; false when absent, type: boolean}
-        to: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        to: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
           enum: [any, absent, present]
@@ -1427,7 +1446,7 @@ components:
           type: string
         limit: {description: 'ndjson: maximum number of values', minimum: 1, type: integer}
         offset: {description: 'ndjson: the byte to start at: next_offset of the previous page', minimum: 0, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
         pointer: {description: 'RFC 6901, such as /packages/0/name; the whole document when absent', type: string}
         skip_malformed: {description: 'ndjson: count and skip lines that are not valid JSON; false when absent', type: boolean}
         whole: {description: check the rest of the document after the value was found; false when absent, type: boolean}
@@ -1456,7 +1475,7 @@ components:
       description: finds what an XPath matches in an XML document
       properties:
         limit: {description: maximum number of findings, minimum: 1, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
         skip: {description: matches to skip; 0 when absent, minimum: 0, type: integer}
         whole: {description: 'read the whole document, to check it and count all matches; false when absent', type: boolean}
         xpath: {description: 'such as //book[@lang=''de'']/title; docs/reference/jobs/file.md describes the supported subset', type: string}
@@ -1494,7 +1513,7 @@ components:
           type: string
         length: {description: maximum number of bytes; 262144 when absent, minimum: 1, type: integer}
         offset: {description: 'where to start, in bytes; 0 when absent', minimum: 0, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
       required: [path]
       title: file.read.v1
       type: object
@@ -1515,7 +1534,7 @@ components:
       additionalProperties: false
       description: returns type, size, time and permissions of a file or directory
       properties:
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
       required: [path]
       title: file.stat.v1
       type: object
@@ -1545,7 +1564,7 @@ components:
         mode: {description: 'permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than
             a copy''s source', type: string}
         parents: {description: create missing directories; false when absent, type: boolean}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
           enum: [any, absent, present]
@@ -1710,6 +1729,10 @@ components:
       properties:
         bytes_per_second: {description: bandwidth limit of this download, maximum: 10000000000, minimum: 1024, type: integer}
         checksum: {description: 'sha256:, sha512: or md5: and the digest in hexadecimal', maxLength: 135, type: string}
+        credentials:
+          description: names of credentials in the setting worker.credentials
+          items: {format: gaia-credential, maxLength: 200, type: string}
+          type: array
         headers:
           additionalProperties: {type: string}
           description: sent with each request
@@ -1718,15 +1741,11 @@ components:
           description: what to do if the file already exists; replace when absent
           enum: [replace, keep, fail]
           type: string
-        path: {description: 'path of the downloaded file, such as data:images/a.png', maxLength: 4000, type: string}
+        path: {description: 'path of the downloaded file, such as data:images/a.png', format: gaia-write-path, maxLength: 4000, type: string}
         retry_status:
           description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
           items: {maximum: 599, minimum: 202, type: integer}
           type: array
-        secrets:
-          additionalProperties: {type: string}
-          description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
-          type: object
         size: {description: expected size in bytes; the job fails if the file has another size, minimum: 0, type: integer}
         timeout_ms: {description: for one attempt; 3600000 when absent, maximum: 86400000, minimum: 1000, type: integer}
         url: {description: 'http:// or https://', format: uri, maxLength: 16384, type: string}
@@ -1747,6 +1766,9 @@ components:
         sha256: {type: string}
         status: {type: string}
         transfer_ms: {type: integer}
+        withheld:
+          items: {type: string}
+          type: array
       required: [bytes, bytes_per_second, path, requests, resumed_bytes, sha256, status, transfer_ms]
       type: object
     network.resolve.v1:
@@ -1774,20 +1796,29 @@ components:
       description: runs a program that must not be run again after an interruption
       properties:
         arguments:
-          description: without the program's own name; at most 1000
+          description: only for a command with free_arguments; at most 1000
           items: {type: string}
           type: array
-        directory: {description: 'working directory, under a root, such as data:work', type: string}
+        command: {description: the name of an entry of process.commands, format: gaia-command, type: string}
+        credentials:
+          description: names of credentials in the setting worker.credentials
+          items: {format: gaia-credential, maxLength: 200, type: string}
+          type: array
+        directory: {description: 'working directory, under a root, such as data:work; the program can use all that is in it', format: gaia-write-path,
+          type: string}
         environment:
           additionalProperties: {type: string}
-          description: variables; only those in process.variables
+          description: variables; only those that the command lists
           type: object
-        executable: {description: 'an absolute path, as in process.executables', type: string}
         expected_exit:
           description: exit statuses that mean success; 0 when absent
           items: {maximum: 255, minimum: 0, type: integer}
           type: array
         grace_ms: {description: time from SIGTERM to SIGKILL; 5000 when absent, maximum: 86400000, minimum: 0, type: integer}
+        inputs:
+          additionalProperties: {format: gaia-read-path, type: string}
+          description: for each input of the command, a file or directory under a root, such as data:a.csv
+          type: object
         limits:
           additionalProperties: false
           description: limits below those of the worker; larger values are reduced
@@ -1799,20 +1830,25 @@ components:
             processes: {description: number of processes at the same time, minimum: 1, type: integer}
           type: object
         output_bytes: {description: 'how many bytes of stdout and of stderr to keep; with 0, the log has none either', minimum: 0, type: integer}
+        outputs:
+          additionalProperties: {format: gaia-write-path, type: string}
+          description: for each output of the command, a file under a root; it appears if the program succeeds
+          type: object
         retry_exit:
           description: exit statuses after which the job is retried
           items: {maximum: 255, minimum: 0, type: integer}
           type: array
-        secrets:
-          additionalProperties: {type: string}
-          description: variables with a secret of the worker, whose name is in braces, such as Bearer {github}
-          type: object
-        stderr_file: {description: the same for standard error, type: string}
+        stderr_file: {description: the same for standard error, format: gaia-write-path, type: string}
         stdin: {description: 'standard input, as text', type: string}
         stdin_base64: {description: 'standard input, as bytes in Base64', type: string}
-        stdout_file: {description: 'a file under a root for the whole standard output, such as data:report.csv', type: string}
+        stdout_file: {description: 'a file under a root for the whole standard output, such as data:report.csv', format: gaia-write-path,
+          type: string}
         timeout_ms: {description: time until SIGTERM; 60000 when absent, maximum: 86400000, minimum: 1, type: integer}
-      required: [executable]
+        values:
+          additionalProperties: {}
+          description: a string or a number for each value of the command
+          type: object
+      required: [command]
       title: process.run-once.v1
       type: object
     process.run-once.v1.output:
@@ -1821,6 +1857,16 @@ components:
         duration_ms: {type: integer}
         exit: {type: integer}
         max_resident_bytes: {type: integer}
+        outputs:
+          additionalProperties:
+            additionalProperties: true
+            properties:
+              bytes: {type: integer}
+              path: {type: string}
+              sha256: {type: string}
+            required: [bytes, path, sha256]
+            type: object
+          type: object
         stderr:
           additionalProperties: true
           properties:
@@ -1858,6 +1904,9 @@ components:
         strays: {type: integer}
         system_ms: {type: integer}
         user_ms: {type: integer}
+        withheld:
+          items: {type: string}
+          type: array
       required: [duration_ms, exit, max_resident_bytes, stderr, stdout, strays, system_ms, user_ms]
       type: object
     process.run.v1:
@@ -1865,20 +1914,29 @@ components:
       description: runs a program with limits; returns its output and exit status
       properties:
         arguments:
-          description: without the program's own name; at most 1000
+          description: only for a command with free_arguments; at most 1000
           items: {type: string}
           type: array
-        directory: {description: 'working directory, under a root, such as data:work', type: string}
+        command: {description: the name of an entry of process.commands, format: gaia-command, type: string}
+        credentials:
+          description: names of credentials in the setting worker.credentials
+          items: {format: gaia-credential, maxLength: 200, type: string}
+          type: array
+        directory: {description: 'working directory, under a root, such as data:work; the program can use all that is in it', format: gaia-write-path,
+          type: string}
         environment:
           additionalProperties: {type: string}
-          description: variables; only those in process.variables
+          description: variables; only those that the command lists
           type: object
-        executable: {description: 'an absolute path, as in process.executables', type: string}
         expected_exit:
           description: exit statuses that mean success; 0 when absent
           items: {maximum: 255, minimum: 0, type: integer}
           type: array
         grace_ms: {description: time from SIGTERM to SIGKILL; 5000 when absent, maximum: 86400000, minimum: 0, type: integer}
+        inputs:
+          additionalProperties: {format: gaia-read-path, type: string}
+          description: for each input of the command, a file or directory under a root, such as data:a.csv
+          type: object
         limits:
           additionalProperties: false
           description: limits below those of the worker; larger values are reduced
@@ -1890,20 +1948,25 @@ components:
             processes: {description: number of processes at the same time, minimum: 1, type: integer}
           type: object
         output_bytes: {description: 'how many bytes of stdout and of stderr to keep; with 0, the log has none either', minimum: 0, type: integer}
+        outputs:
+          additionalProperties: {format: gaia-write-path, type: string}
+          description: for each output of the command, a file under a root; it appears if the program succeeds
+          type: object
         retry_exit:
           description: exit statuses after which the job is retried
           items: {maximum: 255, minimum: 0, type: integer}
           type: array
-        secrets:
-          additionalProperties: {type: string}
-          description: variables with a secret of the worker, whose name is in braces, such as Bearer {github}
-          type: object
-        stderr_file: {description: the same for standard error, type: string}
+        stderr_file: {description: the same for standard error, format: gaia-write-path, type: string}
         stdin: {description: 'standard input, as text', type: string}
         stdin_base64: {description: 'standard input, as bytes in Base64', type: string}
-        stdout_file: {description: 'a file under a root for the whole standard output, such as data:report.csv', type: string}
+        stdout_file: {description: 'a file under a root for the whole standard output, such as data:report.csv', format: gaia-write-path,
+          type: string}
         timeout_ms: {description: time until SIGTERM; 60000 when absent, maximum: 86400000, minimum: 1, type: integer}
-      required: [executable]
+        values:
+          additionalProperties: {}
+          description: a string or a number for each value of the command
+          type: object
+      required: [command]
       title: process.run.v1
       type: object
     process.run.v1.output:
@@ -1912,6 +1975,16 @@ components:
         duration_ms: {type: integer}
         exit: {type: integer}
         max_resident_bytes: {type: integer}
+        outputs:
+          additionalProperties:
+            additionalProperties: true
+            properties:
+              bytes: {type: integer}
+              path: {type: string}
+              sha256: {type: string}
+            required: [bytes, path, sha256]
+            type: object
+          type: object
         stderr:
           additionalProperties: true
           properties:
@@ -1949,6 +2022,9 @@ components:
         strays: {type: integer}
         system_ms: {type: integer}
         user_ms: {type: integer}
+        withheld:
+          items: {type: string}
+          type: array
       required: [duration_ms, exit, max_resident_bytes, stderr, stdout, strays, system_ms, user_ms]
       type: object
     session.task.v1:

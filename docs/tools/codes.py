@@ -13,6 +13,7 @@ CONDITIONS = {
     "null_value_not_allowed": "22004",
     "invalid_parameter_value": "22023",
     "unique_violation": "23505",
+    "insufficient_privilege": "42501",
     "program_limit_exceeded": "54000",
     "object_not_in_prerequisite_state": "55000",
     "lock_not_available": "55P03",

@@ -137,6 +137,7 @@ sql:
   "22004": The subsystem or the key is null.
   "22023": An argument is not valid. The message says which.
   "23505": The key belongs to another job or signal, or the step is already recorded.
+  "42501": The application's role lacks a grant, or cannot call this function. The message says which.
   "54000": A bound is reached, such as the number of signals that a job has not read.
   "55000": The state does not allow this. For example, the job has ended, or the attempt no longer owns it.
   55P03: Another transaction keeps the lock's name or a table busy. Try again.

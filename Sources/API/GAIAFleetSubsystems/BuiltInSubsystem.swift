@@ -16,7 +16,7 @@ public enum BuiltInSubsystem: String, Sendable, CaseIterable {
     case file
     /// Downloads files, resolves names and probes ports.
     case network
-    /// Runs programs. It needs the setting `process.executables`.
+    /// Runs programs. It needs the setting `process.commands`.
     case process
 }
 

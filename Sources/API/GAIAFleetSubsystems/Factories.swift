@@ -20,7 +20,7 @@ extension SubsystemFactory {
                 settings.addresses.proxy = try context.proxy()
                 return APISubsystem(
                     settings, results: try context.results(bytesMax: settings.fileBytesMax),
-                    secrets: try context.secrets(), metrics: context.metrics)
+                    credentials: try context.credentials(), metrics: context.metrics)
             },
             SubsystemFactory(
                 name: "browser", needs: "the package chromium-headless-shell", obstacle: { try $0.browserObstacle() },
@@ -29,10 +29,10 @@ extension SubsystemFactory {
                 var settings = try context.settings.settings(BrowserSettings.self)
                 settings.pool.addresses.proxy = try context.proxy()
                 let results = try context.results(bytesMax: settings.fileBytesMax)
-                let secrets = try context.secrets()
+                let credentials = try context.credentials()
                 do throws(BrowserPoolError) {
                     return try BrowserSubsystem(
-                        settings, results: results, secrets: secrets, metrics: context.metrics)
+                        settings, results: results, credentials: credentials, metrics: context.metrics)
                 } catch {
                     throw ConfigurationError("\(error)")
                 }
@@ -44,19 +44,19 @@ extension SubsystemFactory {
             SubsystemFactory(name: "network") { context in
                 var settings = try context.settings.settings(NetworkSettings.self)
                 settings.addresses.proxy = try context.proxy()
-                let files = try context.files()
+                let (files, credentials) = (try context.files(), try context.credentials())
                 do {
                     return try NetworkSubsystem(
-                        settings, roots: files.roots, threads: files.threads, secrets: try context.secrets(),
+                        settings, roots: files.roots, threads: files.threads, credentials: credentials,
                         metrics: context.metrics)
                 } catch let error as InvalidSetting {
                     throw ConfigurationError("network.ca_file", "\(error)")
                 }
             },
             SubsystemFactory(
-                name: "process", needs: "the setting process.executables",
+                name: "process", needs: "the setting process.commands",
                 obstacle: {
-                    try $0.settings(ProcessSettings.self).executables.isEmpty ? "process.executables is not set" : nil
+                    try $0.settings(ProcessSettings.self).commands.isEmpty ? "process.commands is not set" : nil
                 }
             ) { context in
                 var settings = try context.settings.settings(ProcessSettings.self)
@@ -67,13 +67,16 @@ extension SubsystemFactory {
                     settings.isUserShared =
                         try settings.user == context.settings.settings(BrowserSettings.self).pool.user
                 }
-                let (files, secrets) = (try context.files(), try context.secrets())
+                // A command that only lists job types runs no program.
+                if !context.runsJobs { settings.requiresLandlock = false }
+                let (files, credentials) = (try context.files(), try context.credentials())
                 do throws(InvalidSetting) {
                     return try ProcessSubsystem(
-                        settings, roots: files.roots, threads: files.threads, secrets: secrets, metrics: context.metrics
-                    )
+                        settings, roots: files.roots, threads: files.threads, credentials: credentials,
+                        workerFiles: context.settings.privateFiles.map { WorkerFile($0.path, setting: $0.setting) },
+                        metrics: context.metrics)
                 } catch {
-                    throw ConfigurationError("process.executables or process.user: \(error)")
+                    throw ConfigurationError("\(error)")
                 }
             },
         ]
@@ -106,29 +109,38 @@ extension SubsystemFactory.Context {
         }
     }
 
-    /// Only workers read the values, so other processes can share their settings.
-    fileprivate func secrets() throws -> Secrets {
-        do {
-            return try Secrets(runsJobs ? settings.workerSecrets : [], read: secret(from:))
-        } catch let error as InvalidSetting {
-            throw ConfigurationError("worker.secrets", "\(error)")
+    /// Only workers read the secrets, so other processes can share their settings.
+    fileprivate func credentials() throws -> CredentialStore {
+        try shared {
+            do {
+                let credentials = try settings.workerCredentials.map(CredentialDefinition.init)
+                guard runsJobs else { return CredentialStore() }
+                for case .file(let path) in credentials.map(\.source) { try refuseUnderRoot(path) }
+                return try CredentialStore(
+                    credentials, proxy: try proxy(), caFile: try settings.settings(APISettings.self).caFile
+                ) { [environment = settings.environment] source in
+                    switch source {
+                    case .file(let path): return try FleetConfiguration.secret("worker.credentials", in: path)
+                    case .variable(let name):
+                        guard let value = environment[name] else {
+                            throw InvalidSetting("the environment variable \(name) is not set")
+                        }
+                        return String(
+                            value.drop(while: \.isWhitespace).reversed().drop(while: \.isWhitespace).reversed())
+                    }
+                }
+            } catch let error as InvalidSetting {
+                throw ConfigurationError("worker.credentials", "\(error)")
+            }
         }
     }
 
-    private func secret(from source: String) throws -> String {
-        let place = String(source.drop { $0 != ":" }.dropFirst())
-        if source.hasPrefix("env:") {
-            guard let value = settings.environment[place] else {
-                throw InvalidSetting("the environment variable \(place) is not set")
-            }
-            return String(value.drop(while: \.isWhitespace).reversed().drop(while: \.isWhitespace).reversed())
-        }
+    private func refuseUnderRoot(_ path: String) throws {
         func resolved(_ path: String) -> [String] { URL(filePath: path).resolvingSymlinksInPath().pathComponents }
         for root in try settings.settings(FileSettings.self).roots
-        where resolved(place).starts(with: resolved(root.directory)) {
-            throw InvalidSetting("\(place) is under the root '\(root.name)', where jobs can read it; move it")
+        where resolved(path).starts(with: resolved(root.directory)) {
+            throw InvalidSetting("\(path) is under the root '\(root.name)', where jobs can read it; move it")
         }
-        return try FleetConfiguration.secret("worker.secrets", in: place)
     }
 
     /// Stores results that are too large for a message. Nil if no root is writable; jobs with such results then fail.

@@ -120,7 +120,8 @@ static _Noreturn void become_child(const struct gaia_spawn_request *request, pid
         fail(report, GAIA_SPAWN_STEP_DIRECTORY);
     if (request->no_new_privileges && prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0)
         fail(report, GAIA_SPAWN_STEP_LIMITS);
-    if (request->own_domain && enter_domain() != 0) fail(report, GAIA_SPAWN_STEP_LIMITS);
+    if (request->file_rules != NULL ? enter_rules(*request->file_rules) != 0 : request->own_domain && enter_domain() != 0)
+        fail(report, GAIA_SPAWN_STEP_CONFINE);
     // This changes only the child: vfork does not share the umask.
     if (request->file_mode_mask != 0) umask(request->file_mode_mask);
     if (request->niceness > 0 &&

@@ -121,8 +121,9 @@ static pid_t start(
         .account = request->switch_user ? &request->account : NULL,
         .limits = &request->limits,
         .no_new_privileges = true,
-        // If programs run as root, the operator wants them to have root's rights.
+        // If a program without rules for its files runs as root, the operator wants it to have root's rights.
         .own_domain = request->switch_user || geteuid() != 0,
+        .file_rules = request->has_file_rules ? &descriptors[GAIA_JOB_FD_RULES] : NULL,
         .file_mode_mask = request->account.file_mode_mask,
         .niceness = (int)request->niceness,
         .oom_score_adjustment = (int)request->oom_score_adjustment,

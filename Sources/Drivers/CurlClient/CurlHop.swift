@@ -48,7 +48,10 @@ package struct CurlHop: Sendable {
             throw CurlError(.tooManyRedirects, "more than \(redirects) redirects")
         }
         var next = self
-        next.url = try url.redirected(to: request.locationFilter?(location) ?? location)
+        next.url = try url.redirected(to: location)
+        guard request.allowsRedirect?(url, next.url) ?? true else {
+            throw CurlError(.badURL, "the redirect's URL would take a secret to another host")
+        }
         next.redirects += 1
         if becomesGet(after: status) {
             next.request.method = "GET"

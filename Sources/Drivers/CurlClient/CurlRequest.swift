@@ -24,8 +24,9 @@ package struct CurlRequest: Sendable {
     package var receiveWindow: Int
     /// Maximum number of redirects to follow. With 0 a 3xx response is returned as it is.
     package var followRedirects: Int
-    /// Changes the `Location` of each redirect before it is followed. It runs on the client's thread, so it must not block.
-    package var locationFilter: (@Sendable (String) -> String)?
+    /// Decides whether a redirect is followed. If not, the request fails with ``CurlError/Kind/badURL``. It can run on the client's
+    /// thread, so it must not block.
+    package var allowsRedirect: (@Sendable (_ from: CurlURL, _ to: CurlURL) -> Bool)?
     /// Offers gzip and deflate, and decodes them. Other encodings are refused, since those with large windows need memory that no
     /// limit here covers.
     package var acceptEncoding: Bool

@@ -34,7 +34,7 @@ package enum HeaderRules {
 
     private static let maxMethodBytes = 32
 
-    static func check(headers: [(name: String, value: String)]) throws(CurlError) {
+    package static func check(headers: [(name: String, value: String)]) throws(CurlError) {
         guard headers.count <= CurlRequest.maxHeaders else {
             throw CurlError(
                 .badRequest, "\(headers.count) headers are too many; the limit is \(CurlRequest.maxHeaders)")

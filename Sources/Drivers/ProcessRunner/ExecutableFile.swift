@@ -51,12 +51,19 @@ package final class ExecutableFile: Sendable {
     }
 }
 
-/// An open directory. It stays the same one, even if its path is renamed.
-package final class OpenDirectory: Sendable {
+/// An open directory or file. It stays the same one, even if its path is renamed.
+package final class OpenPath: Sendable {
     let descriptor: Descriptor
 
     /// Takes ownership of an open descriptor.
     package init(adopting descriptor: Int32) { self.descriptor = Descriptor(descriptor) }
+
+    /// Opens what the path refers to now, without reading it. Nil if that fails; the reason is in `errno`.
+    package convenience init?(path: String) {
+        let number = open(path, gaia_open_path | O_CLOEXEC)
+        guard number >= 0 else { return nil }
+        self.init(adopting: number)
+    }
 }
 
 /// One end of a socket pair, which a process inherits. It is closed here once the process has it, so that the other end closes

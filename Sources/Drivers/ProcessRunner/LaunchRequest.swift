@@ -65,6 +65,7 @@ final class LaunchRequest {
         for (index, number) in theirs { numbers[Int(index.rawValue)] = number }
         numbers[Int(GAIA_JOB_FD_EXECUTABLE.rawValue)] = command.executable.descriptor.number
         numbers[Int(GAIA_JOB_FD_DIRECTORY.rawValue)] = command.directory?.descriptor.number ?? root
+        numbers[Int(GAIA_JOB_FD_RULES.rawValue)] = command.files?.descriptor.number ?? root
         if gaia_fork_server_submit(socket, numbers) == 0 { return .sent }
         // ETOOMANYREFS: the kernel allows no more descriptors in transit at the moment.
         return errno == EAGAIN || errno == ETOOMANYREFS ? .later : .serverGone

@@ -6,7 +6,9 @@ package struct ProcessCommand: Sendable {
     /// The complete environment; nothing is inherited.
     package var environment: [String: String]
     /// The working directory, entered with the rights of `account`; the root directory if nil.
-    package var directory: OpenDirectory?
+    package var directory: OpenPath?
+    /// The only files that it can use; nil for all that its user can.
+    package var files: FileRules?
     /// Standard input; empty if nil.
     package var input: [UInt8]?
     package var output: OutputPlan
@@ -33,7 +35,7 @@ package struct ProcessCommand: Sendable {
 
     package init(
         _ executable: ExecutableFile, _ arguments: [String] = [], environment: [String: String] = [:],
-        directory: OpenDirectory? = nil, input: [UInt8]? = nil, output: OutputPlan = .capture(bytesMax: 64 << 10),
+        directory: OpenPath? = nil, input: [UInt8]? = nil, output: OutputPlan = .capture(bytesMax: 64 << 10),
         error: OutputPlan = .capture(bytesMax: 64 << 10), channel: InheritedSocket? = nil,
         timeout: Duration = .seconds(60),
         grace: Duration = .seconds(5), limits: ProcessLimits = ProcessLimits(), account: Account? = nil,

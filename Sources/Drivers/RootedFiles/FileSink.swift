@@ -21,13 +21,9 @@ package struct FileReference: Codable, Sendable, Hashable {
 ///
 /// A sink that is released without ``finish(_:syncing:confirm:)`` leaves no file behind.
 package final class FileSink: Sendable {
-    /// Changes a piece. It can hold bytes back until the last call.
-    package typealias Filter = @Sendable ([UInt8], _ isLast: Bool) -> [UInt8]
-
     private struct Parts: ~Copyable {
         var file: AtomicFile
         var digest: Digest
-        var filter: Filter?
     }
 
     private let parts: Mutex<Parts?>
@@ -42,12 +38,6 @@ package final class FileSink: Sendable {
         self.bytesMax = bytesMax
     }
 
-    /// Passes all that is written from now on through a filter.
-    package func filtered(by filter: @escaping Filter) -> FileSink {
-        parts.withLock { $0?.filter = filter }
-        return self
-    }
-
     /// Reserves disk space for a file of `bytes` bytes. So a full disk is noticed now, and not while writing.
     ///
     /// - Throws: ``FileError/Reason/noSpace``; the file is then deleted.
@@ -58,15 +48,12 @@ package final class FileSink: Sendable {
     /// Appends bytes. Returns once the kernel has them.
     ///
     /// - Throws: ``FileError/Reason/tooLarge`` if the file would exceed the sink's limit; the file is then deleted.
-    package func write(_ bytes: [UInt8]) async throws { try await write(bytes, isLast: false) }
-
-    private func write(_ bytes: [UInt8], isLast: Bool) async throws {
+    package func write(_ bytes: [UInt8]) async throws {
         try await change { [path, bytesMax] open in
-            let filtered = open.filter?(bytes, isLast) ?? bytes
-            guard open.file.bytes + Int64(filtered.count) <= bytesMax else {
+            guard open.file.bytes + Int64(bytes.count) <= bytesMax else {
                 throw FileError(.tooLarge, "\(path)", "would be larger than \(bytesMax) bytes")
             }
-            try filtered.withUnsafeBytes {
+            try bytes.withUnsafeBytes {
                 try open.file.write($0)
                 open.digest.update($0)
             }
@@ -90,7 +77,6 @@ package final class FileSink: Sendable {
     package func finish(
         _ placement: AtomicFile.Placement = .any, confirm: () async throws -> Void
     ) async throws -> FileReference {
-        if parts.withLock({ $0?.filter != nil }) { try await write([], isLast: true) }
         try await change { open in try open.file.sync() }
         do {
             try await confirm()

@@ -14,6 +14,9 @@ package struct RegularFile: ~Copyable, Sendable {
 
     package func status() throws(FileError) -> FileStatus { try FileStatus(of: descriptor, "\(path)") }
 
+    /// A new descriptor of this file, close-on-exec. The caller must close it.
+    package func duplicate() throws(FileError) -> Int32 { try descriptor.duplicate("\(path)") }
+
     /// Reads at an offset until the buffer is full or the file ends.
     ///
     /// - Returns: the bytes read; fewer than the buffer's size only at the end of the file.

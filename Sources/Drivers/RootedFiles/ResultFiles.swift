@@ -8,7 +8,8 @@ package struct ResultFiles: Sendable {
     private let roots: FileRoots
     private let threads: FileThreads
     private let pattern: String
-    private let bytesMax: Int64
+    /// The largest result.
+    package var bytesMax: Int64
 
     /// - Parameters:
     ///   - pattern: a path in which `{type}`, `{key}` and `{shard}` stand for the job's type, its key, and two hexadecimal digits

@@ -69,8 +69,8 @@ package struct ChildDescription: Sendable {
                     environment: first + words.count, directory: texts[texts.count - 1], directory_descriptor: -1,
                     standard_input: -1, standard_output: output, standard_error: error, own_session: ownSession,
                     parent_death_signal: parentDeathSignal, account: account == nil ? nil : user, limits: nil,
-                    no_new_privileges: false, own_domain: false, file_mode_mask: fileModeMask, niceness: 0,
-                    oom_score_adjustment: 0)
+                    no_new_privileges: false, own_domain: false, file_rules: nil, file_mode_mask: fileModeMask,
+                    niceness: 0, oom_score_adjustment: 0)
                 return gaia_spawn(&request, &failure)
             }
         }

@@ -30,7 +30,7 @@ public struct FleetConfiguration: SettingGroup {
     /// The setting `worker.subsystems`; empty if it is not set. A ``Worker`` runs all handlers that you pass to it, so use this to
     /// choose them.
     public var workerSubsystems: [String] = []
-    package var workerSecrets: [String] = []
+    package var workerCredentials: [SettingEntry] = []
     package var adminListen: String?
     package var adminToken: String?
     package var adminTokenFile: String?
@@ -115,6 +115,28 @@ public struct FleetConfiguration: SettingGroup {
     /// The environment variables that the settings were read from.
     package var environment: [String: String] { source.environment }
 
+    /// The settings file, and each file with a secret that a setting or a server's URL names.
+    package var privateFiles: [(path: String, setting: String)] {
+        var files = source.file.map { [(path: $0.name, setting: SettingValues.fileVariable)] } ?? []
+        for (key, text) in values.texts {
+            if key.hasSuffix("_file"), !key.hasSuffix("ca_file") { files.append((text, key)) }
+            for parameter in text.split(whereSeparator: "?&".contains).dropFirst() where key.hasSuffix("url") {
+                let parts = parameter.split(separator: "=", maxSplits: 1).map { String($0) }
+                if parts.count == 2, ["keyfile", "passfile", "sslkey"].contains(parts[0]) {
+                    files.append((parts[1], key))
+                }
+            }
+        }
+        // libpq reads these by itself.
+        for name in ["PGPASSFILE", "PGSERVICEFILE", "PGSSLKEY"] {
+            if let path = environment[name] { files.append((path, name)) }
+        }
+        if let path = environment["HOME"].map({ "\($0)/.pgpass" }), FileManager.default.fileExists(atPath: path) {
+            files.append((path, "HOME"))
+        }
+        return files
+    }
+
     /// The settings that every program has.
     static let ownGroups: [any SettingGroup.Type] = [
         FleetConfiguration.self, SharedSettings.self, WorkerSettings.self,
@@ -123,9 +145,9 @@ public struct FleetConfiguration: SettingGroup {
     /// The twenty settings that most deployments set.
     package static let mainKeys = [
         "amqp.url", "amqp.password_file", "database.url", "database.password_file", "database.pool_size",
-        "management.url", "worker.subsystems", "worker.slots.default", "worker.drain_ms", "worker.secrets",
+        "management.url", "worker.subsystems", "worker.slots.default", "worker.drain_ms", "worker.credentials",
         "features.off", "http.listen", "admin.listen", "admin.token_file", "log.level", "log.format",
-        "retention.succeeded_hours", "api.allow", "file.roots", "process.executables",
+        "retention.succeeded_hours", "api.allow", "file.roots", "process.commands",
     ]
 
     /// All settings of a program. Those of ``mainKeys`` come first.
@@ -183,11 +205,13 @@ public struct FleetConfiguration: SettingGroup {
                 return name
             }
         },
-        .list(
-            "worker.secrets", \.workerSecrets,
-            example: #"["github=file:/run/secrets/github api.github.com /usr/bin/gh"]"#,
-            "Secrets that jobs can name. An entry is NAME=file:PATH or NAME=env:VARIABLE, followed by the hosts and programs "
-                + "that can get it (docs/how-to/secrets.md)."),
+        .entries(
+            "worker.credentials", \.workerCredentials,
+            example:
+                #"{github: {kind: header, name: Authorization, value: "Bearer {}", file: /run/secrets/github, hosts: [api.github.com]}}"#,
+            "Credentials that jobs can name. Each says where its secret is, in which form it is sent, and who gets it "
+                + "(docs/how-to/secrets.md)."
+        ) { $0 },
         .text(
             "admin.listen", \.adminListen, example: "9464",
             "The address for metrics, health checks and profiles. A port alone accepts connections from this machine only. HOST:PORT requires a token."

@@ -47,14 +47,12 @@ struct SettingValues: Sendable {
     // MARK: Reading
 
     mutating func read(yaml: String, name: String) throws(ConfigurationError) {
-        let root: Node?
-        do {
-            root = try Yams.compose(yaml: yaml)
-        } catch {
-            throw Self.notYAML(error, name)
-        }
-        guard let root else { return }
+        guard let root = try Self.compose(yaml, name: name) else { return }
         try read(root, path: [], name: name)
+    }
+
+    private static func compose(_ yaml: String, name: String) throws(ConfigurationError) -> Node? {
+        do { return try Yams.compose(yaml: yaml) } catch { throw notYAML(error, name) }
     }
 
     /// One line, without the excerpt from the file that Yams would add, because it can contain passwords.
@@ -75,6 +73,7 @@ struct SettingValues: Sendable {
         let place = "\(name):\(node.mark?.line ?? 1)"
         let key = path.joined(separator: ".")
         if path.count == 1, !key.contains("."), isForeign(key) { return }
+        if known[key]?.kind == .entries { return try setEntries(key, node, place) }
         switch node {
         case .mapping(let mapping):
             if mapping.isEmpty, !path.isEmpty, !isSection(key) { try known(key, place) }
@@ -124,6 +123,30 @@ struct SettingValues: Sendable {
         return entries.joined(separator: ",")
     }
 
+    /// Stores a map of entries as JSON.
+    private mutating func setEntries(_ key: String, _ node: Node?, _ place: String) throws(ConfigurationError) {
+        guard let node, node.tag != Tag(.null) else { return }
+        values[key] = Value(text: try Self.json(node, "\(place): \(key)").text(), place: place)
+    }
+
+    private static func json(_ node: Node, _ place: String) throws(ConfigurationError) -> JSONValue {
+        switch node {
+        case .scalar(let scalar): return node.tag == Tag(.null) ? .null : .string(scalar.string)
+        case .sequence(let sequence):
+            var elements: [JSONValue] = []
+            for element in sequence { elements.append(try json(element, place)) }
+            return .array(elements)
+        case .mapping(let mapping):
+            var members: [String: JSONValue] = [:]
+            for (name, value) in mapping {
+                guard let name = name.string else { throw ConfigurationError("\(place): a key must be text") }
+                members[name] = try json(value, place)
+            }
+            return .object(members)
+        case .alias: throw ConfigurationError("\(place): YAML aliases are not supported; write the value instead")
+        }
+    }
+
     private mutating func set(_ key: String, _ text: String, _ place: String) throws(ConfigurationError) {
         // A YAML block scalar ends with a line break, which is not part of the value.
         let text = String(text.reversed().drop(while: \.isNewline).reversed())
@@ -147,8 +170,12 @@ struct SettingValues: Sendable {
 
     mutating func read(environment: [String: String]) throws(ConfigurationError) {
         for setting in known.values {
-            if let text = environment[setting.variable], !text.isEmpty {
-                try set(setting.key, text, "environment variable \(setting.variable)")
+            guard let text = environment[setting.variable], !text.isEmpty else { continue }
+            let place = "environment variable \(setting.variable)"
+            if setting.kind == .entries {
+                try setEntries(setting.key, try Self.compose(text, name: place), place)
+            } else {
+                try set(setting.key, text, place)
             }
         }
         for setting in perSubsystem {
@@ -171,6 +198,9 @@ struct SettingValues: Sendable {
 
     func text(of key: String) -> String? { values[key]?.text }
 
+    /// All settings that are set, sorted by key.
+    var texts: [(key: String, text: String)] { values.map { ($0.key, $0.value.text) }.sorted { $0.0 < $1.0 } }
+
     func apply<Group: SettingGroup>(to group: inout Group) throws(ConfigurationError) {
         for setting in Group.settings {
             let key = setting.description.key
@@ -187,7 +217,9 @@ struct SettingValues: Sendable {
         _ setting: Setting<Group>, _ value: Value, _ key: String, _ subsystem: String?, _ group: inout Group
     ) throws(ConfigurationError) {
         do throws(InvalidSetting) { try setting.apply(&group, value.text, subsystem) } catch {
-            throw ConfigurationError("\(value.place): \(key) is '\(value.text)': \(error)")
+            // The error names the entry. The whole map would be long, and somebody may have written a secret into it.
+            let quoted = setting.description.kind == .entries ? "" : " is '\(value.text)'"
+            throw ConfigurationError("\(value.place): \(key)\(quoted): \(error)")
         }
     }
 
@@ -201,7 +233,7 @@ struct SettingValues: Sendable {
         "GAIA_FAULT_POINT", "GAIA_IMAGE", "GAIA_OPTIMIZE_SIMULATION", "GAIA_SECRETS", "GAIA_SKIP_PACKAGES",
         "GAIA_TOKEN", "GAIA_URL",
     ]
-    /// Used by tests and for the values of `worker.secrets`, and set for programs that jobs run.
+    /// Used by tests and for the values of `worker.credentials`, and set for programs that jobs run.
     private static let otherPrefixes = [
         "GAIA_TEST_", "GAIA_SIMULATION_", "GAIA_FUZZ_", "GAIA_JOB_", "GAIA_LOCK_", "GAIA_SECRET_",
     ]

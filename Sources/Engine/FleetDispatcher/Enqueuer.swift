@@ -102,6 +102,11 @@ package final class Enqueuer: Sendable {
     /// Checks the payloads of these types with their own code, and not only against their schemas.
     package func add(_ definitions: [JobDefinition]) { known.add(definitions) }
 
+    /// Which strings in the payloads of these types need a grant.
+    package func marks(of types: Set<JobType>) async throws -> KnownMarks {
+        try await patiently(until: .now + patience) { try await known.marks(of: types) }
+    }
+
     /// For jobs that the caller stores itself: for each, why no worker would run it, or nil.
     package func refusals(of documents: [JobDocument]) async throws -> [String?] {
         let types = try await known.types(for: Set(documents.map(\.job.type)), toleratesAge: false)

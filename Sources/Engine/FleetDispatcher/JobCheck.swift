@@ -17,6 +17,9 @@ package struct JobCheck: Sendable {
         for definition in definitions { own[definition.type] = (definition, JobTypeRecord(definition).schema) }
     }
 
+    /// The schema that this program has for a type.
+    package func ownSchema(of type: JobType) -> String? { own[type]?.schema }
+
     /// Takes the types that the ledger has now.
     package mutating func follow(_ types: [JobTypeRecord]) {
         let before = foreign

@@ -7,11 +7,20 @@ final class KnownTypesCache: Sendable {
     private let ledger: any LedgerReader
     private let state = Mutex<(types: KnownTypes, readAt: ContinuousClock.Instant)?>(nil)
     private let checking: Mutex<(check: JobCheck, readAt: ContinuousClock.Instant?)>
+    private let marked = Mutex<[JobType: Marked]>([:])
+
+    private struct Marked {
+        let schemas: Set<ExactText>
+        let marks: PayloadMarks
+        let readAt = ContinuousClock.now
+    }
 
     /// How long a removed type can still be accepted.
     static let lifetime: Duration = .seconds(10)
     /// The lifetime for jobs of a subsystem without known types, whose first worker can register them at any moment.
     private static let lifetimeWithoutTypes: Duration = .milliseconds(200)
+    /// How long after the start of a new release its marks can still be missed.
+    private static let lifetimeOfMarks: Duration = .seconds(1)
 
     init(ledger: any LedgerReader, check: JobCheck) {
         self.ledger = ledger
@@ -26,6 +35,31 @@ final class KnownTypesCache: Sendable {
     }
 
     func add(_ definitions: [JobDefinition]) { checking.withLock { $0.check.add(definitions) } }
+
+    /// The marks of these types, from this program and from all releases that run. No release can take away the marks of another.
+    func marks(of wanted: Set<JobType>) async throws -> KnownMarks {
+        let types = try await types(for: wanted, toleratesAge: false)
+        var known = KnownMarks()
+        known.subsystems = types.subsystems
+        for type in wanted {
+            let own = checking.withLock { $0.check.ownSchema(of: type) }
+            let isRegistered = types.types.contains(type.name)
+            // Clients can invent any number of types, so we neither look those up nor keep them.
+            guard isRegistered || own != nil else { continue }
+            let kept = marked.withLock { $0[type] }
+            if let kept, .now - kept.readAt < Self.lifetimeOfMarks {
+                known.byType[type] = kept.marks
+                continue
+            }
+            let registered = isRegistered ? try await ledger.schemas(of: type) : []
+            let schemas = Set((registered + [own].compactMap(\.self)).map { ExactText($0) })
+            let unchanged = kept?.schemas == schemas ? kept?.marks : nil
+            let marks = try unchanged ?? PayloadMarks(schemas: schemas.map(\.text))
+            marked.withLock { $0[type] = Marked(schemas: schemas, marks: marks) }
+            known.byType[type] = marks
+        }
+        return known
+    }
 
     /// The types as they were last read, however long ago.
     var last: KnownTypes { state.withLock { $0?.types } ?? KnownTypes() }

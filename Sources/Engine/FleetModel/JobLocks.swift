@@ -98,7 +98,7 @@ extension JobContext {
     /// Runs `body` while this job holds a lock. No other job or service of the fleet can hold the same lock at that time.
     ///
     /// ```swift
-    /// try await context.withLock("invoice/\(invoice)") { lock in
+    /// try await context.withLock("shop/invoice/\(invoice)") { lock in
     ///     try await write(invoice, fencingToken: lock.token)
     /// }
     /// ```

@@ -16,3 +16,21 @@ extension String {
         }.joined()
     }
 }
+
+/// The encoding of queries and of HTML forms.
+package enum FormEncoding {
+    /// The content type of a form.
+    package static let type = "application/x-www-form-urlencoded"
+
+    /// Sorted by name. Empty values are left out.
+    package static func text(of fields: [String: String]) -> String {
+        fields.filter { !$0.value.isEmpty }.map { text(of: [($0.key, $0.value)]) }.sorted().joined(separator: "&")
+    }
+
+    /// All fields, in this order.
+    package static func text(of fields: [(name: String, value: String)]) -> String {
+        fields.map { "\(encoded($0.name))=\(encoded($0.value))" }.joined(separator: "&")
+    }
+
+    package static func encoded(_ text: String) -> String { text.encodingPercent(except: "-._/") }
+}

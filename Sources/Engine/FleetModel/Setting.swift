@@ -40,6 +40,8 @@ package struct SettingDescription: Sendable {
         case choice([String])
         /// Several texts: separated by commas, or a list in YAML.
         case list
+        /// A map from names to entries: see ``SettingEntry``.
+        case entries
     }
 
     /// The path in the settings file, such as `worker.lease_ms`.

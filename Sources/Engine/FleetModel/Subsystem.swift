@@ -30,7 +30,11 @@ public protocol Subsystem: Sendable {
 package enum SubsystemNotice {
     /// `gaia doctor` explains how to fix it.
     package static let sharedUser =
-        "its programs run as the user of the worker or of its browsers, and can read their files: docs/security.md"
+        "its programs run as the user of the worker or of its browsers, so they are not fully separated: docs/security.md"
+    package static let unconfined =
+        "the kernel has no Landlock, so its programs can use all files that their user can: docs/security.md"
+    /// The names of the commands follow.
+    package static let freeArguments = "jobs can choose the arguments or the directory of these commands:"
 }
 
 extension Subsystem {

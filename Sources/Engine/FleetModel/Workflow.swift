@@ -207,7 +207,7 @@ extension JobContext {
     /// Enqueues jobs, and can let another job wait for them too.
     ///
     /// ```swift
-    /// let children = try pages.map { try Job(Fetch(page: $0), key: "\(context.key)-page-\($0)") }
+    /// let children = try pages.map { try Job(Fetch(page: $0), key: "\(context.key)/page-\($0)") }
     /// try await context.enqueue(children, before: "api/report")
     /// ```
     ///

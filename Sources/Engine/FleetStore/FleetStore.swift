@@ -28,6 +28,7 @@ import PostgresClient
 /// | `Steps`, `Workflows`, `Schedules` | parts of a job, jobs that wait for others, and cron |
 /// | `Locks`, `Limits` | what jobs share across the fleet |
 /// | `History`, `Retention`, `Recovery` | counts over time, deleting and erasing, and lost messages or commits |
+/// | `Roles` | who can call which function, and the grants of applications |
 /// | `Database` | migrations, notifications and the outbox |
 ///
 /// Times are compared only with the database's clock.

@@ -20,7 +20,7 @@ package struct Schema: Sendable {
     ///   - migrations: scripts with the numbers 2, 3 and so on, which turn older tables into the current ones. Each runs once, in
     ///     a transaction of its own. A script that starts with `create index concurrently` runs outside a transaction.
     ///   - functions: scripts that define functions, views and triggers with `create or replace`. They run in this order, and again
-    ///     after a migration or when one of them has changed.
+    ///     after a migration or when one of them has changed. They need no privileges: see rights.functions.sql.
     ///   - oldestRelease: the oldest release whose processes can work with these tables and functions.
     package init(
         name: String, namespace: String = "gaia", tables: String, migrations: [String] = [], functions: [String] = [],
@@ -42,7 +42,7 @@ package struct Schema: Sendable {
             Text.database_tables_sql, Text.workers_tables_sql, Text.jobs_tables_sql, Text.control_tables_sql,
             Text.failures_tables_sql, Text.inspection_tables_sql, Text.backlog_tables_sql, Text.steps_tables_sql,
             Text.workflows_tables_sql, Text.schedules_tables_sql, Text.locks_tables_sql, Text.limits_tables_sql,
-            Text.history_tables_sql, Text.retention_tables_sql, Text.recovery_tables_sql,
+            Text.history_tables_sql, Text.retention_tables_sql, Text.recovery_tables_sql, Text.roles_tables_sql,
         ]
         // A view, a trigger or a function in the language SQL must come after the functions that it calls.
         let functions = [
@@ -58,7 +58,7 @@ package struct Schema: Sendable {
             Text.demand_functions_sql, Text.enqueueing_functions_sql, Text.decisions_functions_sql,
             Text.retry_functions_sql, Text.plans_functions_sql, Text.inspection_functions_sql, Text.runs_functions_sql,
             Text.search_functions_sql, Text.bulk_functions_sql, Text.requests_functions_sql, Text.history_functions_sql,
-            Text.retention_functions_sql,
+            Text.retention_functions_sql, Text.grants_functions_sql, Text.rights_functions_sql,
         ]
         return Schema(name: "engine", tables: tables.joined(separator: "\n"), functions: functions)
     }()

@@ -57,7 +57,10 @@ extension Worker {
             health.facts["slots"] = .number(Double(load.slots))
             health.facts["busy"] = .number(Double(load.busy))
             health.facts["waiting"] = .number(Double(load.waiting))
-            for notice in load.notices { health.worsen(.warn, notice) }
+            // Free arguments are the operator's choice, and say nothing about the worker's health.
+            for notice in load.notices where !notice.hasPrefix(SubsystemNotice.freeArguments) {
+                health.worsen(.warn, notice)
+            }
         }
         health.facts["paused"] = .flag(isPaused(subsystem))
         return health

@@ -119,7 +119,7 @@ final class JobAPI: WebPart {
         if EnqueueRequest.matches(text[...].utf8) { return try await many(text, call) }
         let given: JobDocument
         do { given = try JobDocument(compact: text[...].utf8) } catch { throw EnqueueResult(error).problem }
-        let document = try context.settings.features.admit(given, from: call.caller)
+        let document = try await context.admit([given], from: call.caller)[0]
         guard let limit = call.wait else {
             return try Self.response(await one(document, call, newTo: nil), document)
         }
@@ -161,10 +161,10 @@ final class JobAPI: WebPart {
             throw Problem(.unprocessableContent, error.description)
         }
         // One job that the caller cannot send refuses the whole request.
-        let admitted: [Result<JobDocument, InvalidJobDocument>] = try request.jobs.map { job in
+        var documents = try await context.admit(request.jobs.compactMap { try? $0.get() }, from: call.caller)[...]
+        let admitted: [Result<JobDocument, InvalidJobDocument>] = request.jobs.map { job in
             switch job {
-            case .success(let document):
-                return .success(try context.settings.features.admit(document, from: call.caller))
+            case .success: return .success(documents.removeFirst())
             case .failure(let error):
                 return .failure(call.caller.user == nil ? error : error.withKey(call.caller.ownKey))
             }

@@ -214,7 +214,7 @@ final class LiveConnection: ChannelInboundHandler {
 
     @discardableResult
     private func write(_ event: LiveEvent) -> Bool {
-        guard let topic = event.topic, !grant.hides(event) else { return false }
+        guard let topic = event.topic, let message = grant.message(of: event) else { return false }
         var isWanted = false
         for index in subscriptions.indices
         where subscriptions[index].last < event.offset && subscriptions[index].pattern.matches(topic) {
@@ -222,7 +222,7 @@ final class LiveConnection: ChannelInboundHandler {
             isWanted = true
         }
         guard isWanted else { return false }
-        transport.write(event.json, position: event.offset)
+        transport.write(message, position: event.offset)
         sent += 1
         switch transport.kind {
         case .webSocket: hub.sentOverWebSocket.add(1, ordering: .relaxed)

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetModel
+import FleetStore
 import NIOCore
 
 /// A message of the stream `gaia.live`, encoded once for all clients.
@@ -16,6 +17,8 @@ struct LiveEvent: Sendable {
     /// Nil for a marker, which no client gets (see ``LiveStream``).
     let topic: TopicPattern.Words?
     let json: ByteBuffer
+    /// The same for viewers, if it has something that looks like a credential.
+    private(set) var masked: ByteBuffer?
 
     /// Markers go directly to the stream, so its name is their routing key.
     static let markerTopic = LiveStream.name
@@ -47,6 +50,12 @@ struct LiveEvent: Sendable {
                 json.member("data", String(decoding: delivery.body, as: UTF8.self))
             }
         }
+        // The other events of the fleet have no text that comes from a job.
+        guard about != nil, ["job.progress", "job.rejected", "session."].contains(where: delivery.routingKey.hasPrefix)
+        else { return }
+        let text = String(buffer: json)
+        let shown = ViewerMask.json(text)
+        if shown != text { masked = ByteBuffer(string: shown) }
     }
 
     /// Whether a topic is one that only the fleet publishes.
@@ -55,7 +64,7 @@ struct LiveEvent: Sendable {
     }
 
     /// About how much memory it needs.
-    var bytes: Int { json.storageCapacity + 32 * (topic?.count ?? 0) + 256 }
+    var bytes: Int { json.storageCapacity + (masked?.storageCapacity ?? 0) + 32 * (topic?.count ?? 0) + 256 }
 }
 
 extension ByteBuffer {

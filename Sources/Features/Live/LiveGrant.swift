@@ -1,6 +1,7 @@
 import Digests
 import FleetStore
 import FleetWeb
+import NIOCore
 
 /// What a client of live events can do.
 struct LiveGrant: Sendable {
@@ -31,11 +32,13 @@ struct LiveGrant: Sendable {
         return pattern
     }
 
-    func hides(_ event: LiveEvent) -> Bool {
-        guard let job = event.about else { return false }
+    /// The message for this client. Nil if it must not see the event.
+    func message(of event: LiveEvent) -> ByteBuffer? {
+        guard let job = event.about else { return event.json }
         // An event does not name the subject of its job. But the keys of the jobs that a user has sent have that user's prefix.
         let isOwn = access.keyPrefix.map { job.key?.utf8.starts(with: $0.utf8) == true } == true
-        return access.level(of: job.type, subject: isOwn ? access.user : nil) < .masked
+        let level = access.level(of: job.type, subject: isOwn ? access.user : nil)
+        return level == .whole ? event.json : level == .masked ? event.masked ?? event.json : nil
     }
 }
 

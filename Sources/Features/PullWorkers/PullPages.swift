@@ -30,7 +30,8 @@ struct PullPages: PageBuilder {
     private func work(of session: SessionRecord, _ isBrief: Bool) -> HTML {
         let jobs: [HTML] = session.jobs.prefix(isBrief ? 1 : Self.linesMax).map { job in
             guard let identity = JobIdentity(job.id) else { return "" }
-            let words: [String?] = isBrief || access.hides(identity.subsystem) ? [] : [job.title, job.note]
+            let words: [String?] =
+                isBrief ? [] : [job.title, job.note].map { access.shown($0, of: identity.subsystem) }
             let facts: [String?] = [
                 job.fraction.map(Format.percent), Format.span(Double(job.runningMs) / 1_000),
             ]

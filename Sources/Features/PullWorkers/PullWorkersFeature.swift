@@ -44,7 +44,9 @@ package struct PullWorkersFeature: Feature {
                     throw ProcessFailure(
                         .notFound,
                         "'\(name)' is not a pull subsystem; to add it: \(shell: "gaia subsystem add \(name) --pull")")
-                })
+                }),
+            .names("lock", "As a pull worker, take locks that others can take too."),
+            .names("limit", "As a pull worker, use limits that others can use too."),
         ]
     }
 

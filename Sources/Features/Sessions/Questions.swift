@@ -22,6 +22,14 @@ package struct Question: Codable, Sendable {
     package let question: String
     package let answer: String?
 
+    /// Without what looks like a credential, unless the caller can read tasks.
+    fileprivate func shown(to access: JobAccess) -> Question {
+        func shown(_ text: String?) -> String? { access.shown(text, of: SessionTask.type.name) }
+        return Question(
+            number: number, task: task, title: shown(title) ?? "", session: session, state: state, ageMs: ageMs,
+            question: shown(question) ?? "", answer: shown(answer))
+    }
+
     var job: JobIdentity { JobIdentity(subsystem: SessionTask.type.subsystem, key: task) }
     var age: String { Format.span(Double(ageMs) / 1_000) }
 }
@@ -77,13 +85,15 @@ struct ListQuestions: FleetOperation {
 
     func run(in context: OperationContext) async throws -> Answer {
         try context.requireTasks()
-        guard let task else { return Answer(questions: try await context.store.questions()) }
+        guard let task else {
+            return Answer(questions: try await context.store.questions().map { $0.shown(to: context.access) })
+        }
         let subsystem = SessionTask.type.subsystem
         let key = JobIdentity(task).flatMap { $0.subsystem == subsystem ? $0.key : nil } ?? task
         guard try await context.job(subsystem, key).record != nil else {
             throw Problem(.notFound, "there is no task '\(key)'")
         }
-        return Answer(questions: try await context.store.questions(ofTask: key))
+        return Answer(questions: try await context.store.questions(ofTask: key).map { $0.shown(to: context.access) })
     }
 }
 

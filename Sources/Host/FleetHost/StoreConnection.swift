@@ -42,6 +42,8 @@ extension FleetConfiguration {
         configuration.acceptsReadOnlyPrimary = true
         // Compiling a statement takes longer than a command runs.
         configuration.sessionSettings.merge(["jit": "off"]) { given, _ in given }
+        // Commands often run as the owner, so they must not find functions that another role has put into the schema `public`.
+        configuration.sessionSettings["search_path"] = "pg_catalog, pg_temp"
         if let statementTimeout { configuration.statementTimeout = statementTimeout }
         if statementTimeout == .zero { configuration.lockTimeout = .zero }
         configuration.acquireTimeout = min(shared.startWait, .seconds(10))

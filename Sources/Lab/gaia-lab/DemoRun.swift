@@ -191,7 +191,7 @@ struct DemoRun: Sendable {
             ("browser.visit.v1", #"{"url": "\#(page)"}"#, ["status", "title"]),
             ("network.download.v1", #"{"url": "\#(page)", "path": "data:page.html"}"#, ["path", "bytes"]),
             ("file.read.v1", #"{"path": "data:page.html"}"#, ["content"]),
-            ("process.run.v1", #"{"executable": "/usr/bin/seq", "arguments": ["3"]}"#, ["exit", "stdout"]),
+            ("process.run.v1", #"{"command": "seq", "values": {"last": 3}}"#, ["exit", "stdout"]),
         ]
         let workers = try await store.workers().filter { $0.state == "live" }
         var areGood = true

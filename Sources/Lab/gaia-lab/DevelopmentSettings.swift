@@ -4,7 +4,12 @@ import FleetStack
 import Foundation
 
 /// None of them opens a file or starts another program.
-private let harmlessPrograms = ["echo", "false", "seq", "sleep", "tr", "uname"].map { "/usr/bin/\($0)" }
+private let harmlessCommands = [
+    #"echo: {run: [/usr/bin/echo, -n, "{text}"], values: {text: text}}"#, "fail: {run: [/usr/bin/false]}",
+    #"seq: {run: [/usr/bin/seq, "{last}"], values: {last: integer}}"#,
+    #"sleep: {run: [/usr/bin/sleep, "{seconds}"], values: {seconds: number}}"#, "uname: {run: [/usr/bin/uname]}",
+    "upper: {run: [/usr/bin/tr, a-z, A-Z]}",
+]
 
 /// The variables with which workers serve all built-in subsystems on a developer's machine.
 ///
@@ -14,7 +19,9 @@ func developmentVariables(in directory: String, given: FleetConfiguration = Flee
 {
     let defaults = [
         "file.roots": "data=\(try Stack.filesFolder(in: directory))",
-        "process.executables": harmlessPrograms.filter(FileManager.default.isExecutableFile).joined(separator: ","),
+        "process.commands": "{\(harmlessCommands.joined(separator: ", "))}",
+        // These commands cannot read a file, so they are safe on any kernel. A developer's own commands need a decision.
+        "process.require_landlock": given.text(of: "process.commands") == nil ? "false" : "true",
         // The services that a developer calls run on this machine.
         "api.allow": "127.0.0.1,::1", "browser.allow": "127.0.0.1,::1", "network.allow": "127.0.0.1,::1",
     ]

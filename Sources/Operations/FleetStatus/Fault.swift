@@ -28,7 +28,8 @@ extension Fault {
         .featureFlag, .consumerTimeoutShort, .memoryAlarm, .memoryHigh, .diskAlarm, .diskLow,
         .nodeDown, .clusterPartition, .queueSingleMember, .queueMembersFew, .brokerWithoutTLS, .managementWithoutTLS,
         .databaseWithoutTLS, .clockApart, .workerAbsent, .leaderAbsent, .consumerMissing, .claimsStalled,
-        .queueUnserved, .webAbsent, .deadMany, .unroutableMany, .scheduledOverdue, .programUserShared, .schemaBehind,
+        .queueUnserved, .webAbsent, .deadMany, .unroutableMany, .scheduledOverdue, .programUserShared,
+        .programUnconfined, .programArgumentsFree, .schemaBehind,
         .schemaAhead, .databaseVersion, .databaseStandby, .databaseEncoding, .fsyncOff, .fullPageWritesOff,
         .synchronousCommitOff, .standbyAsynchronous, .autovacuumOff, .connectionsNearLimit, .transactionOld,
         .keepaliveSlow, .databaseRoleShared, .databaseRoleWide, .grantMissing,
@@ -139,7 +140,14 @@ extension Fault {
         "scheduled-overdue", .warning, "Scheduled jobs or retries are overdue.", hasAlarm: true)
     package static let programUserShared = Fault(
         "program-user-shared", .warning,
-        "Programs started by jobs run as the same user as the worker or its browsers, and can read their files.",
+        "Programs started by jobs run as the same user as the worker or its browsers, so they are not fully separated.",
+        hasAlarm: true)
+    package static let programUnconfined = Fault(
+        "program-unconfined", .warning,
+        "A worker runs programs without Landlock, so they can use all files that their user can.", hasAlarm: true)
+    package static let programArgumentsFree = Fault(
+        "program-arguments-free", .warning,
+        "A command takes free arguments or a free directory, so whoever can send its jobs can probably run any code there.",
         hasAlarm: true)
 
     // MARK: The database

@@ -32,20 +32,20 @@ package struct JobExplanation: Codable, Sendable {
 package struct JobExplainer: Sendable {
     let store: FleetStore
     let parts: StatusParts
-    private let hidesMessages: Bool
+    private let level: JobAccess.Level
     /// False for pages, which have links and buttons instead.
     package var namesCommands = true
     private let queueStatus: @Sendable (String) async throws -> BrokerSnapshot.Queue?
 
     /// - Parameters:
-    ///   - hidesMessages: leaves out all texts that come from the job or its producer, such as error messages and progress notes.
+    ///   - level: what the reader sees of the texts that come from the job or its producer, such as error messages and progress notes.
     ///   - queueStatus: returns nil if the broker does not answer.
     package init(
-        store: FleetStore, parts: StatusParts, hidesMessages: Bool = false,
+        store: FleetStore, parts: StatusParts, level: JobAccess.Level = .whole,
         queueStatus: @escaping @Sendable (String) async throws -> BrokerSnapshot.Queue?
     ) {
         (self.store, self.parts) = (store, parts)
-        (self.hidesMessages, self.queueStatus) = (hidesMessages, queueStatus)
+        (self.level, self.queueStatus) = (level, queueStatus)
     }
 
     /// - Parameter listsSteps: whether the timeline has the job's steps and signals.
@@ -126,7 +126,7 @@ package struct JobExplainer: Sendable {
         }
     }
 
-    func shown(_ text: String) -> String { hidesMessages ? "(hidden)" : text }
+    func shown(_ text: String) -> String { level.shown(text) ?? "(hidden)" }
 
     private func by(_ job: JobDiagnostics) -> String { job.owner.map { " on \($0.name)" } ?? "" }
 
@@ -163,7 +163,7 @@ package struct JobExplainer: Sendable {
         }
         var sentence = "It is running on \(owner.name), attempt \(job.attempt) of \(job.attemptsMax)"
         if let fraction = job.progressFraction {
-            let note = job.progressNote.map { hidesMessages ? "" : " (\($0))" } ?? ""
+            let note = job.progressNote.flatMap(level.shown).map { " (\($0))" } ?? ""
             sentence += ", \(Format.percent(Double(fraction) ?? 0)) done\(note)"
         }
         if let locks = job.heldLocks { sentence += ", holding \(shown(locks))" }
@@ -293,8 +293,9 @@ package struct JobExplainer: Sendable {
     }
 
     func verdictOfFeature(_ identity: JobIdentity, _ job: JobDiagnostics) async throws -> Verdict? {
-        for part in parts.all where !hidesMessages {
-            guard let verdict = try await part.explain(identity, job, store) else { continue }
+        for part in parts.all where level >= .masked {
+            guard var verdict = try await part.explain(identity, job, store) else { continue }
+            verdict.sentence = shown(verdict.sentence)
             // A feature gives its command in the last sentence.
             guard !namesCommands, let last = verdict.sentence.ranges(of: " To ").last?.lowerBound,
                 verdict.sentence[last...].contains(": gaia ")

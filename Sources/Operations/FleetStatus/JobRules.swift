@@ -115,6 +115,20 @@ extension Rules {
                     link: .workers, fault: .programUserShared, place: "worker \(workers)")
                 continue
             }
+            if notice == SubsystemNotice.unconfined {
+                add(
+                    .warning, "\(place): \(notice).", "use Linux 5.19 or later, with Landlock on", link: .workers,
+                    fault: .programUnconfined, place: "worker \(workers)")
+                continue
+            }
+            if notice.hasPrefix(SubsystemNotice.freeArguments) {
+                add(
+                    .note,
+                    "\(place): \(notice). Many programs can then run any code, with the worker's network and the job's files.",
+                    "give each a template of its arguments, or let only trusted producers use it: docs/security.md",
+                    link: .workers, fault: .programArgumentsFree, place: "worker \(workers)")
+                continue
+            }
             var alarm = Alarm(
                 .warning, "\(place): \(notice)", link: .init("Show \(subsystem)", "/type", ["name": subsystem]),
                 size: Thresholds.failuresMany,

@@ -40,11 +40,10 @@ struct SchemaComparison {
             let allowsAnything = [old, new].contains { Self.annotations.isSuperset(of: Self.names($0, nil)) }
             if effect == .different || allowsAnything { return }
         }
-        for keyword in ["enum", "format"] {
-            if let effect = Self.effect(Self.set(old[keyword]), Self.set(new[keyword])) {
-                add(effect, keyword, old, new, at: path)
-            }
+        if let effect = Self.effect(Self.set(old["enum"]), Self.set(new["enum"])) {
+            add(effect, "enum", old, new, at: path)
         }
+        if let effect = Self.effect(Self.formats(old), Self.formats(new)) { add(effect, "format", old, new, at: path) }
         for keyword in ["minimum", "maximum", "maxLength"] where old[keyword] != new[keyword] {
             let sign: Double = keyword == "minimum" ? -1 : 1
             func reach(_ schema: JSONValue) -> Double { schema[keyword]?.double.map { $0 * sign } ?? .infinity }
@@ -99,6 +98,11 @@ struct SchemaComparison {
     }
 
     private static func set(_ value: JSONValue?) -> Set<JSONValue>? { value.map { Set($0.array ?? [$0]) } }
+
+    /// A mark changes which grants a sender needs, but not which payloads a worker takes.
+    private static func formats(_ schema: JSONValue) -> Set<JSONValue>? {
+        JSONSchema.Mark(rawValue: schema["format"]?.string ?? "") == nil ? set(schema["format"]) : nil
+    }
 
     private static func types(_ schema: JSONValue) -> Set<JSONValue>? {
         guard var types = set(schema["type"]) else { return nil }

@@ -53,6 +53,7 @@ struct StartWorkerCommand: AsyncParsableCommand {
     var name: String?
 
     func run() async throws {
+        raiseDescriptorLimit()
         let loaded = try settings.load()
         let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
         MetricsSystem.bootstrap(registry)

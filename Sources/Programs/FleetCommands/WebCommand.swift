@@ -46,7 +46,7 @@ struct WebCommand: AsyncParsableCommand {
     }
 }
 
-/// The usual soft limit of 1,024 descriptors is too low for hundreds of remote workers or thousands of WebSockets.
+/// The usual soft limit of 1,024 descriptors is too low for hundreds of programs or remote workers, or thousands of WebSockets.
 package func raiseDescriptorLimit() {
     var limit = rlimit()
     let resource = __rlimit_resource_t(RLIMIT_NOFILE.rawValue)

@@ -23,7 +23,7 @@ struct APICaller: Sendable {
     let settings: APISettings
     /// Where large bodies go. Nil if the worker has no writable root.
     let results: ResultFiles?
-    let secrets: Secrets
+    let credentials: CredentialStore
     let metrics: APIMetrics
 
     /// A timeout counts as a failure of the host only if the call's limit was at least this long.
@@ -39,7 +39,14 @@ struct APICaller: Sendable {
             metrics.ended(with: failure, after: ContinuousClock.now - begin)
             metrics.note(curl.statistics, gate.load, of: settings.connections, breakers.counts())
         }
-        do { return try await answered(parameters, key: key, context) } catch {
+        do {
+            return try await credentials.withCredentials { credentials in
+                let call = Call(
+                    fileTarget: try fileTarget(parameters, context), parameters: parameters, key: key,
+                    credentials: credentials, context: context)
+                return try await credentials.renewingTokens { try await answered(call) }
+            }
+        } catch {
             failure = error
             throw error
         }
@@ -49,6 +56,8 @@ struct APICaller: Sendable {
     private struct Call {
         let fileTarget: ResponseBody.FileTarget?
         let parameters: RequestParameters
+        let key: String
+        let credentials: JobCredentials
         let context: JobContext
     }
 
@@ -60,12 +69,9 @@ struct APICaller: Sendable {
 
     /// Makes the call and follows its redirects. Each hop is a call to its own host, with that host's limits. Everything that a
     /// hop holds is released before the next one waits, so hosts that redirect to each other cannot cause a deadlock.
-    private func answered(
-        _ parameters: RequestParameters, key: String, _ context: JobContext
-    ) async throws -> RequestOutput {
-        let call = Call(
-            fileTarget: try fileTarget(parameters, context), parameters: parameters, context: context)
-        let request = try request(parameters, key: key, context)
+    private func answered(_ call: Call) async throws -> RequestOutput {
+        var request = request(call.parameters, key: call.key, call.context)
+        try await call.credentials.authorize(&request, with: call.parameters.credentials, key: call.key)
         var hop: CurlHop
         do throws(CurlError) { hop = try CurlHop(request) } catch { throw JobFailure(error) }
         var spent = Duration.zero
@@ -168,14 +174,11 @@ struct APICaller: Sendable {
         var request = hop.step
         // If no time is left, the request ends with a timeout as usual.
         request.timeout = max(request.timeout - spent, .milliseconds(1))
+        let secrets = call.credentials.used
         let body = ResponseBody(
             hop: hop, hasBody: request.method != "HEAD", inlineBytesMax: settings.responseBytesMax,
-            fileTarget: call.fileTarget,
-            expects: call.parameters.expects)
-        // The head is masked too, so a redirect cannot take a secret to another host, a trace or the name of a limit.
-        let mask = secrets.mask(for: hop.url.text)
-        let stream = SecretMask.Stream(mask)
-        let span = Self.span(of: &request, hop, call.context)
+            fileTarget: call.fileTarget, secrets: secrets, expects: call.parameters.expects)
+        let span = Self.span(of: &request, hop, secrets, call.context)
         do {
             // Before the request is sent: if the response cannot be stored, there is no call.
             try await body.prepare()
@@ -185,11 +188,15 @@ struct APICaller: Sendable {
             do {
                 response = try await curl.perform(request) { piece in
                     switch piece {
-                    case .head(let head): try await body.begin(mask(head))
-                    case .bytes(let bytes): try await body.take(stream.pass(bytes))
+                    case .head(let head):
+                        // The request is repeated only if no earlier hop can have had an effect.
+                        if !call.parameters.hasEffect || hop.hasEffect {
+                            try call.credentials.checkTokens(status: head.status, from: hop.url.text)
+                        }
+                        try await body.begin(head)
+                    case .bytes(let bytes): try await body.take(bytes)
                     }
                 }
-                try await body.take(stream.finish())
             } catch is ResponseBody.StopReading {}
             let head = await body.head
             if let status = response?.status ?? head?.status { Self.end(span, status) }
@@ -212,10 +219,9 @@ struct APICaller: Sendable {
             guard var response else { preconditionFailure("an expected response was cut short") }
             end = .success
             let content = try await body.finish { try await call.context.confirmClaim() }
-            response.headers = mask(response.headers)
             response.redirects = hop.redirects
             response.duration += spent
-            return .answer(RequestOutput(response, content))
+            return .answer(try RequestOutput(response, content, without: secrets))
         } catch {
             await body.abandon()
             if let error = error as? CurlError { end = Self.verdict(error, request) }
@@ -228,15 +234,15 @@ struct APICaller: Sendable {
 
     /// Starts the span of a hop, and sends its context to the server instead of the job's own.
     private static func span(
-        of request: inout CurlRequest, _ hop: CurlHop, _ context: JobContext
+        of request: inout CurlRequest, _ hop: CurlHop, _ secrets: UsedSecrets, _ context: JobContext
     ) -> any Span {
         let tracer = InstrumentationSystem.tracer
         let span = tracer.startSpan(request.method, ofKind: .client)
         span.set([
             "http.request.method": .string(request.method), "server.address": .string(hop.url.host),
             "server.port": hop.url.authority.split(separator: ":").last.flatMap { Int64($0) }.map { .int64($0) },
-            // The query can contain secrets.
-            "url.full": .string(String(hop.url.text.prefix { $0 != "?" && $0 != "#" })),
+            // The query can contain secrets, and so can a path that a redirect has chosen.
+            "url.full": .string(secrets.redacting(String(hop.url.text.prefix { $0 != "?" && $0 != "#" }))),
             "http.request.resend_count": hop.redirects > 0 ? .int(Int64(hop.redirects)) : nil,
         ])
         if let text = tracer.traceparent(of: span.context),
@@ -253,11 +259,8 @@ struct APICaller: Sendable {
         if status < 400 { span.end() } else { span.fail("\(status)") }
     }
 
-    private func request(
-        _ parameters: RequestParameters, key: String, _ context: JobContext
-    ) throws -> CurlRequest {
-        let headers = try secrets.adding(parameters.secrets, to: parameters.headers, for: parameters.url)
-        var fields = headers.sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
+    private func request(_ parameters: RequestParameters, key: String, _ context: JobContext) -> CurlRequest {
+        var fields = (parameters.headers ?? [:]).sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
         func add(_ name: String, _ value: String) {
             if !fields.contains(where: { $0.name.lowercased() == name.lowercased() }) { fields.append((name, value)) }
         }
@@ -268,6 +271,10 @@ struct APICaller: Sendable {
         if let json = parameters.json {
             body = Array(json.text.utf8)
             add("Content-Type", "application/json")
+        }
+        if let form = parameters.form {
+            body = Array(FormEncoding.text(of: form.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }).utf8)
+            add("Content-Type", FormEncoding.type)
         }
         return CurlRequest(
             method: parameters.method ?? "GET", url: parameters.url, headers: fields, body: body,

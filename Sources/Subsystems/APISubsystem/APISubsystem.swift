@@ -26,8 +26,8 @@ package struct APISubsystem: Subsystem {
     ///   - results: where to write bodies that are too large for a result. If nil, such calls fail.
     ///   - metrics: where the metrics go.
     package init(
-        _ settings: APISettings = APISettings(), results: ResultFiles? = nil, secrets: Secrets = Secrets(),
-        metrics factory: any MetricsFactory = MetricsSystem.factory
+        _ settings: APISettings = APISettings(), results: ResultFiles? = nil,
+        credentials: CredentialStore = CredentialStore(), metrics factory: any MetricsFactory = MetricsSystem.factory
     ) {
         let metrics = APIMetrics(factory)
         var configuration = CurlConfiguration(
@@ -38,7 +38,7 @@ package struct APISubsystem: Subsystem {
             curl: CurlMulti(configuration),
             gate: HostGate(calls: settings.connections, callsPerHost: settings.connectionsPerHost),
             breakers: BreakerTable(settings.breaker, hostsMax: settings.breakerHostsMax), settings: settings,
-            results: results, secrets: secrets, metrics: metrics)
+            results: results, credentials: credentials, metrics: metrics)
     }
 
     /// The job types of this subsystem.

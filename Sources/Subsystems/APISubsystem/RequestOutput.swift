@@ -1,33 +1,36 @@
 import CurlClient
 import FleetModel
 import FoundationEssentials
+import Outbound
 import RootedFiles
 
 /// The output of `api.request.v1`.
 package struct RequestOutput: Codable, Sendable {
     package let status: Int
     /// Names are in lower case. Several headers with the same name are joined with commas.
-    package let headers: [String: String]
+    package private(set) var headers: [String: String]
     /// The body, if it is UTF-8 text.
-    package let body: String?
+    package private(set) var body: String?
     /// The body in Base64, if it is not UTF-8 text.
-    package let bodyBase64: String?
+    package private(set) var bodyBase64: String?
     /// The file with the body, if it is not in the output.
     package let file: FileReference?
     /// The size of the body after decompression.
     package let bytes: Int
     /// The last URL, if there were redirects.
-    package let finalURL: String?
+    package private(set) var finalURL: String?
     package let durationMilliseconds: Int64
+    /// The members that are missing because they had a secret of this job, such as `body` or `headers.location`.
+    package private(set) var withheld: [String]?
 
     enum CodingKeys: String, CodingKey {
-        case status, headers, body, file, bytes
+        case status, headers, body, file, bytes, withheld
         case bodyBase64 = "body_base64"
         case finalURL = "final_url"
         case durationMilliseconds = "duration_ms"
     }
 
-    init(_ response: CurlResponse, _ content: ResponseBody.Content) {
+    init(_ response: CurlResponse, _ content: ResponseBody.Content, without secrets: UsedSecrets) throws {
         status = response.status
         headers = Dictionary(response.headers.map { ($0.0.lowercased(), $0.1) }) { "\($0), \($1)" }
         switch content {
@@ -43,5 +46,15 @@ package struct RequestOutput: Codable, Sendable {
         }
         finalURL = response.redirects > 0 ? response.finalURL : nil
         durationMilliseconds = response.duration.milliseconds
+        if secrets.isEmpty { return }
+        if case .inline(let bytes) = content, secrets.occur(in: bytes) {
+            withheld = [body == nil ? "body_base64" : "body"]
+            (body, bodyBase64) = (nil, nil)
+        }
+        for (name, value) in headers.sorted(by: { $0.key < $1.key })
+        where try secrets.withhold([name, value], as: "headers.\(secrets.redacting(name))", in: &withheld) {
+            headers[name] = nil
+        }
+        try secrets.remove(&finalURL, as: "final_url", in: &withheld)
     }
 }

@@ -24,13 +24,15 @@ package struct RequestParameters: JobParameters {
     package var method: String?
     /// `Idempotency-Key` is added with the job's key, unless it is set here.
     package var headers: [String: String]?
-    /// More headers, each with the name of a secret in braces: `Bearer {github}`.
-    package var secrets: [String: String]?
+    /// Names from the setting `worker.credentials`.
+    package var credentials: [String]?
     /// Sent unchanged.
     package var body: String?
     /// A JSON body, in place of `body`. Its content type is added, unless `headers` has one. Numbers and strings are sent
     /// unchanged.
     package var json: RawJSON?
+    /// The fields of a form, in place of `body`. They are encoded as a browser does it, and the content type is added.
+    package var form: [String: String]?
     /// For the whole call, without the wait for a free connection, 1 to 240,000; 30,000 when absent.
     package var timeoutMilliseconds: Int?
     /// The statuses that mean success; 200 to 299 when absent.
@@ -45,7 +47,7 @@ package struct RequestParameters: JobParameters {
     package var file: String?
 
     enum CodingKeys: String, CodingKey {
-        case url, method, headers, secrets, body, json, response, file
+        case url, method, headers, credentials, body, json, form, response, file
         case timeoutMilliseconds = "timeout_ms"
         case expectedStatus = "expected_status"
         case retryStatus = "retry_status"
@@ -62,9 +64,10 @@ package struct RequestParameters: JobParameters {
             "method": .string(description: "GET when absent", values: methods),
             "headers": .map(
                 of: .string(), description: "Idempotency-Key is added with the job's key, unless it is set here"),
-            "secrets": Secrets.schema(for: "headers"),
+            "credentials": CredentialStore.schema,
             "body": .string(description: "sent unchanged"),
             "json": .any(description: "a JSON body, in place of body"),
+            "form": .map(of: .string(), description: "the fields of a URL-encoded form, in place of body"),
             "timeout_ms": .integer(
                 description: "for the whole call with its redirects; \(timeoutMillisecondsDefault) when absent",
                 min: 1,
@@ -80,7 +83,8 @@ package struct RequestParameters: JobParameters {
                 values: Destination.allCases.map(\.rawValue)),
             "file": .string(
                 description:
-                    "the file for the body, as root:path; when absent, a path derived from the job's key"),
+                    "the file for the body, as root:path; when absent, a path derived from the job's key",
+                format: JSONSchema.Mark.writePath.rawValue),
         ], required: ["url"], additional: false)
 
     package init(
@@ -105,8 +109,10 @@ package struct RequestParameters: JobParameters {
         if let method, !Self.methods.contains(method) {
             throw InvalidParameters("'method' must be one of \(Self.methods.joined(separator: ", "))")
         }
-        if body != nil, json != nil {
-            throw InvalidParameters("'body' and 'json' are both set; give only one of them")
+        let bodies = [body.map { _ in "'body'" }, json.map { _ in "'json'" }, form.map { _ in "'form'" }].compactMap(
+            \.self)
+        if bodies.count > 1 {
+            throw InvalidParameters("\(bodies[0]) and \(bodies[1]) are both set; give only one of them")
         }
         try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.timeoutMillisecondsMax)
         if let expectedStatus, expectedStatus.isEmpty || !expectedStatus.allSatisfy((100...599).contains) {
@@ -117,12 +123,15 @@ package struct RequestParameters: JobParameters {
         if let status = retryStatus?.first(where: (expectedStatus ?? []).contains) {
             throw InvalidParameters("\(status) is in 'expected_status' and in 'retry_status'; remove it from one")
         }
-        try Secrets.check(secrets, headers: headers)
+        try CredentialStore.check(credentials, headers: headers)
         if file != nil, response == .inline {
             throw InvalidParameters("'file' has no effect with 'response': 'inline'; remove one of them")
         }
         try ParameterCheck.path(file, "file")
     }
+
+    /// Whether repeating the request may repeat an effect.
+    var hasEffect: Bool { method == "POST" || method == "PATCH" }
 
     /// Whether a status means success.
     func expects(_ status: Int) -> Bool {

@@ -1,5 +1,6 @@
 import CurlClient
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// Receives a response piece by piece. It keeps small bodies in memory and writes large ones to a file. If the status is not
@@ -49,6 +50,7 @@ actor ResponseBody {
     private let hasBody: Bool
     private let inlineBytesMax: Int
     private let fileTarget: FileTarget?
+    private let secrets: UsedSecrets
 
     /// How many bytes of an unexpected response to keep for the error message.
     private static let excerptBytes = 1_024
@@ -58,9 +60,10 @@ actor ResponseBody {
     /// - Parameters:
     ///   - hop: the request that gets this response.
     ///   - hasBody: whether the response to this method has a body; false for HEAD.
+    ///   - secrets: those that the excerpt must not have.
     ///   - expects: whether a status means success.
     init(
-        hop: CurlHop, hasBody: Bool, inlineBytesMax: Int, fileTarget: FileTarget?,
+        hop: CurlHop, hasBody: Bool, inlineBytesMax: Int, fileTarget: FileTarget?, secrets: UsedSecrets,
         expects: @escaping @Sendable (Int) -> Bool
     ) {
         self.hop = hop
@@ -68,10 +71,11 @@ actor ResponseBody {
         self.expects = expects
         self.inlineBytesMax = inlineBytesMax
         self.fileTarget = fileTarget
+        self.secrets = secrets
     }
 
     /// The start of the body, if the status was not expected.
-    var excerpt: [UInt8] { Array(kept.prefix(Self.excerptBytes)) }
+    var excerpt: [UInt8] { secrets.redacting(kept, keeping: Self.excerptBytes) }
 
     /// If the body always goes to a file, creates it and reserves disk space. So a full disk or a missing permission is detected
     /// before the request is sent.
@@ -96,7 +100,7 @@ actor ResponseBody {
         if piece.isEmpty { return }
         bytes += piece.count
         guard isExpected else {
-            if kept.count < Self.excerptBytes { kept += piece.prefix(Self.excerptBytes) }
+            kept += piece.prefix(Self.excerptBytes + secrets.bytesMax - kept.count)
             if bytes > Self.unexpectedBytesMax { throw StopReading() }
             return
         }

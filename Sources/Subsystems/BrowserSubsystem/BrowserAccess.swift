@@ -16,6 +16,8 @@ struct TabRequirements: Sendable {
     let watchesRequests: Bool
     /// The time limit for everything in the tab.
     let limit: Duration
+    /// Nil if the job types no password.
+    var signIn: SignIn?
 }
 
 /// Gives a job a new page with its options, and reports what the page did.
@@ -23,28 +25,23 @@ struct BrowserAccess: Sendable {
     let pool: BrowserPool
     let settings: BrowserSettings
     let results: ResultFiles?
-    let secrets: Secrets
+    let credentials: CredentialStore
     let metrics: BrowserMetrics
 
     /// If a page opened more dialogs than this, a timeout mentions them, since they can be the cause.
     private static let dialogsToMention = 10
 
-    func writer(_ context: JobContext) -> ResultWriter {
-        ResultWriter(results: results, mask: secrets.mask, context: context, metrics: metrics)
-    }
-
-    /// Runs a job, and masks secrets in its files, its output and its failure.
-    func masking(_ context: JobContext, _ run: (ResultWriter) async throws -> some Encodable) async throws -> RawJSON {
-        // A page loads from many hosts, so all secrets are masked.
-        let mask = secrets.mask
-        do {
-            let json = try PayloadCoding.encode(try await run(writer(context)))
-            let masked = mask(json)
-            return masked == json ? RawJSON(unchecked: json) : try RawJSON(masked)
-        } catch let failure as JobFailure {
-            throw mask(failure)
-        } catch let error as FileError {
-            throw mask(JobFailure(error))
+    /// Runs a job with its credentials.
+    func run<Output>(_ context: JobContext, _ body: (ResultWriter, JobCredentials) async throws -> Output) async throws
+        -> Output
+    {
+        try await credentials.withCredentials { credentials in
+            let writer = ResultWriter(results: results, context: context, metrics: metrics)
+            do {
+                return try await credentials.renewingTokens { try await body(writer, credentials) }
+            } catch let error as FileError {
+                throw JobFailure(error)
+            }
         }
     }
 
@@ -52,18 +49,18 @@ struct BrowserAccess: Sendable {
     ///
     /// - Returns: the value of `body`, and a report of what else the page did.
     func withPage<Value: Sendable>(
-        _ use: TabRequirements, _ writer: ResultWriter,
+        _ use: TabRequirements, _ credentials: JobCredentials,
         _ body: (OpenPage) async throws -> Value
     ) async throws -> (Value, PageReport) {
         var use = use
-        // Each of these origins gets all headers, so each must be allowed to.
-        for origin in Set(use.urls.compactMap(PageURL.origin)) {
-            use.options.headers = try secrets.adding(use.options.secrets, to: use.options.headers, for: origin)
-        }
+        let own = use.options.headers ?? [:]
+        let added = try await credentials.pageHeaders(
+            use.options.credentials, for: Set(use.urls.compactMap(PageURL.origin)), beside: Array(own.keys))
+        use.options.headers = own.merging(added) { $1 }
         do {
             let accepts = use.options.dialogs == .accept
             return try await pool.withTab(acceptsDialogs: accepts, within: settings.leaseWait) { tab in
-                try await self.use(tab, use, writer, body)
+                try await self.use(tab, use, credentials.used, body)
             }
         } catch {
             throw JobFailure.explaining(error)
@@ -71,10 +68,10 @@ struct BrowserAccess: Sendable {
     }
 
     private func use<Value: Sendable>(
-        _ tab: BrowserTab, _ use: TabRequirements, _ writer: ResultWriter,
+        _ tab: BrowserTab, _ use: TabRequirements, _ secrets: UsedSecrets,
         _ body: (OpenPage) async throws -> Value
     ) async throws -> (Value, PageReport) {
-        let page = OpenPage(tab, use, mask: writer.mask)
+        let page = OpenPage(tab, use, secrets: secrets)
         defer { page.watch.end() }
         do {
             let headers = try await page.setUp()
@@ -97,7 +94,7 @@ struct BrowserAccess: Sendable {
         var report = PageReport()
         report.dialogs = tab.dialogs.prefix(PageReport.dialogsMax).map { dialog in
             PageReport.Dialog(
-                type: dialog.type, message: page.watch.mask.prefix(PageReport.textCharactersMax, of: dialog.message),
+                type: dialog.type, message: page.secrets.prefix(PageReport.textCharactersMax, of: dialog.message),
                 accepted: dialog.type == "beforeunload" || options.dialogs == .accept)
         }
         report.dialogsTotal = tab.dialogCount
@@ -116,5 +113,4 @@ struct BrowserAccess: Sendable {
         report.consoleErrorsTotal = errors?.total
         return report
     }
-
 }

@@ -22,8 +22,8 @@ enum BrowserFailure {
     /// The failure of a script or expression that threw an exception.
     ///
     /// - Parameter words: the exception's message and stack trace. Only the first line is used.
-    static func exception(_ words: String, _ mask: SecretMask) -> JobFailure {
-        let first = mask.prefix(PageReport.textCharactersMax, of: words).prefix { !$0.isNewline }
+    static func exception(_ words: String, _ secrets: UsedSecrets) -> JobFailure {
+        let first = secrets.prefix(PageReport.textCharactersMax, of: words).prefix { !$0.isNewline }
         return JobFailure(.permanent, code: "browser.exception", message: "the JavaScript threw an exception: \(first)")
     }
 

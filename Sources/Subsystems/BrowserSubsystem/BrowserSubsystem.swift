@@ -29,13 +29,13 @@ package struct BrowserSubsystem: Subsystem {
     ///   - factory: where the metrics go.
     /// - Throws: `BrowserPoolError` for an invalid setting, or if the machine has no browser or no sandbox.
     package init(
-        _ settings: BrowserSettings = BrowserSettings(), results: ResultFiles?, secrets: Secrets = Secrets(),
-        metrics factory: any MetricsFactory = MetricsSystem.factory
+        _ settings: BrowserSettings = BrowserSettings(), results: ResultFiles?,
+        credentials: CredentialStore = CredentialStore(), metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws(BrowserPoolError) {
         self.settings = settings
         access = BrowserAccess(
             pool: try BrowserPool(settings.pool, metrics: factory), settings: settings, results: results,
-            secrets: secrets, metrics: BrowserMetrics(factory))
+            credentials: credentials, metrics: BrowserMetrics(factory))
     }
 
     /// Creates an instance that only describes its job types. This works even on machines without a browser. Its jobs fail.
@@ -81,9 +81,9 @@ package struct BrowserSubsystem: Subsystem {
         JobDefinition(
             VisitParameters.self, summary: "opens a web page in a browser; returns text, links, a screenshot and so on",
             timeout: .milliseconds(VisitParameters.timeoutMillisecondsMax) + margin
-        ) { (parameters: VisitParameters, context: JobContext) -> RawJSON in
+        ) { (parameters: VisitParameters, context: JobContext) -> VisitOutput in
             try await perform(.visit, context) {
-                try await VisitRun(parameters: parameters, access: $0, writer: $1).run()
+                try await VisitRun(parameters: parameters, access: $0, writer: $1, credentials: $2).run()
             }
         }
     }
@@ -93,21 +93,22 @@ package struct BrowserSubsystem: Subsystem {
             ScriptParameters.self,
             summary: "runs steps in a browser: open, click, type, read; returns the result of each",
             timeout: .milliseconds(ScriptParameters.timeoutMillisecondsMax) + margin
-        ) { (parameters: ScriptParameters, context: JobContext) -> RawJSON in
+        ) { (parameters: ScriptParameters, context: JobContext) -> ScriptOutput in
             try await perform(.script, context) {
-                try await ScriptRun(parameters: parameters, access: $0, writer: $1).run()
+                try await ScriptRun(parameters: parameters, access: $0, writer: $1, credentials: $2).run()
             }
         }
     }
 
-    private func perform<Output: Encodable>(
-        _ job: BrowserMetrics.Job, _ context: JobContext, _ body: (BrowserAccess, ResultWriter) async throws -> Output
-    ) async throws -> RawJSON {
+    private func perform<Output>(
+        _ job: BrowserMetrics.Job, _ context: JobContext,
+        _ body: (BrowserAccess, ResultWriter, JobCredentials) async throws -> Output
+    ) async throws -> Output {
         guard let access else {
             throw JobFailure(.transient, code: "browser.launch", message: "this process only describes browser jobs")
         }
         return try await access.metrics.measuring(job) {
-            try await access.masking(context) { try await body(access, $0) }
+            try await access.run(context) { try await body(access, $0, $1) }
         }
     }
 }

@@ -19,7 +19,9 @@ package struct ScreenshotOptions: Codable, Sendable, Hashable {
     static let members: [String: JSONSchema] = [
         "full_page": .boolean(
             description: "capture the whole page, up to \(heightMax) pixels, instead of the viewport"),
-        "file": .string(description: "the file, as root:path; when absent, a path derived from the job's key"),
+        "file": .string(
+            description: "the file, as root:path; when absent, a path derived from the job's key",
+            format: JSONSchema.Mark.writePath.rawValue),
     ]
 }
 
@@ -52,6 +54,8 @@ package struct PDFOptions: Codable, Sendable, Hashable {
         "paper": .string(description: "a4 when absent", values: Paper.allCases.map(\.rawValue)),
         "landscape": .boolean(),
         "background": .boolean(description: "print background colours and images; true when absent"),
-        "file": .string(description: "the file, as root:path; when absent, a path derived from the job's key"),
+        "file": .string(
+            description: "the file, as root:path; when absent, a path derived from the job's key",
+            format: JSONSchema.Mark.writePath.rawValue),
     ]
 }

@@ -1,5 +1,6 @@
 import DevTools
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// Reading the content of a page.
@@ -29,13 +30,13 @@ extension OpenPage {
     /// - Parameter inlineUnits: the longest text to return directly, in UTF-16 units.
     func collect(_ wants: Set<VisitParameters.Want>, inlineUnits: Int) async throws -> Snapshot {
         let flags = Dictionary(uniqueKeysWithValues: wants.map { ($0.rawValue, JSONValue.bool(true)) })
-        let (mask, urlUnits, textUnits) = (watch.mask, 2_000, 200)
-        // The page returns more of each link than we keep, so that the mask finds a secret that begins before the cut.
-        let limits = [inlineUnits, urlUnits + mask.bytesMax, textUnits + mask.bytesMax]
+        let (urlUnits, textUnits) = (2_000, 200)
+        // The page returns more of each link than we keep, so that a secret that begins before the cut is found.
+        let limits = [inlineUnits, urlUnits + secrets.bytesMax, textUnits + secrets.bytesMax]
         let arguments = [JSONValue.object(flags)] + limits.map { JSONValue.number(Double($0)) }
         var snapshot = try await call("collect", arguments, in: top, as: Snapshot.self)
         let links = (snapshot.links?.list ?? []).map {
-            PageLink(url: mask.prefix(urlUnits, of: $0.url), text: mask.prefix(textUnits, of: $0.text))
+            PageLink(url: secrets.prefix(urlUnits, of: $0.url), text: secrets.prefix(textUnits, of: $0.text))
         }
         snapshot.links?.list = links
         return snapshot

@@ -16,6 +16,8 @@ struct OpenPage: Sendable {
     let tab: BrowserTab
     let use: TabRequirements
     let watch: PageWatch
+    /// Those of this job. A text of the page is not cut inside one of them.
+    let secrets: UsedSecrets
     /// When all commands and waits must have ended.
     private(set) var deadline: Deadline
     private let worlds = Worlds()
@@ -28,12 +30,14 @@ struct OpenPage: Sendable {
     }
 
     /// The job's time limit starts now.
-    init(_ tab: BrowserTab, _ use: TabRequirements, mask: SecretMask) {
+    init(_ tab: BrowserTab, _ use: TabRequirements, secrets: UsedSecrets) {
         self.tab = tab
         self.use = use
+        self.secrets = secrets
         deadline = Deadline(in: use.limit)
         watch = PageWatch(
-            tab.session, PageState(mainFrame: tab.targetID, countsConsoleErrors: use.countsConsoleErrors), mask)
+            tab.session,
+            PageState(mainFrame: tab.targetID, countsConsoleErrors: use.countsConsoleErrors, secrets: secrets))
     }
 
     /// The same page with another deadline.
@@ -145,7 +149,7 @@ struct OpenPage: Sendable {
     func evaluate(_ expression: String, in frame: Frame) async throws -> String {
         let context = frame.id == mainFrame ? nil : try await ownWorld(of: frame)
         let answer = try await session.evaluate(expression, userGesture: true, context: context, within: try timeLeft())
-        if let exception = answer.exception { throw BrowserFailure.exception(exception.message, watch.mask) }
+        if let exception = answer.exception { throw BrowserFailure.exception(exception.message, secrets) }
         return answer.value?.text ?? "null"
     }
 
@@ -179,25 +183,49 @@ struct OpenPage: Sendable {
         try await call("find", [.string(selector)], in: frame, returnsValue: false, isRepeatable: true).objectId
     }
 
+    /// Calls a function of `Page.js` in the frame's present document. Nil if that document or the frame is gone.
+    func callOnce<Value: Decodable>(_ function: String, _ arguments: [JSONValue], in frame: Frame, as: Value.Type)
+        async throws -> Value?
+    {
+        do {
+            return try await invoke(function, arguments, in: frame, returnsValue: true).value?.decode(Value.self)
+        } catch let error as DevToolsError where error.isStale {
+            worlds.forget(frame.id)
+            return nil
+        }
+    }
+
+    private func invoke(_ function: String, _ arguments: [JSONValue], in frame: Frame, returnsValue: Bool)
+        async throws -> Runtime.Evaluation
+    {
+        let world = try await worlds.object(of: frame.id, documents: watch.page.documents) {
+            try await makeWorld(in: frame)
+        }
+        return try await invoke(function, arguments, on: world, returnsValue: returnsValue)
+    }
+
+    /// - Parameter world: the object of `Page.js`.
+    func invoke(_ function: String, _ arguments: [JSONValue], on world: String, returnsValue: Bool)
+        async throws -> Runtime.Evaluation
+    {
+        let values: [[String: JSONValue]] = arguments.map { ["value": $0] }
+        let parameters: DevToolsParameters = [
+            "functionDeclaration": "function(...all) { return this.\(function)(...all) }", "objectId": world,
+            "arguments": values, "returnByValue": returnsValue, "awaitPromise": true,
+        ]
+        let answer = try await send("Runtime.callFunctionOn", parameters, as: Runtime.Evaluation.self)
+        if let exception = answer.exception { throw BrowserFailure.exception(exception.message, secrets) }
+        return answer
+    }
+
     private func call(
         _ function: String, _ arguments: [JSONValue], in frame: Frame, returnsValue: Bool,
         isRepeatable: Bool
     ) async throws -> Runtime.Evaluation {
-        let declaration = "function(...all) { return this.\(function)(...all) }"
-        let values: [[String: JSONValue]] = arguments.map { ["value": $0] }
         while true {
             let documents = watch.page.documents
             do {
-                let world = try await worlds.object(of: frame.id, documents: documents) {
-                    try await makeWorld(in: frame)
-                }
-                let parameters: DevToolsParameters = [
-                    "functionDeclaration": declaration, "objectId": world, "arguments": values,
-                    "returnByValue": returnsValue, "awaitPromise": true,
-                ]
-                let answer = try await send("Runtime.callFunctionOn", parameters, as: Runtime.Evaluation.self)
-                if let exception = answer.exception { throw BrowserFailure.exception(exception.message, watch.mask) }
-                return answer
+                return try await invoke(function, arguments, in: frame, returnsValue: returnsValue)
             } catch let error as DevToolsError where error.isStale {
                 worlds.forget(frame.id)
                 if !isRepeatable && !error.isBeforeBegin { throw error }
@@ -221,8 +249,12 @@ struct OpenPage: Sendable {
             throw JobFailure(
                 .transient, code: "browser.protocol", message: "the worker's script could not run in the page")
         }
+        try await guardPasswords(in: object)
         return object
     }
+
+    /// The next call in each frame runs `Page.js` again.
+    func forgetWorlds() { worlds.forgetAll() }
 }
 
 /// The `Page.js` objects by frame, with the document that they belong to.
@@ -241,6 +273,8 @@ private final class Worlds: Sendable {
     }
 
     func forget(_ frame: String) { objects.withLock { $0[frame] = nil } }
+
+    func forgetAll() { objects.withLock { $0 = [:] } }
 }
 
 extension DevToolsError {

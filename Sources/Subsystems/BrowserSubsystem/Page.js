@@ -17,6 +17,9 @@
 
     // The first match in the document itself, or else in its open shadow roots.
     find(selector) {
+        if (selector === this.signIn?.selector) return this.signIn.button;
+        // With a password in the document, a selector could test a guess of its first characters.
+        if (!this.removePasswords()) return null;
         const found = this.call(document, 'querySelector', selector);
         if (found) return found;
         const elements = this.elements(document);
@@ -171,7 +174,7 @@
     // Waits until the page shows a text. Returns {} or {why}.
     async shows(text, milliseconds) {
         const end = performance.now() + milliseconds;
-        while (!this.text(this.get(document, 'body')).includes(text)) {
+        while (!this.removePasswords() || !this.text(this.get(document, 'body')).includes(text)) {
             if (performance.now() >= end) return { why: 'text' };
             await this.frame();
         }
@@ -223,7 +226,7 @@
         if (!element) return 'nothing';
         const id = this.get(element, 'id'), classes = this.get(element, 'classList');
         const name = id ? '#' + id : [...classes].slice(0, 2).map(name => '.' + name).join('');
-        // A long name is left out. If it were cut, a secret in it could not be masked.
+        // A long name is left out. If it were cut, a secret in it could not be found.
         return this.get(element, 'localName').slice(0, 40) + (name.length <= 80 ? name : '');
     },
 
@@ -271,6 +274,85 @@
             x: box.x + this.get(element, 'clientLeft') + parseFloat(style.paddingLeft),
             y: box.y + this.get(element, 'clientTop') + parseFloat(style.paddingTop),
         };
+    },
+
+    // --- Passwords: see Passwords.swift
+
+    // While a password is in the page: its field, and the selector and the element of the click that sends it.
+    signIn: null,
+
+    isPasswordField(element) { return element instanceof HTMLInputElement && element.type === 'password'; },
+
+    // Returns {isPassword, actions}: the URLs to which the field's form can be sent.
+    preparePassword(selector, buttonSelector) {
+        this.signIn = null;
+        const field = this.find(selector);
+        if (!this.isPasswordField(field)) return { isPassword: false, actions: [] };
+        this.signIn = { field, selector: buttonSelector, button: buttonSelector === null ? null : this.find(buttonSelector) };
+        const form = field.form;
+        if (!form) return { isPassword: true, actions: [] };
+        const buttons = this.elements(document).filter(one => this.get(one, 'form') === form && one.hasAttribute('formaction'));
+        return { isPassword: true, actions: [this.get(form, 'action'), ...buttons.map(one => one.formAction)] };
+    },
+
+    fillPassword(origin, password) {
+        const field = this.signIn?.field;
+        field?.focus();
+        if (self.origin !== origin || !this.isPasswordField(field) || !field.isConnected) return false;
+        this.setValue(field, password);
+        return true;
+    },
+
+    // Sends the events of typing too, because pages copy the value into their own state, or enable a button.
+    setValue(field, value) {
+        const options = { bubbles: true, composed: true };
+        field.dispatchEvent(new KeyboardEvent('keydown', options));
+        field.value = value;
+        field.dispatchEvent(new InputEvent('input', options));
+        field.dispatchEvent(new KeyboardEvent('keyup', options));
+        field.dispatchEvent(new Event('change', options));
+    },
+
+    async waitForPassword(milliseconds) {
+        const end = performance.now() + milliseconds, field = this.signIn?.field;
+        while (field?.isConnected && field.value !== '' && performance.now() < end) await this.frame();
+        return true;
+    },
+
+    // The passwords that the script has typed, if this document is of their origin.
+    passwords: [],
+
+    // A sandbox hides the origin of a document, and a frame that a script has filled has no URL. So both count.
+    origins() { return [self.origin, location.origin]; },
+
+    guardPassword(password) {
+        this.passwords.push(password);
+        return true;
+    },
+
+    // Empties each field that has a password. Returns whether the document is then free of them.
+    removePasswords() {
+        if (this.passwords.length === 0) return true;
+        for (const field of this.elements(document)) {
+            if (!(field instanceof HTMLInputElement || field instanceof HTMLTextAreaElement)) continue;
+            if (this.passwords.some(one => field.defaultValue.includes(one))) field.defaultValue = '';
+            if (this.passwords.some(one => field.value.includes(one))) this.setValue(field, '');
+        }
+        const root = this.get(document, 'documentElement');
+        const texts = [root, ...this.shadowRoots()].map(one => one ? this.get(one, 'textContent') : '');
+        for (const element of this.elements(document)) {
+            for (const attribute of this.get(element, 'attributes')) texts.push(attribute.value);
+        }
+        const spellings = this.passwords.flatMap(one =>
+            [one, encodeURIComponent(one), new URLSearchParams({ '': one }).toString().slice(1)]);
+        return !texts.some(text => spellings.some(one => text.includes(one)));
+    },
+
+    // The same, but a page gets a moment to update whatever shows the value of a field.
+    async becomesFreeOfPasswords() {
+        if (this.removePasswords()) return true;
+        await this.frame();
+        return this.removePasswords();
     },
 
     // --- Content of the page

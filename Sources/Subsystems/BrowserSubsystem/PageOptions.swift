@@ -15,14 +15,14 @@ package struct PageOptions: Codable, Sendable, Hashable {
     package var timezone: String?
     /// Sent only to the origins of the URLs in the job's parameters.
     package var headers: [String: String]?
-    /// More headers, each with the name of a secret in braces: `Bearer {github}`.
-    package var secrets: [String: String]?
+    /// Names from the setting `worker.credentials`. They are sent like the headers.
+    package var credentials: [String]?
     package var cookies: [Cookie]?
     /// The answer to `alert`, `confirm` and `prompt`; `dismiss` when absent. "Leave this page?" is always accepted.
     package var dialogs: DialogAnswer?
 
     enum CodingKeys: String, CodingKey {
-        case viewport, locale, timezone, headers, secrets, cookies, dialogs
+        case viewport, locale, timezone, headers, credentials, cookies, dialogs
         case userAgent = "user_agent"
     }
 
@@ -84,7 +84,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
             "timezone": .string(description: "a name of the time zone database, such as Europe/Berlin"),
             "headers": .map(
                 of: .string(), description: "sent only to the origins of the URLs in the job's parameters"),
-            "secrets": Secrets.schema(for: "headers"),
+            "credentials": CredentialStore.schema,
             "cookies": .array(
                 of: .object(
                     [
@@ -123,8 +123,8 @@ package struct PageOptions: Codable, Sendable, Hashable {
     }
 
     private func validateHeaders() throws(InvalidParameters) {
-        try Secrets.check(secrets, headers: headers)
-        let headers = (headers ?? [:]).merging(secrets ?? [:]) { $1 }
+        try CredentialStore.check(credentials, "page.credentials", headers: headers)
+        let headers = headers ?? [:]
         try ParameterCheck.size(headers.count, "members", "page.headers", atMost: Self.headersMax)
         for (name, value) in headers {
             guard HeaderRules.isToken(name) else {

@@ -1,3 +1,5 @@
+import Outbound
+
 /// What else a page did: dialogs, pop-ups and so on. Part of the output of both job types.
 package struct PageReport: Codable, Sendable, Hashable {
     package struct Dialog: Codable, Sendable, Hashable {
@@ -30,16 +32,23 @@ package struct PageReport: Codable, Sendable, Hashable {
     static let consoleErrorsMax = 50
     static let refusedHostsMax = 50
     static let textCharactersMax = 500
+
+    mutating func remove(_ secrets: UsedSecrets, noting withheld: inout [String]?) throws {
+        if try secrets.withhold(dialogs, as: "report.dialogs", in: &withheld) { dialogs = [] }
+        if try secrets.withhold(refusedHosts, as: "report.refused_hosts", in: &withheld) { refusedHosts = [] }
+        try secrets.remove(&consoleErrors, as: "report.console_errors", in: &withheld)
+    }
 }
 
 /// The first errors in a page's console, and their total number.
-struct ConsoleErrors: Sendable, Hashable {
+struct ConsoleErrors: Sendable {
+    let secrets: UsedSecrets
     private(set) var first: [String] = []
     private(set) var total = 0
 
     mutating func add(_ text: String) {
         total += 1
         guard first.count < PageReport.consoleErrorsMax else { return }
-        first.append(String(text.prefix { !$0.isNewline }.prefix(PageReport.textCharactersMax)))
+        first.append(secrets.prefix(PageReport.textCharactersMax, of: String(text.prefix { !$0.isNewline })))
     }
 }

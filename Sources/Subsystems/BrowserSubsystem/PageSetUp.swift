@@ -4,7 +4,7 @@ import FleetModel
 
 /// Applies the job's options to a page, before it opens a URL.
 extension OpenPage {
-    /// - Returns: a subscription that adds the job's headers until it is cancelled; nil if there are none.
+    /// - Returns: a subscription that adds the job's headers and guards its passwords until it is cancelled; nil if it has neither.
     func setUp() async throws -> EventSubscription? {
         // The browser runs commands in order, so there is no need to wait for these.
         session.post("Page.setLifecycleEventsEnabled", ["enabled": true])
@@ -18,8 +18,9 @@ extension OpenPage {
         }
         try await applyLook()
         try await applyCookies()
-        guard let headers = use.options.headers, !headers.isEmpty else { return nil }
-        return try await HeaderInjector.open(tab, headers, urls: use.urls, deadline)
+        let headers = use.options.headers ?? [:]
+        if headers.isEmpty, use.signIn == nil { return nil }
+        return try await HeaderInjector.open(tab, headers, urls: use.urls, signIn: use.signIn, deadline)
     }
 
     private func applyLook() async throws {
@@ -80,14 +81,20 @@ enum HeaderInjector {
     }
 
     /// Adds headers from now on, until the subscription ends.
+    ///
+    /// - Parameter signIn: can block requests.
     static func open(
-        _ tab: BrowserTab, _ headers: [String: String], urls: [String], _ deadline: Deadline
+        _ tab: BrowserTab, _ headers: [String: String], urls: [String], signIn: SignIn?, _ deadline: Deadline
     ) async throws -> EventSubscription {
         let session = try await tab.session.connection.attach(to: tab.targetID, within: try deadline.remaining())
         let trusted = TrustedRequests(urls: urls)
         let subscription = session.observe([RequestStopped.method]) { message in
             // Without its id, the request cannot be continued. It ends with the page.
             guard let stopped = try? message.decode(RequestStopped.self) else { return }
+            guard signIn?.allows(stopped) ?? true else {
+                return session.post(
+                    "Fetch.failRequest", ["requestId": stopped.requestId, "errorReason": "BlockedByClient"])
+            }
             let all = Self.headers(of: stopped.request, headers, isTrusted: trusted.admit(stopped))
             session.post("Fetch.continueRequest", ["requestId": stopped.requestId, "headers": all])
         }

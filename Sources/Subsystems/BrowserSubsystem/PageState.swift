@@ -1,3 +1,5 @@
+import Outbound
+
 /// The state of a page, computed from the browser's events.
 ///
 /// ```
@@ -38,9 +40,9 @@ struct PageState: Sendable {
     static let framesMax = 1_000
 
     /// - Parameter countsConsoleErrors: whether to keep console errors.
-    init(mainFrame: String, countsConsoleErrors: Bool) {
+    init(mainFrame: String, countsConsoleErrors: Bool, secrets: UsedSecrets = UsedSecrets()) {
         self.mainFrame = mainFrame
-        consoleErrors = countsConsoleErrors ? ConsoleErrors() : nil
+        consoleErrors = countsConsoleErrors ? ConsoleErrors(secrets: secrets) : nil
     }
 
     mutating func apply(_ event: PageEvent, at now: ContinuousClock.Instant) {

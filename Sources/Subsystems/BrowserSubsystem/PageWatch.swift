@@ -6,8 +6,6 @@ import Synchronization
 
 /// Keeps the ``PageState`` of a page up to date from its events, and lets the job's task wait for a state.
 final class PageWatch: Sendable {
-    /// Texts of the page are masked before they are cut.
-    let mask: SecretMask
     private let session: DevToolsSession
     private let state: Mutex<PageState>
     /// Notified at each event.
@@ -23,9 +21,8 @@ final class PageWatch: Sendable {
     ]
 
     /// Starts to observe events. Enable the DevTools domains afterwards.
-    init(_ session: DevToolsSession, _ page: PageState, _ mask: SecretMask) {
+    init(_ session: DevToolsSession, _ page: PageState) {
         self.session = session
-        self.mask = mask
         state = Mutex(page)
         // Weak, because the connection keeps this closure until the subscription is cancelled.
         let subscription = session.observe(Self.methods) { [weak self] message in self?.take(message) }
@@ -39,10 +36,7 @@ final class PageWatch: Sendable {
 
     private func take(_ message: DevToolsEventMessage) {
         // An event that cannot be decoded is ignored. A task that waits for it times out.
-        guard var event = try? PageEvent(message) else { return }
-        if case .consoleError(let text) = event {
-            event = .consoleError(mask.prefix(PageReport.textCharactersMax, of: text))
-        }
+        guard let event = try? PageEvent(message) else { return }
         state.withLock { $0.apply(event, at: message.instant) }
         changed.notify()
     }

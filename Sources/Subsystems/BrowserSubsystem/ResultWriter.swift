@@ -7,7 +7,6 @@ import SubsystemKit
 struct ResultWriter: Sendable {
     /// Nil if there is no writable root.
     let results: ResultFiles?
-    let mask: SecretMask
     let context: JobContext
     let metrics: BrowserMetrics
 
@@ -24,7 +23,7 @@ struct ResultWriter: Sendable {
         guard let results else { throw BrowserFailure.noFileRoot }
         let sink = try await results.sink(for: context, suffix: suffix, at: path)
         do {
-            try await write(sink.filtered(by: mask.filter))
+            try await write(sink)
             let file = try await sink.finish { try await context.confirmClaim() }
             metrics.wroteFile(file.bytes)
             return file
@@ -43,33 +42,45 @@ struct ResultWriter: Sendable {
         await sink.abandon()
     }
 
-    /// Takes a screenshot and writes it to a file.
-    func screenshot(_ capture: ScreenshotOptions, of page: OpenPage, _ suffix: String) async throws -> PagePicture {
-        try await metrics.timing(.capture) {
-            try await refuseSecret(on: page)
-            let picture = try await page.screenshot(fullPage: capture.fullPage ?? false)
-            let reference = try await file(suffix, at: capture.file) { try await $0.write(picture.png) }
-            return PagePicture(file: reference, width: picture.width, height: picture.height, cut: picture.isCut)
+    /// Takes a screenshot and writes it to a file. Nil if it is withheld, because the page shows a secret of this job.
+    func screenshot(_ capture: ScreenshotOptions, of page: OpenPage, _ suffix: String) async throws -> PagePicture? {
+        var picture: OpenPage.Picture?
+        let reference = try await self.capture(page, suffix, at: capture.file) { sink in
+            picture = try await page.screenshot(fullPage: capture.fullPage ?? false)
+            try await sink.write(picture?.png ?? [])
         }
+        guard let reference, let picture else { return nil }
+        return PagePicture(file: reference, width: picture.width, height: picture.height, cut: picture.isCut)
     }
 
-    /// Prints the page to a PDF file.
-    func pdf(_ capture: PDFOptions, of page: OpenPage, _ suffix: String) async throws -> FileReference {
-        try await metrics.timing(.capture) {
-            try await refuseSecret(on: page)
-            return try await file(suffix, at: capture.file) { try await page.pdf(capture, to: $0) }
-        }
+    /// Prints the page to a PDF file. Nil if it is withheld, because the page shows a secret of this job.
+    func pdf(_ capture: PDFOptions, of page: OpenPage, _ suffix: String) async throws -> FileReference? {
+        try await self.capture(page, suffix, at: capture.file) { try await page.pdf(capture, to: $0) }
     }
 
-    /// A secret cannot be masked in a picture, so a page that shows one is not captured.
-    private func refuseSecret(on page: OpenPage) async throws {
-        // A host can show a secret that an earlier job has sent, so it does not matter which ones this job names.
-        guard !mask.isEmpty else { return }
-        let text = try await page.call("capturedText", [], in: page.top, as: String.self)
-        guard mask(text) != text else { return }
-        throw JobFailure(
-            .permanent, code: "secret.on-page",
-            message:
-                "the page shows a secret, which cannot be masked in a screenshot or a PDF; ask for its text instead")
+    private struct ShowsSecret: Error {}
+
+    /// A page notices when it is printed. So it is captured whatever it shows, or it could use that to test guesses of a secret.
+    private func capture(_ page: OpenPage, _ suffix: String, at path: String?, _ write: (FileSink) async throws -> Void)
+        async throws -> FileReference?
+    {
+        try await metrics.timing(.capture) {
+            do {
+                return try await file(suffix, at: path) { sink in
+                    let before = try await page.showsSecret()
+                    try await write(sink)
+                    if try await page.showsSecret() || before { throw ShowsSecret() }
+                }
+            } catch is ShowsSecret {
+                return nil
+            }
+        }
+    }
+}
+
+extension OpenPage {
+    fileprivate func showsSecret() async throws -> Bool {
+        if secrets.isEmpty { return false }
+        return secrets.occur(in: try await call("capturedText", [], in: top, as: String.self))
     }
 }

@@ -1,4 +1,5 @@
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// The result of a step.
@@ -25,15 +26,31 @@ struct StepOutcome: Codable, Sendable {
 
 /// The output of `browser.script.v1`.
 struct ScriptOutput: Codable, Sendable {
-    var finalURL: String
-    var title: String
+    var finalURL: String?
+    var title: String?
     var report = PageReport()
     var durationMilliseconds: Int64 = 0
     var steps: [StepOutcome]
+    /// The members that are missing because they had a secret of this job, such as `title` or `steps.2.value`.
+    var withheld: [String]?
 
     enum CodingKeys: String, CodingKey {
-        case title, report, steps
+        case title, report, steps, withheld
         case finalURL = "final_url"
         case durationMilliseconds = "duration_ms"
+    }
+
+    mutating func remove(_ secrets: UsedSecrets) throws {
+        try secrets.remove(&finalURL, as: "final_url", in: &withheld)
+        try secrets.remove(&title, as: "title", in: &withheld)
+        for (index, step) in steps.enumerated() {
+            if step.kind == .screenshot && step.picture == nil || step.kind == .pdf && step.pdf == nil {
+                withheld = (withheld ?? []) + ["steps.\(index).\(step.kind)"]
+            }
+            try secrets.remove(&steps[index].url, as: "steps.\(index).url", in: &withheld)
+            try secrets.remove(&steps[index].values, as: "steps.\(index).values", in: &withheld)
+            try secrets.remove(&steps[index].value, as: "steps.\(index).value", in: &withheld)
+        }
+        try report.remove(secrets, noting: &withheld)
     }
 }

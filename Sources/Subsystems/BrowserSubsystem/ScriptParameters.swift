@@ -67,6 +67,7 @@ package struct ScriptParameters: JobParameters {
         }
         try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.timeoutMillisecondsMax)
         try ParameterCheck.range(stepTimeoutMilliseconds, "step_timeout_ms", 1...Self.timeoutMillisecondsMax)
+        try validatePasswords()
         try page?.validate()
     }
 

@@ -1,4 +1,5 @@
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// Runs a `browser.script.v1` job.
@@ -13,6 +14,9 @@ final class ScriptRun {
     private let parameters: ScriptParameters
     private let access: BrowserAccess
     private let writer: ResultWriter
+    private let credentials: JobCredentials
+    /// The passwords of the script, by the index of the step that types each.
+    private var passwords: [Int: JobCredentials.Password] = [:]
     /// The size of the values of `evaluate` so far.
     private var valueBytes = 0
     /// Whether a step that can have an effect has started.
@@ -23,16 +27,20 @@ final class ScriptRun {
     /// The time limit for the screenshot of a failed step.
     private static let failureScreenshotTime = Duration.seconds(5)
 
-    init(parameters: ScriptParameters, access: BrowserAccess, writer: ResultWriter) {
+    init(parameters: ScriptParameters, access: BrowserAccess, writer: ResultWriter, credentials: JobCredentials) {
         self.parameters = parameters
         self.access = access
         self.writer = writer
+        self.credentials = credentials
     }
 
     func run() async throws -> ScriptOutput {
         let captures = parameters.steps.map(\.action).filter { $0.kind == .screenshot || $0.kind == .pdf }
         // Check this before the first step, which could have an effect.
         for file in Set(captures.map(\.file)) { try await writer.prepare(file) }
+        for (index, step) in parameters.steps.enumerated() {
+            if case .typePassword(_, let name) = step.action { passwords[index] = try await credentials.password(name) }
+        }
         let begin = ContinuousClock.now
         let urls = parameters.steps.compactMap { step -> String? in
             if case .goto(let url, _, _) = step.action { url } else { nil }
@@ -42,9 +50,10 @@ final class ScriptRun {
             watchesRequests: parameters.steps.contains { step in
                 if case .goto(_, .networkIdle, _) = step.action { true } else { false }
             },
-            limit: .milliseconds(parameters.timeoutMilliseconds ?? ScriptParameters.timeoutMillisecondsDefault))
+            limit: .milliseconds(parameters.timeoutMilliseconds ?? ScriptParameters.timeoutMillisecondsDefault),
+            signIn: passwords.isEmpty ? nil : SignIn())
         do {
-            var (output, report) = try await access.withPage(use, writer) { page in
+            var (output, report) = try await access.withPage(use, credentials) { page in
                 var outcomes: [StepOutcome] = []
                 for (index, step) in parameters.steps.enumerated() {
                     outcomes.append(try await take(step, index, page))
@@ -55,8 +64,13 @@ final class ScriptRun {
             }
             output.report = report
             output.durationMilliseconds = (ContinuousClock.now - begin).milliseconds
+            // The browser shortens the URLs in its own errors, and a part of a password would not be found.
+            if !passwords.isEmpty, report.consoleErrors?.isEmpty == false {
+                (output.report.consoleErrors, output.withheld) = (nil, ["report.console_errors"])
+            }
+            try output.remove(credentials.used)
             return output
-        } catch {
+        } catch let error where !(error is JobCredentials.StaleToken) {
             let failure = JobFailure(browser: error)
             guard hasActed, !parameters.isRepeatable else { throw failure }
             throw JobFailure(
@@ -73,10 +87,11 @@ final class ScriptRun {
         let begin = ContinuousClock.now
         do {
             var outcome = try await perform(step, index, page.until(page.deadline.capped(time(of: step))))
+            if let refusal = page.use.signIn?.refusal { throw refusal }
             outcome.milliseconds = (ContinuousClock.now - begin).milliseconds
             return outcome
-        } catch {
-            let failure = JobFailure(browser: error)
+        } catch let error where !(error is JobCredentials.StaleToken) {
+            let failure = page.use.signIn?.refusal ?? JobFailure(browser: error)
             let picture = await pictureOfFailure(failure, page)
             throw JobFailure(
                 failure.kind, code: failure.code,
@@ -103,7 +118,12 @@ final class ScriptRun {
             return nil
         }
         let extended = page.until(Deadline(in: Self.failureScreenshotTime))
-        return try? await writer.screenshot(ScreenshotOptions(), of: extended, "-failed.png").file
+        do {
+            try await extended.removePasswords()
+            return try await writer.screenshot(ScreenshotOptions(), of: extended, "-failed.png")?.file
+        } catch {
+            return nil
+        }
     }
 
     /// Call this right before an action that can have an effect.
@@ -116,6 +136,8 @@ final class ScriptRun {
         _ step: ScriptStep, _ index: Int, _ page: OpenPage
     ) async throws -> StepOutcome {
         var outcome = StepOutcome(kind: step.action.kind)
+        let sendsPassword = passwords[index - 1] != nil
+        if !sendsPassword { try await page.removePasswords() }
         let frame = try await page.frame(step.frame)
         switch step.action {
         case .goto(let url, let condition, let selector):
@@ -123,6 +145,7 @@ final class ScriptRun {
                 try await page.open(url, until: condition, selector: selector)
             }
             let snapshot = try await page.collect([], inlineUnits: 0)
+            if !hasActed { try credentials.checkTokens(status: snapshot.status, from: snapshot.url) }
             outcome.url = snapshot.url
             outcome.status = snapshot.status == 0 ? nil : snapshot.status
         case .click(let selector, let count):
@@ -139,6 +162,12 @@ final class ScriptRun {
                 if clear { try await page.clear(selector, in: frame) }
                 try await page.type(text)
             }
+        case .typePassword(let selector, _):
+            guard let password = passwords[index] else { preconditionFailure("all passwords are read at the start") }
+            try await page.prepare(
+                password, for: selector, button: parameters.steps[index + 1].action.selectors.first, in: frame)
+            try await act()
+            try await page.fill(password, in: frame)
         case .press(let key, let selector):
             // Always valid here, because the parameters were checked.
             guard let stroke = KeyStroke(key) else { break }
@@ -175,6 +204,7 @@ final class ScriptRun {
         case .pdf(let capture):
             outcome.pdf = try await writer.pdf(capture, of: page, "-\(index + 1).pdf")
         }
+        if sendsPassword { try await page.waitUntilPasswordIsTaken(in: frame) }
         return outcome
     }
 }

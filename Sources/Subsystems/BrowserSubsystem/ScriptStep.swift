@@ -1,4 +1,5 @@
 import FleetModel
+import Outbound
 import SubsystemKit
 
 /// One step of a script: `{"do": "click", "selector": "#send"}`.
@@ -10,6 +11,8 @@ package struct ScriptStep: Codable, Sendable, Hashable {
         case click(selector: String, count: Int)
         /// Clicks the element and types, key by key; a line break is Enter.
         case type(selector: String, text: String, clear: Bool)
+        /// Replaces the content of a password field with a credential of the worker.
+        case typePassword(selector: String, credential: String)
         /// Presses a key, or a combination such as `Control+A`, in the given element or the focused one.
         case press(key: String, selector: String?)
         /// Selects options of a `<select>`, by value or by text.
@@ -64,6 +67,7 @@ package struct ScriptStep: Codable, Sendable, Hashable {
         case .click(_, let count): try ParameterCheck.range(count, "\(name).count", 1...3)
         case .type(_, let text, _):
             try ParameterCheck.size(text.utf8.count, "bytes", "\(name).text", atMost: Self.textBytesMax)
+        case .typePassword(_, let credential): try CredentialStore.check([credential], "\(name).credential")
         case .press(let key, _):
             if KeyStroke(key) == nil {
                 throw InvalidParameters(
@@ -89,7 +93,7 @@ extension ScriptStep.Action {
     /// Whether the step can change something outside of the browser. Opening a page does not count, as in a visit.
     var mayHaveEffect: Bool {
         switch self {
-        case .click, .type, .press, .select, .evaluate: true
+        case .click, .type, .typePassword, .press, .select, .evaluate: true
         case .goto, .scroll, .wait, .screenshot, .pdf: false
         }
     }
@@ -97,7 +101,8 @@ extension ScriptStep.Action {
     var selectors: [String] {
         switch self {
         case .goto(_, _, let selector), .press(_, let selector): selector.map { [$0] } ?? []
-        case .click(let selector, _), .type(let selector, _, _), .select(let selector, _),
+        case .click(let selector, _), .type(let selector, _, _), .typePassword(let selector, _),
+            .select(let selector, _),
             .scroll(let selector), .wait(.selector(let selector, _)):
             [selector]
         case .wait, .evaluate, .screenshot, .pdf: []

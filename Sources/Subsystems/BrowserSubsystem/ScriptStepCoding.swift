@@ -1,4 +1,5 @@
 import FleetModel
+import Outbound
 
 /// Steps as JSON. The member `do` names the action, and the other members depend on it.
 extension ScriptStep {
@@ -9,7 +10,7 @@ extension ScriptStep {
     private enum CodingKeys: String, CodingKey {
         case kind = "do"
         case url, selector, count, text, clear, key, values, state, expression, file, paper, landscape
-        case background, frame
+        case background, frame, credential
         case milliseconds = "ms"
         case waitUntil = "wait_until"
         case fullPage = "full_page"
@@ -40,6 +41,8 @@ extension ScriptStep {
         "count": .integer(description: "click: 2 for a double click; 1 when absent", min: 1, max: 3),
         "text": .string(
             description: "type: the text to type; wait: the text that the page must show", lengthMax: textBytesMax),
+        "credential": CredentialStore.schema(
+            ofOne: "type: in place of text, a password in worker.credentials; the next step must send the form"),
         "clear": .boolean(description: "type: clear the field first"),
         "key": .string(description: "press: a character, or a name such as Enter, ArrowDown or Control+A"),
         "values": .array(of: .string(), description: "select: values or texts of the options"),
@@ -60,7 +63,18 @@ extension ScriptStep {
 
         frame = try maybe(.frame)
         timeoutMilliseconds = try number(.timeoutMilliseconds)
-        switch try container.decode(Kind.self, forKey: .kind) {
+        let kind = try container.decode(Kind.self, forKey: .kind)
+        if let credential = try maybe(.credential) {
+            guard kind == .type, try maybe(.text) == nil,
+                try container.decodeIfPresent(Bool.self, forKey: .clear) ?? true
+            else {
+                throw InvalidParameters(
+                    "'steps': 'credential' needs a step 'type' without 'text', and always clears its field")
+            }
+            action = .typePassword(selector: try text(.selector), credential: credential)
+            return
+        }
+        switch kind {
         case .goto:
             let selector = try maybe(.selector)
             let until = try container.decodeIfPresent(VisitParameters.WaitCondition.self, forKey: .waitUntil)
@@ -111,6 +125,7 @@ extension ScriptStep {
         case .goto(let url, let until, let selector): members = [.url: url, .waitUntil: until, .selector: selector]
         case .click(let selector, let count): members = [.selector: selector, .count: count]
         case .type(let selector, let text, let clear): members = [.selector: selector, .text: text, .clear: clear]
+        case .typePassword(let selector, let credential): members = [.selector: selector, .credential: credential]
         case .press(let key, let selector): members = [.key: key, .selector: selector]
         case .select(let selector, let values): members = [.selector: selector, .values: values]
         case .scroll(let selector): members = [.selector: selector]
@@ -132,7 +147,7 @@ extension ScriptStep.Action {
         switch self {
         case .goto: .goto
         case .click: .click
-        case .type: .type
+        case .type, .typePassword: .type
         case .press: .press
         case .select: .select
         case .scroll: .scroll

@@ -1,4 +1,5 @@
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// Text from a page. It is in `text`, or in a file if it is too long.
@@ -23,10 +24,10 @@ package struct PagePicture: Codable, Sendable, Hashable {
 
 /// The output of `browser.visit.v1`.
 package struct VisitOutput: Codable, Sendable {
-    package var finalURL: String
+    package var finalURL: String?
     /// The HTTP status; nil if there is none.
     package var status: Int?
-    package var title: String
+    package var title: String?
     package var text: PageText?
     package var html: PageText?
     package var links: [PageLink]?
@@ -37,11 +38,23 @@ package struct VisitOutput: Codable, Sendable {
     package var value: RawJSON?
     package var report = PageReport()
     package var durationMilliseconds: Int64 = 0
+    /// The members that are missing because they had a secret of this job, such as `text` or `screenshot`.
+    package var withheld: [String]?
 
     enum CodingKeys: String, CodingKey {
-        case status, title, text, html, links, screenshot, pdf, value, report
+        case status, title, text, html, links, screenshot, pdf, value, report, withheld
         case finalURL = "final_url"
         case linksTotal = "links_total"
         case durationMilliseconds = "duration_ms"
+    }
+
+    mutating func remove(_ secrets: UsedSecrets) throws {
+        try secrets.remove(&finalURL, as: "final_url", in: &withheld)
+        try secrets.remove(&title, as: "title", in: &withheld)
+        try secrets.remove(&text, as: "text", in: &withheld)
+        try secrets.remove(&html, as: "html", in: &withheld)
+        try secrets.remove(&links, as: "links", in: &withheld)
+        try secrets.remove(&value, as: "value", in: &withheld)
+        try report.remove(secrets, noting: &withheld)
     }
 }

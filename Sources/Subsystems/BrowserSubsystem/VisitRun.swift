@@ -11,6 +11,7 @@ struct VisitRun: Sendable {
     let parameters: VisitParameters
     let access: BrowserAccess
     let writer: ResultWriter
+    let credentials: JobCredentials
 
     private var context: JobContext { writer.context }
 
@@ -25,7 +26,7 @@ struct VisitRun: Sendable {
             watchesRequests: parameters.condition == .networkIdle || parameters.failOnStatus == true
                 || parameters.retryStatus != nil,
             limit: .milliseconds(parameters.timeoutMilliseconds ?? VisitParameters.timeoutMillisecondsDefault))
-        var (output, report) = try await access.withPage(use, writer) { page in
+        var (output, report) = try await access.withPage(use, credentials) { page in
             context.progress(0, "opening \(PageURL.host(parameters.url) ?? "the page")")
             try await access.metrics.timing(.navigate) {
                 try await page.open(parameters.url, until: parameters.condition, selector: parameters.selector)
@@ -35,6 +36,7 @@ struct VisitRun: Sendable {
         }
         output.report = report
         output.durationMilliseconds = (ContinuousClock.now - begin).milliseconds
+        try output.remove(credentials.used)
         return output
     }
 
@@ -51,6 +53,7 @@ struct VisitRun: Sendable {
         let snapshot = try await access.metrics.timing(.collect) {
             try await page.collect(Set(parameters.want ?? []), inlineUnits: inlineMax)
         }
+        try credentials.checkTokens(status: snapshot.status, from: snapshot.url)
         let (status, retried) = (snapshot.status, parameters.retryStatus)
         if parameters.failOnStatus == true && status >= 400 || retried?.contains(status) == true {
             throw JobFailure(
@@ -66,9 +69,11 @@ struct VisitRun: Sendable {
         output.html = try await text(snapshot.html, "html", ".html", page)
         if let capture = parameters.screenshot {
             output.screenshot = try await writer.screenshot(capture, of: page, ".png")
+            if output.screenshot == nil { output.withheld = ["screenshot"] }
         }
         if let capture = parameters.pdf {
             output.pdf = try await writer.pdf(capture, of: page, ".pdf")
+            if output.pdf == nil { output.withheld = (output.withheld ?? []) + ["pdf"] }
         }
         return output
     }

@@ -23,7 +23,7 @@ package struct AppendParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         FileContent.schemas.merging([
-            "path": FileParameters.pathSchema,
+            "path": FileParameters.pathSchema(.writePath),
             "create": .boolean(description: "create a missing file; true when absent"),
             "mode": .string(description: "permissions of a new file, in octal; 0640 when absent"),
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,

@@ -16,7 +16,8 @@ package struct CopyParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         [
-            "from": FileParameters.pathSchema, "to": FileParameters.pathSchema, "when": FileParameters.whenSchema,
+            "from": FileParameters.pathSchema(.readPath), "to": FileParameters.pathSchema(.writePath),
+            "when": FileParameters.whenSchema,
             "mode": FileParameters.modeSchema, "parents": FileParameters.parentsSchema,
             "exclusive": FileParameters.exclusiveSchema,
         ], required: ["from", "to"], additional: false)

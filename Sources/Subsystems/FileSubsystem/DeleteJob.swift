@@ -20,7 +20,7 @@ package struct DeleteParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         [
-            "path": FileParameters.pathSchema,
+            "path": FileParameters.pathSchema(.writePath),
             "recursive": .boolean(description: "delete a directory with its contents; false when absent"),
             "missing": .string(
                 description:

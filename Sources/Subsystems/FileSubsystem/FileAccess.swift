@@ -68,8 +68,12 @@ extension JobFailure {
 
 /// Schemas and checks of parameters that several job types share.
 enum FileParameters {
-    static let pathSchema = JSONSchema.string(
-        description: "ROOT:PATH, such as data:lessons/1.json", lengthMax: RootedPath.bytesMax)
+    static func pathSchema(_ mark: JSONSchema.Mark) -> JSONSchema {
+        .string(
+            description: "ROOT:PATH, such as data:lessons/1.json", format: mark.rawValue,
+            lengthMax: RootedPath.bytesMax)
+    }
+
     static let exclusiveSchema = JSONSchema.boolean(
         description: "hold the fleet's lock file/PATH while the job runs; false when absent")
     static let parentsSchema = JSONSchema.boolean(description: "create missing directories; false when absent")

@@ -17,7 +17,7 @@ package struct HashParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         [
-            "path": FileParameters.pathSchema,
+            "path": FileParameters.pathSchema(.readPath),
             "algorithm": .string(
                 description: "sha256 when absent; md5, sha1 and crc32 detect accidental changes, not attacks",
                 values: Digest.Algorithm.allCases.map(\.rawValue)),

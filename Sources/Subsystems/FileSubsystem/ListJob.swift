@@ -24,7 +24,7 @@ package struct ListParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         [
-            "path": FileParameters.pathSchema,
+            "path": FileParameters.pathSchema(.readPath),
             "glob": .string(
                 description:
                     "a pattern for names, such as *.txt; with a / for paths under the directory, such as **/a/*.txt",

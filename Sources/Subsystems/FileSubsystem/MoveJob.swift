@@ -15,7 +15,8 @@ package struct MoveParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         [
-            "from": FileParameters.pathSchema, "to": FileParameters.pathSchema, "when": FileParameters.whenSchema,
+            "from": FileParameters.pathSchema(.writePath), "to": FileParameters.pathSchema(.writePath),
+            "when": FileParameters.whenSchema,
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
         ], required: ["from", "to"], additional: false)
 

@@ -33,7 +33,7 @@ package struct ParseJSONParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         [
-            "path": FileParameters.pathSchema,
+            "path": FileParameters.pathSchema(.readPath),
             "pointer": .string(description: "RFC 6901, such as /packages/0/name; the whole document when absent"),
             "format": .string(description: "json when absent", values: Format.allCases.map(\.rawValue)),
             "whole": .boolean(

@@ -20,7 +20,7 @@ package struct ParseXMLParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         [
-            "path": FileParameters.pathSchema,
+            "path": FileParameters.pathSchema(.readPath),
             "xpath": .string(
                 description:
                     "such as //book[@lang='de']/title; docs/reference/jobs/file.md describes the supported subset"),

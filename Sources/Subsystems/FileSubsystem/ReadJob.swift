@@ -21,7 +21,7 @@ package struct ReadParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         [
-            "path": FileParameters.pathSchema,
+            "path": FileParameters.pathSchema(.readPath),
             "offset": .integer(description: "where to start, in bytes; 0 when absent", min: 0),
             "length": .integer(description: "maximum number of bytes; 262144 when absent", min: 1),
             "encoding": .string(

@@ -10,7 +10,7 @@ package struct StatParameters: FileJob {
     package var path: String
 
     package static let schema = JSONSchema.object(
-        ["path": FileParameters.pathSchema], required: ["path"], additional: false)
+        ["path": FileParameters.pathSchema(.readPath)], required: ["path"], additional: false)
 
     package func validate() throws(InvalidParameters) { try FileParameters.path(path, "path", mayBeRoot: true) }
 }

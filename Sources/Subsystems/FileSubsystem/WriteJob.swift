@@ -25,7 +25,8 @@ package struct WriteParameters: FileJob {
 
     package static let schema = JSONSchema.object(
         FileContent.schemas.merging([
-            "path": FileParameters.pathSchema, "when": FileParameters.whenSchema, "mode": FileParameters.modeSchema,
+            "path": FileParameters.pathSchema(.writePath), "when": FileParameters.whenSchema,
+            "mode": FileParameters.modeSchema,
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
         ]) { $1 }, required: ["path"], additional: false)
 

@@ -27,7 +27,7 @@ package struct NetworkSubsystem: Subsystem {
     let curl: CurlMulti
     let roots: FileRoots
     let threads: FileThreads
-    let secrets: Secrets
+    let credentials: CredentialStore
     /// Limits the downloads of this worker.
     let semaphore: AsyncSemaphore
 
@@ -38,7 +38,7 @@ package struct NetworkSubsystem: Subsystem {
     /// - Throws: `InvalidSetting` if `network.ca_file` has no certificates.
     package init(
         _ settings: NetworkSettings = NetworkSettings(), roots: FileRoots, threads: FileThreads,
-        secrets: Secrets = Secrets(),
+        credentials: CredentialStore = CredentialStore(),
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws {
         if let file = settings.caFile, !hasCertificates(file: file) {
@@ -48,7 +48,7 @@ package struct NetworkSubsystem: Subsystem {
         metrics = NetworkMetrics(factory)
         self.roots = roots
         self.threads = threads
-        self.secrets = secrets
+        self.credentials = credentials
         resolver = Resolver(metrics: metrics)
         var configuration = CurlConfiguration(
             maxConnections: settings.connections, maxConnectionsPerHost: settings.connections,

@@ -50,9 +50,10 @@ struct ExitPolicy {
             if !retryExit.contains(status), end.error.bytes.contains("OutOfMemoryError: Java heap space".utf8) {
                 return interrupted(.permanent, "memory", exceeded("memory limit", "memory_bytes"))
             }
+            let hint = output.contains("Permission denied") ? Self.permissionHint : ""
             return JobFailure(
                 retryExit.contains(status) ? .transient : .permanent, code: "process.exit-\(status)",
-                message: "the program exited with status \(status)\(output)")
+                message: "the program exited with status \(status)\(output)\(hint)")
         }
     }
 
@@ -62,7 +63,7 @@ struct ExitPolicy {
         case .cancelled: JobFailure(CancellationError())
         // ETXTBSY: the program's file is being written, for example by an update.
         case .exhausted, .notStarted(errno: EAGAIN), .notStarted(errno: ENOMEM), .notStarted(errno: EMFILE),
-            .notStarted(errno: ENFILE), .notStarted(errno: ETXTBSY):
+            .notStarted(errno: ENFILE), .notStarted(errno: ETXTBSY), .notStarted(errno: ENOSPC):
             JobFailure(.throttled(retryAfter: .seconds(1)), code: "process.exhausted", message: error.description)
         case .notStarted: JobFailure(.permanent, code: "process.not-started", message: error.description)
         case .closed: JobFailure(.transient, code: "process.closed", message: error.description)
@@ -72,7 +73,18 @@ struct ExitPolicy {
 
     /// The failure of a program that ran, but whose output could not be saved.
     func failure(_ error: FileError) -> JobFailure {
-        let failure = JobFailure(error)
+        failure(afterRun: JobFailure(error))
+    }
+
+    /// The failure of a program that has ended as expected, but has not written one of its outputs.
+    func failure(lacking error: FileError) -> JobFailure {
+        if error.isTransient { return failure(error) }
+        return failure(
+            afterRun: JobFailure(
+                .permanent, code: "process.no-output", message: "the program must leave a regular file, but \(error)"))
+    }
+
+    private func failure(afterRun failure: JobFailure) -> JobFailure {
         guard !isRepeatable else { return failure }
         return JobFailure(
             .unsafe, code: failure.code,
@@ -82,6 +94,10 @@ struct ExitPolicy {
     private func interrupted(_ kind: JobFailure.Kind, _ code: String, _ message: String) -> JobFailure {
         JobFailure(isRepeatable ? kind : .unsafe, code: "process.\(code)", message: message)
     }
+
+    /// Landlock and a file's mode cause the same error, and a program mentions neither.
+    private static let permissionHint =
+        "; a program can use a file only if its job or its command's 'paths' name it, and if its user (process.user) has permission"
 
     /// The end of the program's output, where most programs say why they failed.
     private static func excerpt(_ end: ProcessEnd) -> String {

@@ -3,8 +3,10 @@ import ProcessRunner
 
 /// The settings `process.…`.
 package struct ProcessSettings: SettingGroup {
-    package var executables: [String] = []
-    package var variables: [String] = []
+    package var commands: [CommandDefinition] = []
+    package var temporaryDirectory = "/tmp"
+    package var requiresLandlock = true
+    package var isolation = ProcessIsolation.current
     package var user = ProgramUser.separate
     /// Whether other programs that have secrets, such as browsers, run as the same user.
     package var isUserShared = false
@@ -30,14 +32,27 @@ package struct ProcessSettings: SettingGroup {
     package init() {}
 
     package static let sections = [
-        "process": "Programs (docs/reference/jobs/process.md). Without executables, process jobs are not served."
+        "process": "Programs (docs/reference/jobs/process.md). Without commands, process jobs are not served."
     ]
 
     package static let settings: [Setting<ProcessSettings>] = [
-        .list(
-            "process.executables", \.executables, example: "[/usr/bin/sort, /usr/local/bin/render]",
-            "Programs that jobs can run, as absolute paths."),
-        .list("process.variables", \.variables, example: "[LC_ALL]", "Environment variables that jobs can set."),
+        .entries(
+            "process.commands", \.commands,
+            example: #"{sort: {run: [/usr/bin/sort, "--key={column}"], values: {column: integer}}}"#,
+            "The commands that jobs can run. Each has a program, a template of its arguments, and the roots that it can use "
+                + "(docs/reference/jobs/process.md)."
+        ) { try CommandDefinition($0) },
+        .value(
+            "process.temporary_directory", \.temporaryDirectory, fallback: "/tmp",
+            "Where each run gets a private directory, for its temporary files and its outputs."
+        ) { text in
+            guard text.hasPrefix("/") else { throw InvalidSetting("it must be an absolute path") }
+            return text
+        },
+        .flag(
+            "process.require_landlock", \.requiresLandlock,
+            "If false, programs also run on a kernel without Landlock. There they can use all files that their user can."
+        ),
         .value(
             "process.user", \.user, fallback: "separate",
             "The user of programs when the worker is root: 'separate' (each run has its own user id), a range of ids such as "

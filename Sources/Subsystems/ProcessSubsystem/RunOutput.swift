@@ -1,4 +1,5 @@
 import FoundationEssentials
+import Outbound
 import ProcessRunner
 import RootedFiles
 import SubsystemKit
@@ -7,14 +8,16 @@ import SubsystemKit
 package struct RunOutput: Codable, Sendable {
     /// What a program wrote: text if it is UTF-8, else Base64; or the file that has it.
     package struct Written: Codable, Sendable {
-        package let text: String?
-        package let base64: String?
+        package fileprivate(set) var text: String?
+        package fileprivate(set) var base64: String?
         /// How many bytes the program wrote. If `truncated`, only some of them are here.
         package let bytes: Int
         package let truncated: Bool
         package let file: FileReference?
 
-        init(_ output: CapturedOutput, _ file: FileReference?) {
+        fileprivate init(_ captured: CapturedOutput, keeping count: Int, _ file: FileReference?) {
+            var output = captured
+            output.bytes = Array(output.bytes.prefix(count))
             self.file = file
             bytes = output.byteCount
             truncated = file == nil && output.isTruncated
@@ -31,8 +34,12 @@ package struct RunOutput: Codable, Sendable {
     }
 
     package let exit: Int32
-    package let stdout: Written
-    package let stderr: Written
+    package private(set) var stdout: Written
+    package private(set) var stderr: Written
+    /// The file of each output of the command.
+    package let outputs: [String: FileReference]?
+    /// The members that are left out because they contain the secret of a credential, such as `stdout.text`.
+    package private(set) var withheld: [String]?
     package let durationMilliseconds: Int64
     /// The processor time of all its processes.
     package let userMilliseconds: Int64
@@ -43,22 +50,35 @@ package struct RunOutput: Codable, Sendable {
     package let strays: Int
 
     enum CodingKeys: String, CodingKey {
-        case exit, stdout, stderr, strays
+        case exit, stdout, stderr, outputs, withheld, strays
         case durationMilliseconds = "duration_ms"
         case userMilliseconds = "user_ms"
         case systemMilliseconds = "system_ms"
         case residentBytesMax = "max_resident_bytes"
     }
 
-    init(_ end: ProcessEnd, stdoutFile: FileReference?, stderrFile: FileReference?) {
+    /// - Parameter count: how many bytes of each stream to keep. `end` has more, so that a secret at the cut is found.
+    init(
+        _ end: ProcessEnd, keeping count: Int, without secrets: UsedSecrets, stdoutFile: FileReference?,
+        stderrFile: FileReference?, outputs: [String: FileReference]
+    ) {
         // If a signal terminates the program, the job fails and has no output. So this is never -1 in a result.
         exit = if case .exited(let status) = end.status { status } else { -1 }
-        stdout = Written(end.output, stdoutFile)
-        stderr = Written(end.error, stderrFile)
+        stdout = Written(end.output, keeping: count, stdoutFile)
+        stderr = Written(end.error, keeping: count, stderrFile)
+        self.outputs = outputs.isEmpty ? nil : outputs
         durationMilliseconds = end.duration.milliseconds
         userMilliseconds = end.userTime.milliseconds
         systemMilliseconds = end.systemTime.milliseconds
         residentBytesMax = end.residentBytesMax
         strays = end.strayCount
+        let streams: [(String, CapturedOutput, WritableKeyPath<RunOutput, Written>)] = [
+            ("stdout", end.output, \.stdout), ("stderr", end.error, \.stderr),
+        ]
+        for (name, captured, member) in streams where secrets.occur(in: captured.bytes, before: count) {
+            withheld = (withheld ?? []) + ["\(name).\(self[keyPath: member].text == nil ? "base64" : "text")"]
+            self[keyPath: member].text = nil
+            self[keyPath: member].base64 = nil
+        }
     }
 }

@@ -34,15 +34,41 @@ package struct RunParameters: JobParameters {
         var all: [Int] { [memoryBytes, cpuSeconds, fileBytes, openFiles, processes].compactMap(\.self) }
     }
 
-    /// An absolute path, as in `process.executables`.
-    package var executable: String
-    /// Without the program's own name.
+    /// A string or a number, as the program gets it.
+    package struct Value: Codable, Sendable {
+        let text: String
+        /// Whether it is a JSON number whose digits we may have changed, as from 1.10 to 1.1.
+        private(set) var isRounded = false
+
+        package init(from decoder: any Decoder) throws {
+            let container = try decoder.singleValueContainer()
+            // `try?`: we try each type that a value can have.
+            if let whole = try? container.decode(Int.self) {
+                text = "\(whole)"
+            } else if let number = try? container.decode(Double.self) {
+                text = "\(number)"
+                isRounded = true
+            } else {
+                text = try container.decode(String.self)
+            }
+        }
+
+        package func encode(to encoder: any Encoder) throws { try text.encode(to: encoder) }
+    }
+
+    /// The name of an entry of `process.commands`.
+    package var command: String
+    /// For the placeholders of the command, by name.
+    package var values: [String: Value]?
+    /// Paths under a root, for the placeholders of files.
+    package var inputs, outputs: [String: String]?
+    /// They follow those of the command. It must have `free_arguments`.
     package var arguments: [String]?
-    /// Only variables in `process.variables`. `PATH`, `LANG` and the job's key, attempt and token are added.
+    /// Only the command's `variables`.
     package var environment: [String: String]?
-    /// More such variables, each with the name of a secret in braces: `{github}`.
-    package var secrets: [String: String]?
-    /// The working directory, under a root, such as `data:work`; `/` when absent.
+    /// The names of credentials of the kind `variable`.
+    package var credentials: [String]?
+    /// The working directory, under a root, such as `data:work`; a temporary one when absent.
     package var directory: String?
     /// Standard input; empty when both are absent.
     package var stdin: String?
@@ -63,7 +89,7 @@ package struct RunParameters: JobParameters {
     package var retryExit: [Int32]?
 
     enum CodingKeys: String, CodingKey {
-        case executable, arguments, environment, secrets, directory, stdin, limits
+        case command, values, inputs, outputs, arguments, environment, credentials, directory, stdin, limits
         case stdinBase64 = "stdin_base64"
         case timeoutMilliseconds = "timeout_ms"
         case graceMilliseconds = "grace_ms"
@@ -78,14 +104,27 @@ package struct RunParameters: JobParameters {
     package static let graceMillisecondsDefault = 5_000
     static let millisecondsMax = 86_400_000
     static let argumentsMax = 1_000
+    /// Each open output holds descriptors of the worker.
+    static let filesMax = 64
 
     package static let schema = JSONSchema.object(
         [
-            "executable": .string(description: "an absolute path, as in process.executables"),
-            "arguments": .array(of: .string(), description: "without the program's own name; at most \(argumentsMax)"),
-            "environment": .map(of: .string(), description: "variables; only those in process.variables"),
-            "secrets": Secrets.schema(for: "variables"),
-            "directory": .string(description: "working directory, under a root, such as data:work"),
+            "command": .string(description: "the name of an entry of process.commands", format: "gaia-command"),
+            "values": .map(of: .any(), description: "a string or a number for each value of the command"),
+            "inputs": .map(
+                of: .string(format: "gaia-read-path"),
+                description: "for each input of the command, a file or directory under a root, such as data:a.csv"),
+            "outputs": .map(
+                of: .string(format: "gaia-write-path"),
+                description: "for each output of the command, a file under a root; it appears if the program succeeds"),
+            "arguments": .array(
+                of: .string(), description: "only for a command with free_arguments; at most \(argumentsMax)"),
+            "environment": .map(of: .string(), description: "variables; only those that the command lists"),
+            "credentials": CredentialStore.schema,
+            "directory": .string(
+                description:
+                    "working directory, under a root, such as data:work; the program can use all that is in it",
+                format: "gaia-write-path"),
             "stdin": .string(description: "standard input, as text"),
             "stdin_base64": .string(description: "standard input, as bytes in Base64"),
             "timeout_ms": .integer(
@@ -97,8 +136,9 @@ package struct RunParameters: JobParameters {
             "output_bytes": .integer(
                 description: "how many bytes of stdout and of stderr to keep; with 0, the log has none either", min: 0),
             "stdout_file": .string(
-                description: "a file under a root for the whole standard output, such as data:report.csv"),
-            "stderr_file": .string(description: "the same for standard error"),
+                description: "a file under a root for the whole standard output, such as data:report.csv",
+                format: "gaia-write-path"),
+            "stderr_file": .string(description: "the same for standard error", format: "gaia-write-path"),
             "limits": .object(
                 [
                     "memory_bytes": .integer(description: "resident memory of all processes of the job", min: 1),
@@ -111,22 +151,21 @@ package struct RunParameters: JobParameters {
                 of: .integer(min: 0, max: 255), description: "exit statuses that mean success; 0 when absent"),
             "retry_exit": .array(
                 of: .integer(min: 0, max: 255), description: "exit statuses after which the job is retried"),
-        ], required: ["executable"], additional: false)
+        ], required: ["command"], additional: false)
 
-    package init(_ executable: String, _ arguments: [String] = []) {
-        self.executable = executable
-        self.arguments = arguments
-    }
+    package init(command: String) { self.command = command }
 
     package func validate() throws(InvalidParameters) {
-        guard executable.hasPrefix("/") else {
-            throw InvalidParameters("'executable' must be an absolute path, but is '\(executable.prefix(80))'")
+        guard SettingEntry.isName(command) else {
+            throw InvalidParameters(
+                "'command' must be the name of an entry of process.commands, not a path or a command line")
         }
-        try Secrets.check(secrets, beside: Array((environment ?? [:]).keys))
-        let variables = (environment ?? [:]).merging(secrets ?? [:]) { $1 }
+        try CredentialStore.check(credentials)
+        try validateNames()
+        let variables = environment ?? [:]
         let texts = (arguments ?? []) + variables.map { "\($0)=\($1)" }
         try ParameterCheck.size(arguments?.count, "members", "arguments", atMost: Self.argumentsMax)
-        for text in [executable] + texts {
+        for text in texts {
             if text.utf8.contains(0) {
                 throw InvalidParameters("an argument or variable contains U+0000, which cannot be passed to a program")
             }
@@ -147,16 +186,6 @@ package struct RunParameters: JobParameters {
         }
         try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.millisecondsMax)
         try ParameterCheck.range(graceMilliseconds, "grace_ms", 0...Self.millisecondsMax)
-        var files: [RootedPath] = []
-        for (name, path) in [("stdout_file", stdoutFile), ("stderr_file", stderrFile)] {
-            guard let path else { continue }
-            do throws(FileError) { files.append(try RootedPath(path)) } catch {
-                throw InvalidParameters("'\(name)': \(error)")
-            }
-        }
-        if files.count == 2 && files[0] == files[1] {
-            throw InvalidParameters("'stdout_file' and 'stderr_file' are the same file; give two different ones")
-        }
         if let outputBytes, outputBytes < 0 { throw InvalidParameters("'output_bytes' must not be negative") }
         if limits?.all.contains(where: { $0 < 1 }) == true { throw InvalidParameters("'limits' must be positive") }
         for (name, statuses) in [("expected_exit", expectedExit), ("retry_exit", retryExit)] {
@@ -165,6 +194,35 @@ package struct RunParameters: JobParameters {
             }
         }
     }
+
+    private func validateNames() throws(InvalidParameters) {
+        var names: Set<String> = []
+        let members = [("values", values?.mapValues(\.text)), ("inputs", inputs), ("outputs", outputs)]
+        for (member, map) in members {
+            try ParameterCheck.size(map?.count, "members", member, atMost: Self.filesMax)
+            for name in (map ?? [:]).keys {
+                guard ArgumentTemplate.isName(name) else {
+                    throw InvalidParameters("'\(member)' \(ArgumentTemplate.nameRule)")
+                }
+                guard names.insert(name).inserted else {
+                    throw InvalidParameters("'\(name)' is in more than one of 'values', 'inputs' and 'outputs'")
+                }
+            }
+        }
+        for (name, path) in inputs ?? [:] { try ParameterCheck.path(path, "inputs.\(name)") }
+        for (name, path) in outputs ?? [:] { try ParameterCheck.path(path, "outputs.\(name)") }
+        try ParameterCheck.path(stdoutFile, "stdout_file")
+        try ParameterCheck.path(stderrFile, "stderr_file")
+        // `try?`: all are valid.
+        let written = writtenFiles.compactMap { try? RootedPath($0) }
+        if Set(written).count < written.count {
+            throw InvalidParameters(
+                "two of 'stdout_file', 'stderr_file' and 'outputs' are the same file; give different ones")
+        }
+    }
+
+    /// The files that the worker writes for the program.
+    var writtenFiles: [String] { Array((outputs ?? [:]).values) + [stdoutFile, stderrFile].compactMap(\.self) }
 
     var input: [UInt8]? {
         if let stdin { return Array(stdin.utf8) }

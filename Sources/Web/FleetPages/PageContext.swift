@@ -89,6 +89,7 @@ extension PageBuilder {
 
     /// Text that comes from a job, unless its type is hidden. The script does not convert the times in it.
     package func content(_ text: String, of type: String, max: Int) -> HTML {
-        access.hides(type) ? .concealed : "<samp>\(text, max: max)</samp>"
+        guard let text = access.shown(text, of: type) else { return .concealed }
+        return "<samp>\(text, max: max)</samp>"
     }
 }

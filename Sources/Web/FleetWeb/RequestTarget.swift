@@ -77,14 +77,3 @@ package struct RequestTarget: Sendable, Equatable {
         return number
     }
 }
-
-/// Writes a query, or the body of a form.
-package enum FormEncoding {
-    /// Empty values are left out.
-    package static func text(of fields: [String: String]) -> String {
-        fields.filter { !$0.value.isEmpty }.map { "\(encoded($0.key))=\(encoded($0.value))" }.sorted().joined(
-            separator: "&")
-    }
-
-    static func encoded(_ text: String) -> String { text.encodingPercent(except: "-._/") }
-}

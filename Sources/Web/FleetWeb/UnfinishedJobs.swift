@@ -77,7 +77,8 @@ package final class UnfinishedJobs: Sendable {
 
     /// Charges the cancellation of a run that the ledger does not have.
     package func add(cancelledRun name: String, for caller: Caller) {
-        add(JobIdentity(subsystem: "(run)", key: name), for: caller)
+        // A run's name can contain a person's id, and an erasure does not reach this table.
+        add(JobIdentity(subsystem: "(run)", key: AccessSecret.hash(name)), for: caller)
     }
 
     private func charge(_ units: Int, _ job: JobIdentity, isEstimate: Bool, _ caller: Caller) {

@@ -142,7 +142,7 @@ struct RunTests {
         try await ProcessRunner.with { runner in
             var command = try Tricks.command("/bin/pwd", ["-P"])
             #expect(try await runner.run(command).text == "/\n")
-            command.directory = OpenDirectory(adopting: descriptor)
+            command.directory = OpenPath(adopting: descriptor)
             #expect(try await runner.run(command).text == "\(moved)\n")
         }
     }

@@ -10,7 +10,6 @@ import FleetWeb
 import FleetWorker
 import Foundation
 import NetworkSubsystem
-import ProcessSubsystem
 import TestSupport
 import Testing
 
@@ -43,7 +42,7 @@ private func flaw(_ yaml: String? = nil, _ environment: [String: String] = [:]) 
 private func samples(_ setting: SettingDescription) -> [String] {
     switch setting.kind {
     case .text where ["ca_file", "tls_file"].contains(where: setting.key.hasSuffix): ["/etc/passwd"]
-    case .text: [setting.example ?? setting.fallback ?? "x"]
+    case .text, .entries: [setting.example ?? setting.fallback ?? "x"]
     case .number(let range): [String(range.lowerBound), String(range.upperBound)]
     case .choice(let choices): choices
     case .ratio: ["0", "0.015", "1"]
@@ -161,8 +160,13 @@ struct ConfigurationTests {
             parts.enumerated().map { "\n" + String(repeating: "  ", count: $0) + $1 + ":" }.joined() + " \(value)"
         }
         for value in samples(setting) {
-            let isList = setting.kind == .list
-            #expect(flaw(yaml(isList ? "[\"\(value.replacing(",", with: "\",\""))\"]" : "'\(value)'")) == "")
+            let written =
+                switch setting.kind {
+                case .list: "[\"\(value.replacing(",", with: "\",\""))\"]"
+                case .entries: value
+                default: "'\(value)'"
+                }
+            #expect(flaw(yaml(written)) == "")
             #expect(flaw(nil, [setting.variable: value]) == "")
         }
         #expect(!setting.summary.isEmpty)
@@ -243,9 +247,8 @@ struct ConfigurationTests {
 
     @Test("A list can be a YAML list on one or several lines, or a text with commas")
     func lists() throws {
-        for list in ["[/bin/a, /bin/b]", "\n  - /bin/a\n  - /bin/b", "/bin/a, /bin/b"] {
-            let process = try read("process:\n  executables: \(list)").settings(ProcessSettings.self)
-            #expect(process.executables == ["/bin/a", "/bin/b"])
+        for list in ["[a, b]", "\n  - a\n  - b", "a, b"] {
+            #expect(try read("worker:\n  subsystems: \(list)").workerSubsystems == ["a", "b"])
         }
         let lists = try read(
             """

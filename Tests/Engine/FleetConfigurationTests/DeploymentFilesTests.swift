@@ -9,7 +9,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Checks the files in `configs/`. The Helm chart has its tests in `docker/test kubernetes`, because they need Helm.
+/// Checks the files in `configs/`. The Helm chart has its tests in `docker/test kubernetes` and docs/tools/test_chart.py.
 @Suite("Files for systemd and Kubernetes")
 struct DeploymentFilesTests {
     private static let configs = URL(filePath: packageRoot).appending(path: "configs")

@@ -162,7 +162,7 @@ struct PrometheusTests {
             ("file.read.v1", #"{"path":"data:a"}"#),
             ("api.request.v1", #"{"url":"http://\#(address)/livez"}"#),
             ("network.resolve.v1", #"{"name":"localhost"}"#),
-            ("process.run.v1", #"{"executable":"/usr/bin/true"}"#),
+            ("process.run.v1", #"{"command":"nothing"}"#),
             ("browser.visit.v1", #"{"url":"http://\#(address)/livez"}"#),
             ("usability.rate.v1", #"{"app":"a","learner":"ada","class":"7b","lesson":"fractions","rating":4}"#),
         ].enumerated().map { number, job in
@@ -193,7 +193,7 @@ struct PrometheusTests {
         defer { try? FileManager.default.removeItem(atPath: directory) }
         let settings = [
             "GAIA_FILE_ROOTS": "data=\(directory)", "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1",
-            "GAIA_PROCESS_EXECUTABLES": "/usr/bin/true", "GAIA_BROWSER_ALLOW": "127.0.0.1",
+            "GAIA_PROCESS_COMMANDS": "{nothing: {run: [/usr/bin/true]}}", "GAIA_BROWSER_ALLOW": "127.0.0.1",
             "GAIA_BROWSER_INSTANCES": "1", "GAIA_BROWSER_WARM_TABS": "1",
         ].merging(AdminClient.listening) { $1 }
         let asked = try Self.asked()

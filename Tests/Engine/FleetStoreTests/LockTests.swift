@@ -493,11 +493,18 @@ struct ForeignLockTests {
         }
     }
 
-    @Test("A role with usage on the schema can call only the documented functions")
+    @Test("A service needs only the documented functions and a grant for the name")
     func rights() async throws {
         try await Ledger.with { ledger in
             let role = "service_" + String(UInt64.random(in: 0 ... .max), radix: 36)
-            try await ledger.pool.script("create role \(role); grant usage on schema gaia to \(role)")
+            try await ledger.pool.script(
+                """
+                create role \(role);
+                grant usage on schema gaia to \(role);
+                grant execute on function
+                    gaia.lock_try, gaia.lock_queue, gaia.lock_poll, gaia.lock_renew, gaia.lock_release, gaia.lock_check to \(role);
+                select gaia.set_grants('\(role)', 'lock:n');
+                """)
             try await ledger.pool.withConnection { session in
                 try await session.script(
                     """

@@ -64,9 +64,8 @@ struct OrderOptionTests {
                 """
                 create role \(role);
                 grant usage on schema gaia to \(role);
-                grant select, insert on gaia.job to \(role);
-                grant insert on gaia.scheduled_job to \(role);
-                grant execute on function gaia.free_keys, gaia.reserve_places, gaia.add_waiter to \(role);
+                grant execute on function gaia.enqueue to \(role);
+                select gaia.set_grants('\(role)', '*');
                 set local role \(role);
                 select gaia.enqueue('test.do.v1', '{}', 'k', reply_to => q, group_name => 'g') from unnest(array['a', 'b', 'b']) q;
                 reset role; drop owned by \(role); drop role \(role)

@@ -30,15 +30,21 @@ struct CrashTests {
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                 // Handlers have a fifth of the lease to end, which is less than the program's grace period.
-                let settings = ["GAIA_PROCESS_EXECUTABLES": "/bin/sh", "GAIA_WORKER_LEASE_MS": "120000"]
+                let place = "/tmp/gaia-trapped-\(fleet.place.name)"
+                try #require(mkdir(place, 0o777) == 0 && chmod(place, 0o777) == 0)
+                let commands = "{sh: {run: [/bin/sh], free_arguments: true, paths: ['\(place):rw']}}"
+                let settings = ["GAIA_PROCESS_COMMANDS": commands, "GAIA_WORKER_LEASE_MS": "120000"]
                 let worker = try await programs.serve("worker", "worker", settings)
-                let mark = "/tmp/gaia-trapped-\(fleet.place.name)"
-                defer { unlink(mark) }
+                let mark = "\(place)/mark"
+                defer {
+                    unlink(mark)
+                    rmdir(place)
+                }
                 let trap = hasTimedOut ? "trap ': >\(mark)' TERM" : "trap '' TERM; : >\(mark)"
                 try await withRisingLimit(from: .seconds(5), until: "the program has set its trap") { limit in
                     let key = "k-\(limit.components.seconds)"
                     let payload = """
-                        {"executable": "/bin/sh", "arguments": ["-c", "\(trap); while :; do /bin/sleep 1000; done"],
+                        {"command": "sh", "arguments": ["-c", "\(trap); while :; do /bin/sleep 1000; done"],
                          "timeout_ms": \(hasTimedOut ? limit.components.seconds * 1_000 : 600_000), "grace_ms": 60000}
                         """
                     try await fleet.enqueue([Job(type: "process.run-once.v1", key: key, payload: Array(payload.utf8))])

@@ -119,7 +119,8 @@ struct JobGrantTests {
     @Test("No token can take a key, a group or a run that the fleet derives")
     func reservedNames() async throws {
         try await HTTPFleet.use(workers: 0) { web in
-            let mallory = Client(web: web, token: try await web.addToken("mallory", "enqueue:test.work.v1"))
+            let mallory = Client(
+                web: web, token: try await web.addToken("mallory", "enqueue:test.work.v1", "key:*", "group:*", "run:*"))
             let hash = String(repeating: "0", count: 32)
             for name in ["cron/backup/2030-01-01T00:00Z", "call/shop/k/ship", "u-\(hash)-k"] {
                 let jobs = [

@@ -63,7 +63,7 @@ struct MemoryStoreTests {
                 """
                 create table gate ();
                 create function hold() returns trigger language plpgsql
-                as 'begin while not exists (select from gate) loop perform pg_sleep(0.05); end loop; return new; end';
+                as 'begin while not exists (select from public.gate) loop perform pg_sleep(0.05); end loop; return new; end';
                 create trigger hold before update on gaia.memory_user for each row when (new.name = 'ada') execute function hold();
                 """)
             try await withThrowingTaskGroup(of: Void.self) { group in

@@ -8,7 +8,9 @@ import PostgresClient
 
 /// The roles of `configs/postgresql/roles.sql`, with unique names, in a database for one test.
 struct LedgerRoles: Sendable {
-    enum Part: String, CaseIterable { case owner, runtime, reader, worker, dispatcher, web, `operator`, monitor }
+    enum Part: String, CaseIterable {
+        case owner, runtime, reader, worker, dispatcher, web, `operator`, monitor, enqueue, signal, lock, step
+    }
 
     let place: Isolated
     private let password = UUID().uuidString

@@ -61,8 +61,8 @@ struct RolesTests {
             try await roles.administer(
                 """
                 revoke \(roles[.reader]) from \(roles[.monitor]);
-                grant usage on schema gaia to \(roles[.monitor]);
-                grant execute on function gaia.signal, gaia.record_step to \(roles[.monitor]);
+                grant \(roles[.signal]), \(roles[.step]) to \(roles[.monitor]);
+                select gaia.set_grants('\(roles[.monitor])', 'signal:test', 'work:test');
                 """)
             let (application, database) = (try roles.database(.monitor), try roles.database(.worker))
             try await withPool(database) { pool in
@@ -79,9 +79,21 @@ struct RolesTests {
         }
     }
 
+    @Test("The ledger knows the same internal types as the features")
+    func internalTypes() async throws {
+        try await LedgerRoles.use { roles in
+            let statement = PostgresStatement(
+                name: "test-internal", sql: "select scope from gaia.guarded_job where is_internal")
+            let known = try await withPool(try roles.database(.monitor)) { pool in
+                try await pool.execute(statement).map { try $0.get(0, as: String.self) }
+            }
+            #expect(Set(known) == Set(Features.standard.all.flatMap(\.internalTypes)))
+        }
+    }
+
     @Test("Only the owner can change the schema")
     func noDDL() async throws {
-        let parts = LedgerRoles.Part.allCases.filter { ![.owner, .runtime, .reader].contains($0) }
+        let parts = [LedgerRoles.Part.worker, .dispatcher, .web, .operator, .monitor]
         try await LedgerRoles.use { roles in
             for part in parts {
                 let database = try roles.database(part)
@@ -106,6 +118,7 @@ struct RolesTests {
                 "update gaia.leader set term = 1", "select gaia.cancel('api', 'k')",
                 "select nextval('gaia.lock_number')", "select gaia.signal('api/k', 'go')",
                 "select gaia.record_step('api/k', 1, 'book')", "select gaia.cancel_run('nightly')",
+                "select gaia.lock_try('n', 'me', '1 minute')", "select gaia.enqueue('gaia.noop.v1', '{}', 'k')",
             ] {
                 #expect(
                     try await isRefused(Self.writable + sql, monitor), "\(sql)")
@@ -124,7 +137,6 @@ struct RolesTests {
                     """
                     create table gaia.later (x int generated always as identity, y int);
                     create function gaia.later() returns int language sql as 'select 1';
-                    revoke execute on function gaia.later from public;
                     """)
             }
             let sql = "insert into gaia.later (y) values (gaia.later())"

@@ -73,6 +73,12 @@ struct SnapshotTests {
         .database(.programUserShared) {
             $0.fleet?.workers = [worker("one", serving: "api", notices: ["api is slow", SubsystemNotice.sharedUser])]
         },
+        .database(.programUnconfined) {
+            $0.fleet?.workers = [worker("one", serving: "api", notices: [SubsystemNotice.unconfined])]
+        },
+        .database(.programArgumentsFree) {
+            $0.fleet?.workers = [worker("one", serving: "api", notices: ["\(SubsystemNotice.freeArguments) sh"])]
+        },
         .database(.databaseVersion) { $0.server.version = 140_009 },
         .database(.standbyAsynchronous) { $0.standbys = [.init(name: "second", isSynchronous: false)] },
         .database(.databaseStandby) { $0.server.isStandby = true },

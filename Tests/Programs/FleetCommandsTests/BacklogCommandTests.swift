@@ -133,7 +133,9 @@ struct BacklogCommandTests {
         try await Ledger.with { ledger in
             let store = ledger.store
             func expect(_ key: String, _ cause: String, _ words: String, isHidden: Bool = false) async throws {
-                let explainer = JobExplainer(store: store, parts: StatusParts(), hidesMessages: isHidden) { _ in nil }
+                let explainer = JobExplainer(store: store, parts: StatusParts(), level: isHidden ? .outline : .whole) {
+                    _ in nil
+                }
                 let job = try #require(try await store.diagnostics(of: Ledger.identity(key)))
                 let found = try await explainer.explain(ledger.record(key), job)
                 #expect(found.cause == cause && found.sentence.contains(words), "\(key): \(found)")

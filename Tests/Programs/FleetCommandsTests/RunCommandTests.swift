@@ -124,7 +124,7 @@ struct RunCommandTests {
             }
             try await add("bad", "fail", to: name, web.fleet)
             try await wait(web.fleet, name, toBe: .failed)
-            let producer = try await web.addToken("shop", "enqueue:test", "read:test", "cancel:test")
+            let producer = try await web.addToken("shop", "enqueue:test", "read:test", "cancel:test", "run:*")
             let own = workJSON("own", "a", #", "run": "\#(name)", "delay_ms": 86400000"#)
             #expect(try await send(producer, "/v1/jobs", own).status == 202)
             let user = HTTPFleet.jwt("mina", "enqueue:*", "read:*", "cancel:*")

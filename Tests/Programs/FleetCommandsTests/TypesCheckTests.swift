@@ -36,6 +36,12 @@ struct TypesCheckTests {
         #expect(try verdict(#"{"items":[{"type":"string"}]}"#, #"{"items":[{"type":"integer"}]}"#) == .breaks)
     }
 
+    @Test("To mark a path breaks no job that waits")
+    func marks() throws {
+        let schema = JSONSchema.object(["to": .string()])
+        #expect(try verdict(document(schema), document(schema.marking("to", as: .writePath))) == nil)
+    }
+
     @Test("Each kind of change has a verdict as parameters, and another as output")
     func verdicts() throws {
         let empty = JSONSchema.object([:])

@@ -108,8 +108,8 @@ struct WrongInputTests {
         for (command, wrong) in [
             ("worker", ["GAIA_FAULT_POINT": "x"]), ("worker", ["GAIA_ADMIN_LISTEN": "99999999"]),
             ("worker", ["GAIA_API_ALLOW": "300.1.1.1/99"]), ("worker", ["GAIA_FILE_ROOTS": "x"]),
-            ("worker", ["GAIA_NETWORK_ALLOW": "x y"]), ("worker", ["GAIA_PROCESS_EXECUTABLES": "relative"]),
-            ("worker", ["GAIA_PROCESS_EXECUTABLES": "/bin/true", "GAIA_PROCESS_USER": "no-such-user"]),
+            ("worker", ["GAIA_NETWORK_ALLOW": "x y"]), ("worker", ["GAIA_PROCESS_COMMANDS": "{a: {run: [relative]}}"]),
+            ("worker", ["GAIA_PROCESS_COMMANDS": "{a: {run: [/bin/true]}}", "GAIA_PROCESS_USER": "no-such-user"]),
             ("worker", ["GAIA_NETWORK_CA_FILE": #filePath]), ("worker", ["GAIA_API_CA_FILE": "/nowhere.pem"]),
             ("worker", ["GAIA_NETWORK_CA_FILE": "/nowhere.pem"]),
             ("web", ["GAIA_HTTP_LISTEN": "nowhere"]),

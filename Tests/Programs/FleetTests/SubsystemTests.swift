@@ -71,7 +71,7 @@ struct SubsystemTests {
                 try await withRoot { root in
                     let settings = [
                         "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1",
-                        "GAIA_FILE_ROOTS": "data=\(root)", "GAIA_PROCESS_EXECUTABLES": "/usr/bin/sort",
+                        "GAIA_FILE_ROOTS": "data=\(root)", "GAIA_PROCESS_COMMANDS": try Self.documentedCommands(),
                         "GAIA_BROWSER_ALLOW": "127.0.0.1",
                     ]
                     try await ProgramGroup.use(environment: place.environment) { programs in
@@ -89,6 +89,12 @@ struct SubsystemTests {
                 }
             }
         }
+    }
+
+    /// The setting with which the page about process jobs begins.
+    private static func documentedCommands() throws -> String {
+        let page = try String(contentsOfFile: "\(packageRoot)/docs/reference/jobs/process.md", encoding: .utf8)
+        return String(try #require(page.firstMatch(of: /(?s)\n  commands:\n(.*?)```/)).1)
     }
 
     private func withRoot(_ body: (String) async throws -> Void) async throws {

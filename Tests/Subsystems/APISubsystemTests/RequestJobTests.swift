@@ -57,7 +57,10 @@ struct RequestParametersTests {
             (#"{"url":"http://h","response":"inline","file":"data:a"}"#, "'file' has no effect"),
             (#"{"url":"http://h","file":"/etc/passwd"}"#, "'file' is not a valid path"),
             (#"{"url":"http://h","file":"data:../a"}"#, "'file' is not a valid path"),
-            (#" {"url":"http://h","secret":{}}"#, "'secret' is not allowed; the closest name is 'secrets'"),
+            (
+                #" {"url":"http://h","credential":"a"}"#,
+                "'credential' is not allowed; the closest name is 'credentials'"
+            ),
             ("[]", "the payload is not of type object"),
         ])
     func invalid(_ payload: String, _ expected: String) async throws {
@@ -74,14 +77,14 @@ struct RequestParametersTests {
         #expect(
             Set(members.keys) == [
                 "url", "method", "headers", "body", "json", "timeout_ms", "expected_status", "follow_redirects",
-                "response", "file", "secrets", "retry_status",
+                "response", "file", "credentials", "form", "retry_status",
             ])
         #expect(tree["required"] as? [String] == ["url"])
         #expect(tree["title"] as? String == "api.request.v1")
         var whole = try RequestParameters(
             url: "http://h", method: "GET", headers: [:], body: "", json: RawJSON("null"), timeoutMilliseconds: 1,
             expectedStatus: [200], followRedirects: 1, response: .file, file: "data:a")
-        (whole.secrets, whole.retryStatus) = ([:], [409])
+        (whole.credentials, whole.form, whole.retryStatus) = ([], [:], [409])
         let payload = try JSONEncoder().encode(whole)
         let written = try #require(try JSONSerialization.jsonObject(with: payload) as? [String: Any])
         #expect(Set(written.keys) == Set(members.keys), "the encoded members are those of the schema")

@@ -1,6 +1,7 @@
 import DevTools
 import FleetModel
 import Foundation
+import Outbound
 import TestSupport
 import Testing
 
@@ -61,11 +62,9 @@ extension BrowserTests {
             let use = TabRequirements(
                 options: PageOptions(), urls: [], countsConsoleErrors: false, watchesRequests: false, limit: testTimeout
             )
-            let context = JobContext(
-                type: VisitParameters.type, key: "crash", attempt: 1, token: 1, subject: nil, traceparent: nil)
             let inside = try #require(fixture.subsystem.access)
             do {
-                _ = try await inside.withPage(use, inside.writer(context)) { page in
+                _ = try await inside.withPage(use, JobCredentials(store: inside.credentials)) { page in
                     try await page.open(server.url("small"), until: .load, selector: nil)
                     page.session.post("Page.crash")
                     if sendsCommand {

@@ -6,7 +6,6 @@ import Foundation
 import Glibc
 import Metrics
 import MetricsTestKit
-import Outbound
 import RootedFiles
 import Synchronization
 import TestSupport
@@ -26,7 +25,7 @@ final class NetworkFixture: Sendable {
     let metrics = TestMetrics()
     private let threads = FileThreads(named: "test-files", count: 2)
 
-    init(in parent: String, secrets: Secrets = Secrets(), _ change: (inout NetworkSettings) throws -> Void) throws {
+    init(in parent: String, _ change: (inout NetworkSettings) throws -> Void) throws {
         var template = Array("\(parent)/gaia-network-XXXXXX".utf8CString)
         guard mkdtemp(&template) != nil else { throw Failure("mkdtemp: \(errno)") }
         directory = String(decoding: template.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
@@ -36,16 +35,15 @@ final class NetworkFixture: Sendable {
         try change(&settings)
         subsystem = try NetworkSubsystem(
             settings, roots: try FileRoots([try FileRoot(name: "data", directory: directory)]), threads: threads,
-            secrets: secrets, metrics: metrics)
+            metrics: metrics)
     }
 
     /// Runs `body` with a fixture, and always closes it and deletes its files.
     static func with<Value>(
-        in parent: String = "/tmp", secrets: Secrets = Secrets(),
-        _ change: (inout NetworkSettings) throws -> Void = { _ in },
+        in parent: String = "/tmp", _ change: (inout NetworkSettings) throws -> Void = { _ in },
         _ body: (NetworkFixture) async throws -> Value
     ) async throws -> Value {
-        let fixture = try NetworkFixture(in: parent, secrets: secrets, change)
+        let fixture = try NetworkFixture(in: parent, change)
         let result: Result<Value, any Error>
         do { result = .success(try await body(fixture)) } catch { result = .failure(error) }
         await fixture.close()

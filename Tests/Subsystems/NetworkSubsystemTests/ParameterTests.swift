@@ -53,7 +53,7 @@ struct ParameterTests {
         var download = DownloadParameters(
             url: "http://h", path: "data:a", headers: [:], checksum: "", size: 1, bytesPerSecond: 1, ifExists: .keep,
             timeoutMilliseconds: 1)
-        (download.secrets, download.retryStatus) = ([:], [409])
+        (download.credentials, download.retryStatus) = ([], [409])
         try await NetworkFixture.with { fixture in
             for (type, parameters) in [
                 (ResolveParameters.type, try JSONEncoder().encode(resolve)),

@@ -1,6 +1,5 @@
 import FleetModel
 import Foundation
-import Outbound
 import RootedFiles
 import TestSupport
 import Testing
@@ -30,19 +29,6 @@ struct ResumeTests {
         let asked = try await FileServer.shared.value.asked(id)
         #expect(asked.map(\.range) == [nil] + (1...4).map { "bytes=\($0 * 123_456)-" })
         #expect(asked.dropFirst().allSatisfy { $0.ifRange == #""a""# })
-    }
-
-    @Test("A secret is masked although a response ends inside it")
-    func secret() async throws {
-        let server = try await FileServer.shared.value
-        let secrets = try Secrets(["a=env:A http://\(server.host):\(server.port)"]) { _ in "hunter2-and-more" }
-        // The second response ends at byte 26. The file ends with the start of the secret.
-        let url = server.url(36, "text=hunter2-and-more&cut=16&range=half").url
-        try await NetworkFixture.with(secrets: secrets) { fixture in
-            _ = try await fixture.download(DownloadParameters(url: url, path: "data:a"))
-            let text = String(decoding: try fixture.content("a"), as: UTF8.self)
-            #expect(text == String(repeating: "*", count: 32) + "hunt")
-        }
     }
 
     @Test("A cancelled download leaves no file, and the next attempt starts again")

@@ -4,95 +4,8 @@ import Foundation
 import ProcessRunner
 import ProcessSubsystem
 import RootedFiles
-import Synchronization
 import TestSupport
 import Testing
-
-/// Runs jobs as a worker would.
-private struct ProcessFixture: ~Copyable {
-    static let executables = [
-        "/bin/sh", "/bin/cat", "/bin/echo", "/usr/bin/env", "/bin/pwd", "/bin/sleep", "/usr/bin/yes",
-    ]
-    let directory: String
-    private let threads = FileThreads(named: "test", count: 1)
-    private let roots: FileRoots
-    let log = Log()
-    let metrics = MetricsRegistry()
-
-    final class Log: Sendable {
-        let value = Mutex(AttemptLog())
-
-        func take() -> [String] {
-            value.withLock { exchange(&$0, with: AttemptLog()) }.unwritten.map { "\($0.level) \($0.text)" }
-        }
-    }
-
-    init(in parent: String) throws {
-        directory = "\(parent)gaia-process-\(UUID().uuidString)"
-        try FileManager.default.createDirectory(atPath: directory + "/work", withIntermediateDirectories: true)
-        // The programs' user must be able to enter the directory.
-        for path in [directory, directory + "/work"] {
-            try FileManager.default.setAttributes([.posixPermissions: 0o755], ofItemAtPath: path)
-        }
-        roots = try FileRoots([try FileRoot(name: "data", directory: directory)])
-    }
-
-    consuming func end() async throws {
-        await threads.close()
-        try FileManager.default.removeItem(atPath: directory)
-    }
-
-    func run(
-        _ payload: String, once: Bool = false, _ change: (inout ProcessSettings) -> Void = { _ in }
-    ) async throws -> RunOutput {
-        var settings = ProcessSettings()
-        settings.executables = Self.executables
-        change(&settings)
-        let subsystem = try ProcessSubsystem(settings, roots: roots, threads: threads, metrics: metrics)
-        let context = JobContext(
-            type: RunParameters.type, key: "order-17", attempt: 2, token: 9, subject: nil, traceparent: nil,
-            withLog: { [log] change in log.value.withLock { change(&$0) } })
-        let result: Result<String, any Error>
-        do {
-            let type = once ? RunParameters.onceType : RunParameters.type
-            let definition = try #require(subsystem.definitions.first { $0.type == type })
-            #expect(definition.isRepeatable != once)
-            result = .success(try await definition.checked(definition.prepare(Array(payload.utf8))(context)))
-        } catch {
-            result = .failure(error)
-        }
-        await subsystem.close()
-        return try JSONDecoder().decode(RunOutput.self, from: Data(try result.get().utf8))
-    }
-
-    func failure(
-        _ payload: String, once: Bool = false, _ change: (inout ProcessSettings) -> Void = { _ in }
-    ) async throws -> JobFailure {
-        do {
-            let output = try await run(payload, once: once, change)
-            Issue.record("it succeeded: \(output)")
-            return JobFailure(.permanent, code: "none", message: "")
-        } catch let failure as JobFailure {
-            return failure
-        }
-    }
-
-    static func use(
-        in parent: String = NSTemporaryDirectory(), _ body: (borrowing ProcessFixture) async throws -> Void
-    ) async throws {
-        let fixture = try ProcessFixture(in: parent)
-        do { try await body(fixture) } catch {
-            try await fixture.end()
-            throw error
-        }
-        try await fixture.end()
-    }
-}
-
-private func shell(_ script: String, _ more: String = "") -> String {
-    let text = script.replacing("\\", with: "\\\\").replacing("\"", with: "\\\"")
-    return #"{"executable":"/bin/sh","arguments":["-c","\#(text)"]\#(more)}"#
-}
 
 @Suite("process.run.v1", .timeLimit(.minutes(30)))
 struct RunJobTests {
@@ -101,7 +14,7 @@ struct RunJobTests {
         try await SmallDisk.with(megabytes: 4) { disk async throws in
             try await ProcessFixture.use(in: "\(disk.path)/") { fixture in
                 // If the program ran, the run-once job would become indeterminate.
-                let job = #"{"executable":"/bin/echo","stdout_file":"data:work/out"}"#
+                let job = #"{"command":"echo","stdout_file":"data:work/out"}"#
                 try disk.fill()
                 let full = try await fixture.failure(job, once: true)
                 #expect((full.kind, full.code) == (.transient, "file.no-space"))
@@ -130,13 +43,13 @@ struct RunJobTests {
     func output() async throws {
         try await ProcessFixture.use { fixture in
             let output = try await fixture.run(
-                #"{"executable":"/bin/sh","arguments":["-c","cat; echo no >&2; exit 3"],"stdin":"hällo","expected_exit":[3]}"#
+                #"{"command":"sh","arguments":["-c","cat; echo no >&2; exit 3"],"stdin":"hällo","expected_exit":[3]}"#
             )
             #expect(output.exit == 3)
             #expect(output.stdout.text == "hällo" && output.stdout.bytes == 6 && !output.stdout.truncated)
             #expect(output.stderr.text == "no\n")
             #expect(output.residentBytesMax > 0)
-            let bytes = try await fixture.run(#"{"executable":"/bin/cat","stdin_base64":"AP8="}"#)
+            let bytes = try await fixture.run(#"{"command":"cat","stdin_base64":"AP8="}"#)
             #expect(bytes.stdout.text == nil && bytes.stdout.base64 == "AP8=")
         }
     }
@@ -147,36 +60,20 @@ struct RunJobTests {
         #expect(ProcessInfo.processInfo.environment.count > 2, "the worker has more than PATH and LANG")
         try await ProcessFixture.use { fixture in
             let output = try await fixture.run(
-                #"{"executable":"/usr/bin/env","environment":{"COLOUR":"blue"}}"#
-            ) { $0.variables = ["COLOUR"] }
-            let lines = Set((output.stdout.text ?? "").split(separator: "\n").map(String.init))
+                #"{"command":"env","environment":{"COLOUR":"blue"}}"#
+            )
+            let text = (output.stdout.text ?? "").replacing(/\/[^=\n]*gaia-run-\w+/, with: "RUN")
+            let lines = Set(text.split(separator: "\n").map(String.init))
             #expect(
                 lines == [
                     "PATH=/usr/bin:/bin", "LANG=C.UTF-8", "GAIA_JOB_KEY=order-17", "GAIA_JOB_ATTEMPT=2",
-                    "GAIA_JOB_TOKEN=9", "JAVA_TOOL_OPTIONS=-Xmx734003k", "COLOUR=blue",
+                    "GAIA_JOB_TOKEN=9", "JAVA_TOOL_OPTIONS=-Xmx734003k -Djava.io.tmpdir=RUN/home", "HOME=RUN/home",
+                    "TMPDIR=RUN/home", "COLOUR=blue",
                     "NODE_OPTIONS=--max-old-space-size=716", "GOMEMLIMIT=734003KiB",
                 ])
             let refused = try await fixture.failure(
-                #"{"executable":"/usr/bin/env","environment":{"LD_PRELOAD":"/tmp/x.so"}}"#)
+                #"{"command":"env","environment":{"LD_PRELOAD":"/tmp/x.so"}}"#)
             #expect(refused.code == "process.variable" && refused.kind == .permanent)
-        }
-    }
-
-    @Test("Only programs in process.executables run")
-    func allowed() async throws {
-        try await ProcessFixture.use { fixture in
-            for path in ["/bin/ls", "/bin/../bin/sh", "/bin/echo "] {
-                let failure = try await fixture.failure(#"{"executable":"\#(path)"}"#)
-                #expect(failure.code == "process.not-allowed", "\(path)")
-            }
-        }
-        try await ProcessFixture.use { fixture in
-            await #expect(throws: InvalidSetting.self) {
-                _ = try await fixture.run(#"{"executable":"/bin/sh"}"#) { $0.executables = ["/nowhere/program"] }
-            }
-            await #expect(throws: InvalidSetting.self) {
-                _ = try await fixture.run(#"{"executable":"/bin/sh"}"#) { $0.executables = [fixture.directory] }
-            }
         }
     }
 
@@ -217,16 +114,17 @@ struct RunJobTests {
     @Test("The working directory must be under a root")
     func directory() async throws {
         try await ProcessFixture.use { fixture in
-            let output = try await fixture.run(#"{"executable":"/bin/pwd","directory":"data:work"}"#)
+            let output = try await fixture.run(#"{"command":"pwd","directory":"data:work"}"#)
             #expect(output.stdout.text == "\(fixture.directory)/work\n")
             try FileManager.default.createSymbolicLink(
                 atPath: "\(fixture.directory)/out", withDestinationPath: "/")
             for (path, code) in [
                 ("data:../..", "file.invalid-path"), ("data:missing", "file.not-found"),
-                ("else:work", "file.unknown-root"), ("/etc", "file.invalid-path"), ("data:out", "file.not-a-directory"),
+                ("else:work", "process.not-allowed"), ("/etc", "file.invalid-path"),
+                ("data:out", "file.not-a-directory"),
                 ("data:out/etc", "file.symlink"),
             ] {
-                let failure = try await fixture.failure(#"{"executable":"/bin/pwd","directory":"\#(path)"}"#)
+                let failure = try await fixture.failure(#"{"command":"pwd","directory":"\#(path)"}"#)
                 #expect(failure.code == code && failure.kind == .permanent, "\(path)")
             }
         }
@@ -298,11 +196,8 @@ struct RunJobTests {
     @Test("Limits on file size, open files, processor time and processes are enforced")
     func limits() async throws {
         try await ProcessFixture.use { fixture in
-            // In /tmp, because the program can run as another user, which must be able to create the file.
-            let path = "/tmp/gaia-limit-\(UUID().uuidString)"
-            defer { try? FileManager.default.removeItem(atPath: path) }
             let file = try await fixture.failure(
-                shell("exec head -c 2000000 /dev/zero >\(path)", #","limits":{"file_bytes":1000}"#))
+                shell("exec head -c 2000000 /dev/zero >large", #","limits":{"file_bytes":1000}"#))
             #expect(file.code == "process.file-size" && file.kind == .permanent)
             #expect(try await fixture.run(shell("ulimit -n", #","limits":{"open_files":33}"#)).stdout.text == "33\n")
             let cpu = try await fixture.failure(
@@ -318,14 +213,14 @@ struct RunJobTests {
     func runtimes() async throws {
         // Each WebAssembly memory reserves 10 GB, also the one behind fetch. Java and Go reserve their heaps like this mapping.
         let programs = [
-            ["/usr/bin/node", "-e", "new WebAssembly.Memory({initial: 1}); console.log('ok')"],
-            ["/usr/bin/python3", "-c", "import mmap; mmap.mmap(-1, 64 << 30, mmap.MAP_PRIVATE, 0); print('ok')"],
+            ["node", "-e", "new WebAssembly.Memory({initial: 1}); console.log('ok')"],
+            ["python3", "-c", "import mmap; mmap.mmap(-1, 64 << 30, mmap.MAP_PRIVATE, 0); print('ok')"],
         ]
         try await ProcessFixture.use { fixture in
             for words in programs {
                 let job =
-                    #"{"executable":"\#(words[0])","arguments":["\#(words[1])","\#(words[2])"],"timeout_ms":600000}"#
-                let output = try await fixture.run(job) { $0.executables = [words[0]] }
+                    #"{"command":"\#(words[0])","arguments":["\#(words[1])","\#(words[2])"],"timeout_ms":600000}"#
+                let output = try await fixture.run(job)
                 #expect(output.stdout.text == "ok\n")
             }
         }
@@ -373,10 +268,12 @@ struct RunJobTests {
                 shell("echo half; exit 1", #","stdout_file":"data:made/half""#))
             #expect(failed.code == "process.exit-1")
             let large = try await fixture.failure(
-                #"{"executable":"/usr/bin/yes","stdout_file":"data:made/large"}"#
+                #"{"command":"yes","stdout_file":"data:made/large"}"#
             ) { $0.fileBytesMax = 1 << 20 }
             #expect(large.code == "file.too-large" && large.kind == .permanent)
             #expect(large.message.contains("larger than 1048576 bytes"))
+            let limited = #"{"command":"yes","stdout_file":"data:made/large","limits":{"file_bytes":10}}"#
+            #expect(try await fixture.failure(limited).message.contains("larger than 10 bytes"))
             let names = try FileManager.default.contentsOfDirectory(atPath: "\(fixture.directory)/made")
             #expect(names == ["zeros"], "no incomplete or temporary file is left")
         }
@@ -414,7 +311,7 @@ struct RunJobTests {
         try await ProcessFixture.use { fixture in
             let long = String(repeating: "x", count: 100_000)
             let output = try await fixture.run(
-                #"{"executable":"/bin/echo","arguments":["\#(long)"],"output_bytes":10}"#)
+                #"{"command":"echo","arguments":["\#(long)"],"output_bytes":10}"#)
             #expect(output.stdout.bytes == 100_001)
         }
     }

@@ -19,6 +19,9 @@ struct SeparationTests {
         chmod(profiles, 0o711)
         defer { try? FileManager.default.removeItem(atPath: profiles) }
         let tricks = try Program.path("process-tricks")
+        // The program needs Swift's libraries, which can be anywhere.
+        let maps = try await Program.run("ldd", [tricks]).output
+        let runtime = try #require(maps.firstMatch(of: /(\/\S+)\/libswiftCore\.so/)).1
         let mayAnswer = ObservedValue(false)
         try await HTTPTarget.use { _ in
             // Until then the browser has the token.
@@ -31,7 +34,8 @@ struct SeparationTests {
                         "worker", "worker-\(mark)",
                         [
                             "GAIA_BROWSER_ALLOW": "127.0.0.1", "GAIA_BROWSER_PROFILE_PARENT": profiles,
-                            "GAIA_PROCESS_EXECUTABLES": tricks, "GAIA_PROCESS_VARIABLES": "TOKEN",
+                            "GAIA_PROCESS_COMMANDS":
+                                "{tricks: {run: [\(tricks)], free_arguments: true, variables: [TOKEN], paths: [\(runtime)]}}",
                             "GAIA_WORKER_SUBSYSTEMS": "browser,process",
                         ])
                     func gaia(_ arguments: String...) async throws -> String {
@@ -47,13 +51,13 @@ struct SeparationTests {
                     try await target.wait(for: "the browser") { !$0.isEmpty }
                     _ = try await gaia(
                         "enqueue", "--type", "process.run.v1", "--key", "victim", "--payload",
-                        #"{"executable": "\#(tricks)", "arguments": ["stay", "\#(mark)"], "environment": {"TOKEN": "secret"}}"#
+                        #"{"command": "tricks", "arguments": ["stay", "\#(mark)"], "environment": {"TOKEN": "secret"}}"#
                     )
                     try await eventually("the other job's program") { Self.isRunning(tricks, "stay", mark) }
 
                     let result = try await gaia(
                         "enqueue", "--wait", "--json", "--type", "process.run.v1", "--key", "spy", "--payload",
-                        #"{"executable": "\#(tricks)", "arguments": ["spy", "\#(mark)"]}"#)
+                        #"{"command": "tricks", "arguments": ["spy", "\#(mark)"]}"#)
                     let output = try JSONValue(Array(result.utf8))["output"]
                     let findings = try #require(output?["stdout"]?["text"]?.string, "\(result)").split(separator: "\n")
                     for name in ["chrom", "process-tricks:", "gaia:"] {

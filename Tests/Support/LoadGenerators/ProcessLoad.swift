@@ -41,7 +41,7 @@ package enum ProcessLoad {
     ) async throws -> Figures {
         precondition(processes > 0 && rounds > 0, "there must be at least one process and one round")
         var settings = ProcessSettings()
-        settings.executables = [program]
+        settings.commands = [try CommandDefinition(SettingEntry("load", ["run": .array([.string(program)])]))]
         let threads = FileThreads(named: "bench-files", count: 1)
         let subsystem = try ProcessSubsystem(settings, roots: try FileRoots([]), threads: threads)
         let result: Result<Figures, any Error>
@@ -61,7 +61,7 @@ package enum ProcessLoad {
         guard let definition = subsystem.definitions.first(where: { $0.type == RunParameters.type }) else {
             preconditionFailure("the subsystem has no type \(RunParameters.type)")
         }
-        let payload = Array(try JSONEncoder().encode(RunParameters(program)))
+        let payload = Array(try JSONEncoder().encode(RunParameters(command: "load")))
         // The first job also starts the fork server, which happens only once in a worker.
         try await run(definition, payload, processes: 1)
         var (floor, jobs): ([Double], [Double]) = ([], [])

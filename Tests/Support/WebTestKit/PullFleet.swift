@@ -8,7 +8,8 @@ import SessionsFeature
 import TestSupport
 import Testing
 
-/// `gaia web` processes and a dispatcher, with a token for the pull subsystems `session` and `demo`, and for memories.
+/// `gaia web` processes and a dispatcher, with a token for the pull subsystems `session` and `demo`, for memories, and for
+/// the lock and the limit `n`.
 package struct PullFleet: Sendable {
     package let web: HTTPFleet
     package let secret: String
@@ -26,7 +27,7 @@ package struct PullFleet: Sendable {
         // Most tests send no heartbeats.
         let settings = ["GAIA_PULL_LEASE_MS": "600000"].merging(settings) { $1 }
         try await HTTPFleet.use(servers: servers, workers: 0, pulled: ["demo"], settings: settings) { web in
-            let secret = try await web.addToken("workers", "work:demo", "work:session", "memory")
+            let secret = try await web.addToken("workers", "work:demo", "work:session", "memory", "lock:n", "limit:n")
             try await body(PullFleet(web: web, secret: secret))
         }
     }

@@ -84,6 +84,7 @@ class Servers:
         self.connection = psycopg.connect(database_url, autocommit=True)
         self.gaia("topology", "apply")
         grants = ["work:*", "enqueue:*", "read:*", "cancel:*", "signal:*", "view", "operate"]
+        grants += ["write-file:*", "credential:*", "command:*", "key:*", "group:*", "run:*", "lock:*", "limit:*"]
         self.token = self.gaia("token", "add", "python", *(f"--grant={grant}" for grant in grants)).strip()
         self.dispatcher = processes.start([self.program, "dispatcher"], self.environment)
         self.url = f"http://127.0.0.1:{(port := free_port())}"

@@ -110,12 +110,13 @@ def check_alerts(rig: Rig) -> None:
         return rig.processes.start([servers.program, "dispatcher"], servers.environment | {"GAIA_ADMIN_LISTEN": str(port)})
 
     def start_swift_worker() -> Process:
-        worker = rig.processes.start([servers.program, "worker"], servers.environment | {"GAIA_PROCESS_EXECUTABLES": "/bin/sh"})
+        commands = {"GAIA_PROCESS_COMMANDS": "{sh: {run: [/bin/sh], free_arguments: true}}"}
+        worker = rig.processes.start([servers.program, "worker"], servers.environment | commands)
         until(lambda: rig.sql("select 1 from gaia.worker where process_id = %s", worker.pid))
         return worker
 
     def script(text: str) -> str:
-        return json.dumps({"executable": "/bin/sh", "arguments": ["-c", text]})
+        return json.dumps({"command": "sh", "arguments": ["-c", text]})
 
     def enqueue(key: str, name: str, text: str, *options: str) -> None:
         rig.gaia("enqueue", "--type", f"process.{name}.v1", "--key", key, "--payload", script(text), *options)

@@ -417,7 +417,8 @@ def test_a_repeat_takes_no_further_dead_letter(rig: Rig, verb: str) -> None:
     assert [client.send("POST", f"/v1/dead/{verb}", body, id=rig.subsystem).json["messages"] for _ in range(2)] == [1, 1]
     # The server has died before it stored the answer.
     assert rig.sql(
-        "update gaia.request set answer = null, begun_at = '-infinity' where id = %s returning id", f"0 {rig.subsystem}"
+        "update gaia.request set answer = null, begun_at = '-infinity' where id = gaia.request_id(%s) returning id",
+        f"0 {rig.subsystem}",
     )
     assert "an earlier copy" in client.send("POST", f"/v1/dead/{verb}", body, id=rig.subsystem).json["detail"]
     assert client.ok("POST", "/v1/dead/drop", body | {"limit": 9})["messages"] == 1

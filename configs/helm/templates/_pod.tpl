@@ -4,6 +4,7 @@ values merged into its own.
 */}}
 {{- define "gaia.parts" -}}
 {{- if and .Chart.IsRoot .Values.global }}{{ fail "this chart reads nothing under global; see values.yaml" }}{{ end }}
+{{- include "gaia.refusePasswords" (dict "value" (toJson .Values | fromJson) "path" list) }}
 {{- $parts := dict }}
 {{- range $kind := list "migration" "dispatcher" "web" }}
   {{- $_ := set $parts $kind (merge (dict "kind" $kind) (get $.Values $kind)) }}
@@ -19,11 +20,7 @@ values merged into its own.
   {{- $fullName := print $.Release.Name "-" $name }}
   {{- $selector := dict "app.kubernetes.io/instance" $.Release.Name "app.kubernetes.io/component" $name }}
   {{- $_ := set $parts $name (mergeOverwrite (deepCopy $shared) $own (dict "name" $fullName "selector" $selector)) }}
-  {{- range $server := list "database" "amqp" }}
-    {{- if regexMatch "^[a-z]+://[^/@]*:[^/]*@|[?&]password=" (dig $name $server "url" "" $parts) }}
-      {{- fail (printf "%s.url contains a password; put it into a Secret, and name that in %s.password" $server $server) }}
-    {{- end }}
-  {{- end }}
+  {{- include "gaia.refuseSecretsOfPart" (get $parts $name) }}
 {{- end }}
 {{- toYaml $parts }}
 {{- end }}

@@ -53,7 +53,7 @@ struct EnduranceBench: Benchmark {
             try Self.content.write(toFile: "\(directory)/document", atomically: true, encoding: .utf8)
             let own = [
                 "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1", "GAIA_BROWSER_ALLOW": "127.0.0.1",
-                "GAIA_PROCESS_EXECUTABLES": "/bin/echo", "GAIA_FILE_ROOTS": "bench=\(directory)",
+                "GAIA_PROCESS_COMMANDS": "{echo: {run: [/bin/echo, job]}}", "GAIA_FILE_ROOTS": "bench=\(directory)",
             ]
             try await PrivateWebServer.with { web in
                 try await withSlowServer(milliseconds: Self.serverMilliseconds) { url in
@@ -71,7 +71,7 @@ struct EnduranceBench: Benchmark {
         let call = JobKind("api.request.v1", #"{"url":"\#(url)"}"#)
         let write = JobKind("file.write.v1") { #"{"path":"bench:written-\#($0 % 1_000)","content":"\#(content)"}"# }
         let read = JobKind("file.read.v1", #"{"path":"bench:document"}"#)
-        let program = JobKind("process.run.v1", #"{"executable":"/bin/echo","arguments":["job"]}"#)
+        let program = JobKind("process.run.v1", #"{"command":"echo"}"#)
         let lookup = JobKind("network.resolve.v1", #"{"name":"localhost"}"#)
         let download = JobKind("network.download.v1") {
             #"{"url":"\#(file)","path":"bench:loaded-\#($0 % 1_000)","if_exists":"replace"}"#

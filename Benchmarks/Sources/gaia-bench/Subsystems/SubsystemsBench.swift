@@ -47,8 +47,9 @@ struct SubsystemsBench: Benchmark {
     @OptionGroup var output: OutputOptions
 
     private static let program = "/bin/echo"
+    private static let commands = #"{echo: {run: [\#(program), job, "{number}"], values: {number: integer}}}"#
     private static let programs = JobKind("process.run.v1") {
-        #"{"executable":"\#(program)","arguments":["job","\#($0)"]}"#
+        #"{"command":"echo","values":{"number":\#($0)}}"#
     }
     private static let document = #""path":"bench:document.json""#
     private static let reads = JobKind("file.read.v1", #"{\#(document),"length":4096}"#)
@@ -129,7 +130,7 @@ struct SubsystemsBench: Benchmark {
         let alone = try await ProcessLoad.concurrent(processes: count, rounds: rounds ?? 5)
         report.add("plain C: \(count) programs", alone.floor.rounds, "ms")
         report.add("alone: \(count) programs", alone.jobs.rounds, "ms", target: 300)
-        let settings = ["GAIA_WORKER_SLOTS_PROCESS": "\(count)", "GAIA_PROCESS_EXECUTABLES": Self.program]
+        let settings = ["GAIA_WORKER_SLOTS_PROCESS": "\(count)", "GAIA_PROCESS_COMMANDS": Self.commands]
         try await bursts(report, settings, count, "programs", target: 300) { _ in [Self.programs] }
     }
 
@@ -158,7 +159,7 @@ struct SubsystemsBench: Benchmark {
     private func mixed(_ report: Report, _ directory: String) async throws {
         try writeDocuments(in: directory)
         let settings = [
-            "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1", "GAIA_PROCESS_EXECUTABLES": Self.program,
+            "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1", "GAIA_PROCESS_COMMANDS": Self.commands,
             "GAIA_FILE_ROOTS": "bench=\(directory)",
         ]
         try await DemoTarget(seed: 1, milliseconds: 20...20, canFail: false).serving { port in

@@ -45,6 +45,7 @@ enum gaia_job_descriptor {
     GAIA_JOB_FD_REQUEST,     // a file with a gaia_job_request and its strings
     GAIA_JOB_FD_EXECUTABLE,
     GAIA_JOB_FD_DIRECTORY,
+    GAIA_JOB_FD_RULES,       // from gaia_rules_create; any descriptor unless has_file_rules is set
     GAIA_JOB_FD_INPUT,
     GAIA_JOB_FD_OUTPUT,
     GAIA_JOB_FD_ERROR,
@@ -59,6 +60,7 @@ struct gaia_job_request {
     uint64_t deadline_milliseconds;   // the supervisor then kills the tree by itself, in case the worker hangs
     uint32_t watch_milliseconds;      // longest interval between checks of memory and processes
     uint32_t is_script;
+    uint32_t has_file_rules;
     uint32_t niceness;
     uint32_t oom_score_adjustment;
     uint32_t switch_user;

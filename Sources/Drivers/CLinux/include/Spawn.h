@@ -54,6 +54,8 @@ struct gaia_spawn_request {
     bool no_new_privileges;           // the child gains nothing from set-user-id programs and file capabilities
     bool own_domain;                  // needs no_new_privileges. Isolates all processes outside the child's tree from
                                       // it, even those of its user, as far as gaia_domain_strength says
+    const int *_Nullable file_rules;  // needs no_new_privileges. Like own_domain, and the child can use only the files
+                                      // of these rules: see gaia_rules_create
     uint32_t file_mode_mask;          // umask(2) of the child; 0: the parent's
     int niceness;                     // 0 to 19, on top of the parent's
     int oom_score_adjustment;         // 0: the parent's. Up to 1000: the higher, the sooner the OOM killer ends it
@@ -71,6 +73,7 @@ enum gaia_spawn_step {
     GAIA_SPAWN_STEP_DIRECTORY,
     GAIA_SPAWN_STEP_EXEC,
     GAIA_SPAWN_STEP_LIMITS,
+    GAIA_SPAWN_STEP_CONFINE,
 };
 
 struct gaia_spawn_failure {
@@ -91,6 +94,12 @@ enum gaia_domain_strength {
 
 /// What this kernel supports.
 enum gaia_domain_strength gaia_domain_strength(void);
+
+/// Creates Landlock rules that allow no file yet. Returns their descriptor, close-on-exec, or -1 and errno.
+int gaia_rules_create(void);
+
+/// Allows reading and executing an open file, or everything under an open directory. Returns 0, or -1 and errno.
+int gaia_rules_allow(int rules, int file, bool is_writable);
 
 /// Looks up a user by name. Returns 1 if found, 0 if there is none, or -1 and errno (E2BIG: too many groups).
 int gaia_account_find(const char *_Nonnull name, struct gaia_account *_Nonnull account);

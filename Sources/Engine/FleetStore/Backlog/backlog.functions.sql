@@ -54,9 +54,8 @@ begin
         from gaia.backlog where key = the_key and subsystem = the_subsystem), the_group is null);
 end $$;
 
--- A role that can enqueue may not be allowed to read the backlog. So this function runs with the owner's rights.
 create or replace function gaia.is_in_backlog(the_subsystem text, the_key text) returns boolean
-language sql stable security definer set search_path = pg_catalog, pg_temp as $$
+language sql stable as $$
     select exists (select from gaia.backlog where key = the_key and subsystem = the_subsystem)
 $$;
 
@@ -382,5 +381,3 @@ begin
         limit 10000));
     return coalesce(cardinality(stale.keys), 0);
 end $$;
-
-revoke execute on function gaia.lock_backlog, gaia.open_lanes, gaia.admit, gaia.settle, gaia.charge, gaia.sweep_backlog from public;

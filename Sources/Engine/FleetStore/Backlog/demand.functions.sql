@@ -174,5 +174,3 @@ begin
     oldest_seconds := case when ready = 0 then 0
         else greatest(0, date_part('epoch', now() - least(stored_since, queued_since, held.since))) end;
 end $$;
-
-revoke execute on function gaia.measure_demand from public;

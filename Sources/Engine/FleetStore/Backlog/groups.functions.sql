@@ -33,7 +33,7 @@ end $$;
 -- Puts newly stored jobs in line in their groups, in the order of `keys`. From now on each holds up the later jobs of its group, even while
 -- it is delayed or waits for other jobs. We do not lock the backlog, so an application can call this in its own transaction.
 create or replace function gaia.reserve_places(subsystems text[], keys text[]) returns void
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     insert into gaia.backlog (subsystem, key, type, subject, priority, group_name, state, position, turn)
     select subsystem, key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
@@ -50,7 +50,7 @@ end $$;
 create or replace function gaia.rejoin_groups(subsystems text[], keys text[]) returns void
 language plpgsql as $$
 declare
-    batch record;
+    batch pg_catalog.record;
     clock gaia.backlog_clock;
 begin
     for batch in
@@ -83,7 +83,7 @@ end $$;
 create or replace function gaia.advance_groups(the_subsystem text, groups text[]) returns text[]
 language plpgsql as $$
 declare
-    keys constant text[] := array(
+    keys constant pg_catalog.text[] := array(
         select oldest.key
         from (select distinct unnest(groups) as name) given, gaia.waiting_in_group(the_subsystem, given.name, 1) oldest
         where oldest.state = 'behind' and not exists (select from gaia.first_in_group(the_subsystem, given.name)));
@@ -223,7 +223,3 @@ begin
     where subsystem = the_subsystem
       and (the_group is not null or checked_group <> '' or clock_timestamp() > began + interval '20 milliseconds');
 end $$;
-
-revoke execute on function
-    gaia.reserve_places, gaia.rejoin_groups, gaia.advance_groups, gaia.debounce, gaia.end_replaced, gaia.break_group_cycles
-from public;

@@ -251,5 +251,3 @@ begin
     update gaia.limit_wait set opens_at = now(), paid_until = least(paid_until, now()) where subsystem = the_subsystem;
     perform pg_notify('gaia_backlog', the_subsystem);
 end $$;
-
-revoke execute on function gaia.spend_limits, gaia.await_limits, gaia.release_limited, gaia.forget_waits from public;

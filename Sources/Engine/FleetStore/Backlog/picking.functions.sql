@@ -401,8 +401,3 @@ begin
     end if;
     wait_ms := least(gaia.ms_until(opens_at), gaia.backlog_wait_ms(the_subsystem, false));
 end $$;
-
-revoke execute on function
-    gaia.wake_backlog, gaia.take, gaia.choose_oldest_jobs, gaia.choose_jobs, gaia.ask_chooser, gaia.advance_lane, gaia.skip_old_versions,
-    gaia.pick
-from public;

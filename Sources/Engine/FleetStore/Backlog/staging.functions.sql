@@ -53,5 +53,3 @@ begin
     where key = any (array(select key from judged where becomes <> 'done')) and subsystem = the_subsystem;
     return cardinality(admitted);
 end $$;
-
-revoke execute on function gaia.stage_in_backlog from public;

@@ -85,8 +85,8 @@ extension FleetStore {
     /// - Parameters:
     ///   - check: refuses a request that is not allowed, and can complete the change's scope.
     ///   - outcome: what has happened, in a sentence, and whether that was a change.
-    ///   - body: gets the id of the line under Activity. Its answer is kept for a day and cannot be erased, so it must have no
-    ///     content of a job and no personal data.
+    ///   - body: gets the id of the line under Activity. Its answer is kept for a day. An erasure finds only a person's id in
+    ///     it, so it must have no content of a job and no other personal data.
     /// - Throws: ``RequestRefusal``.
     package func once<Answer: Codable & Sendable>(
         _ change: Change, for request: ChangeRequest, check: (inout Change) async throws -> Void = { _ in },

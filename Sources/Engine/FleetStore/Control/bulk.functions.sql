@@ -311,5 +311,3 @@ begin
     end if;
     return true;
 end $$;
-
-revoke execute on function gaia.bulk_count, gaia.bulk_advance, gaia.bulk_tidy from public;

@@ -11,7 +11,7 @@ language plpgsql as $$
 #variable_conflict use_variable
 declare
     locked gaia.job;
-    answer text;
+    answer pg_catalog.text;
 begin
     if the_subsystem is null or the_key is null then
         raise exception 'the subsystem or the key is null; give both' using errcode = 'null_value_not_allowed';
@@ -174,5 +174,3 @@ begin
     end if;
     return true;
 end $$;
-
-revoke execute on function gaia.cancel_at_once, gaia.resolve_step, gaia.run_now from public;

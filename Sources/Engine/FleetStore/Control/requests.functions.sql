@@ -6,6 +6,10 @@ language sql immutable as $$
     select case when starts_with(principal, 'user:') then 'user:' else '' end || encode(gaia.text_hash(principal), 'hex')
 $$;
 
+-- Hashes the id of a request. Its sender chooses it, so it can contain a person's id too.
+create or replace function gaia.request_id(id text) returns text
+language sql immutable as $$ select encode(gaia.text_hash(id), 'hex') $$;
+
 -- Looks up a request by sender and id, to detect a repeat. If another transaction is handling the same request, we wait for it first.
 create or replace function gaia.find_request(principal text, the_id text) returns setof gaia.request
 language plpgsql as $$
@@ -53,5 +57,3 @@ begin
     on conflict (sender, id) do update set begun_at = now() where earlier.answer is null and earlier.begun_at < now() - interval '10 s';
     return case when not found then 'request_in_progress' end;
 end $$;
-
-revoke execute on function gaia.find_request, gaia.begin_request from public;

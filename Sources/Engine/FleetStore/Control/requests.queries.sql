@@ -2,15 +2,16 @@
 
 -- name: requestFind
 -- $1 principal, $2 id, $3 content
-select content = sha256($3) as is_same, answer from gaia.find_request($1, $2);
+select content = sha256($3) as is_same, answer from gaia.find_request($1, gaia.request_id($2));
 
 -- name: requestBegin
 -- $1 principal, $2 id, $3 content, $4 when it was first sent in ms, $5 scope, $6 parent, $7 effect, $8 subsystem and $9 key of its job
-select gaia.begin_request($1, $2, sha256($3), to_timestamp($4::int8 / 1000.0), sha256($5), sha256($6), sha256($7), $8, $9);
+select gaia.begin_request(
+    $1, gaia.request_id($2), sha256($3), to_timestamp($4::int8 / 1000.0), sha256($5), sha256($6), sha256($7), $8, $9);
 
 -- name: requestRelease
 -- Marks a failed request as no longer in progress, so that the sender can repeat it at once. $1 principal, $2 id
-update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender($1) and id = $2;
+update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender($1) and id = gaia.request_id($2);
 
 -- name: requestEnd
 -- Stores a request's answer, and the outcome in its audit row. We delete the audit row if nothing changed and no operator sent the request.
@@ -20,7 +21,7 @@ with shown as (
 ), not_shown as (
     delete from gaia.operator_action where id = $5 and not $4
 )
-update gaia.request set answer = $3, binds_others = $4 where sender = gaia.request_sender($1) and id = $2;
+update gaia.request set answer = $3, binds_others = $4 where sender = gaia.request_sender($1) and id = gaia.request_id($2);
 
 -- name: actionBegin
 -- $1 actor, $2 verb, $3 target

@@ -232,7 +232,7 @@ create or replace function gaia.reopen_steps(locked gaia.job, repeat text[]) ret
 language plpgsql as $$
 declare
     past gaia.step;
-    revised text[] := '{}';
+    revised pg_catalog.text[] := '{}';
 begin
     for past in
         select * from gaia.steps_of(locked.subsystem, locked.key)
@@ -270,13 +270,13 @@ create or replace function gaia.run_again(
     subsystems text[], keys text[], is_named boolean, repeat text[], note text, payloads text[] default null) returns integer
 language plpgsql as $$
 declare
-    repeated_jobs constant text[] := case when is_named then '{}' else repeat end;
+    repeated_jobs constant pg_catalog.text[] := case when is_named then '{}' else repeat end;
     -- Maps each given job, as SUBSYSTEM/KEY, to its index in the argument arrays.
-    numbers constant jsonb := (
+    numbers constant pg_catalog.jsonb := (
         select jsonb_object_agg(subsystem || '/' || key, number)
         from unnest(subsystems, keys) with ordinality given (subsystem, key, number));
-    chosen record;
-    late record;
+    chosen pg_catalog.record;
+    late pg_catalog.record;
     locked gaia.job;
     is_repeated boolean;
 begin
@@ -339,7 +339,7 @@ end $$;
 create or replace function gaia.wait_again(subsystems text[], keys text[]) returns void
 language plpgsql as $$
 declare
-    dependent record;
+    dependent pg_catalog.record;
 begin
     for dependent in
         select * from unnest(subsystems, keys) given (subsystem, key)
@@ -500,5 +500,3 @@ begin
     where retried > 0 and run = the_run and finished_at is null and not gaia.has_begun(job)
       and (repeat <> '{}' or is_cleanup and waits_for is distinct from 'jobs');
 end $$;
-
-revoke execute on function gaia.reopen_steps, gaia.run_again, gaia.wait_again, gaia.retry, gaia.retry_run from public;

@@ -50,6 +50,7 @@ extension FleetStore {
     }
 
     /// Runs `body` in a transaction that has the lock for migrations. It waits without a limit, because an index can take hours.
+    /// Before the commit, all functions get their privileges and their `search_path`. So nobody sees a function without them.
     ///
     /// We must not wait for the lock in a statement. A concurrent index build waits for all older statements, so both would wait forever.
     private func withMigrationLock(
@@ -62,7 +63,9 @@ extension FleetStore {
                 isLocked = try await session.execute(SQL.migrationLock, [.int64(Self.migrationLock)]).single().get(0)
                 guard isLocked else { return nil }
                 try await session.script(SQL.migrationBegin.sql)
-                return try await body(session, SchemaHistory(session.execute(SQL.migrationHistory)))
+                let applied = try await body(session, SchemaHistory(session.execute(SQL.migrationHistory)))
+                try await session.script(SQL.migrationProtect.sql)
+                return applied
             }
             if isLocked { return applied }
             if tries % 150 == 0 { progress("waiting for another migration; pg_stat_activity shows what it does") }

@@ -9,6 +9,8 @@ select pg_try_advisory_xact_lock($1::int8) and not exists (
 
 -- name: migrationBegin
 set local client_min_messages = warning;
+-- Otherwise a role that can create functions in the schema public could have one of them called with the owner's rights.
+set local search_path = pg_catalog, pg_temp;
 -- Otherwise the server would go on trying to lock the tables after this program was killed.
 set local client_connection_check_interval = '1s';
 create schema if not exists gaia;
@@ -38,6 +40,15 @@ begin
         select coalesce(string_agg(format('revoke %s on gaia.migration from %I', privilege_type, coalesce(rolname, 'public')), '; '), '')
         from pg_class, aclexplode(relacl) left join pg_roles on pg_roles.oid = grantee
         where pg_class.oid = 'gaia.migration'::regclass and grantee <> relowner and privilege_type <> 'SELECT');
+end $$;
+
+-- name: migrationProtect
+-- The function belongs to the engine's schema, which the database may not have yet.
+do $$
+begin
+    if to_regproc('gaia.protect_functions') is not null then
+        perform gaia.protect_functions();
+    end if;
 end $$;
 
 -- name: migrationTableExists

@@ -4,7 +4,7 @@
 create or replace function gaia.failure_host(payload text, message text) returns text
 language plpgsql immutable as $$
 declare
-    target text;
+    target pg_catalog.text;
 begin
     if strpos(payload, '"url"') > 0 or strpos(payload, '"host"') > 0 then
         begin
@@ -169,12 +169,12 @@ $$;
 create or replace function gaia.note_failure(job gaia.job, old_state text) returns void
 language plpgsql as $$
 declare
-    error constant jsonb := job.errors -> -1;
-    the_code constant text := coalesce(error ->> 'code', '');
-    the_message constant text := left(coalesce(error ->> 'message', ''), 1000);
+    error constant pg_catalog.jsonb := job.errors -> -1;
+    the_code constant pg_catalog.text := coalesce(error ->> 'code', '');
+    the_message constant pg_catalog.text := left(coalesce(error ->> 'message', ''), 1000);
     -- Shorten the type, because a job that was inserted by hand can have one that is too long for an index.
-    the_type constant text := left(job.type, 120);
-    the_host text;
+    the_type constant pg_catalog.text := left(job.type, 120);
+    the_host pg_catalog.text;
 begin
     if old_state = 'indeterminate' then
         delete from gaia.indeterminate_job where subsystem = job.subsystem and key = job.key;
@@ -244,5 +244,3 @@ begin
     delete from gaia.cause_count where jobs = 0;
     return folded;
 end $$;
-
-revoke execute on function gaia.note_failure from public;

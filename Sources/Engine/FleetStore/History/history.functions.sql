@@ -29,7 +29,7 @@ end $$;
 
 -- Records the release of a worker for each of its subsystems. A subsystem keeps its latest 200 releases.
 create or replace function gaia.note_release() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     insert into gaia.release (subsystem, name) select distinct served, left(new.release, 200) from unnest(new.subsystems) served
     order by served on conflict do nothing;
@@ -43,5 +43,3 @@ begin
 end $$;
 create or replace trigger worker_release after insert or update of release on gaia.worker
 for each row when (new.release is not null) execute function gaia.note_release();
-
-revoke execute on function gaia.count_outcome, gaia.note_release from public;

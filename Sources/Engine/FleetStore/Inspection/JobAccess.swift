@@ -9,9 +9,14 @@ package struct JobAccess: Codable, Sendable, Equatable {
         case nothing
         /// Its key, type, state, times and error codes.
         case outline
-        /// Also its content, without ``CredentialHeaders``.
+        /// Also its content, without what ``ViewerMask`` hides.
         case masked
         case whole
+
+        /// A text that comes from a job, such as an error's message. Nil if the caller must not see it.
+        package func shown(_ text: String) -> String? {
+            self == .whole ? text : self == .masked ? ViewerMask.text(text) : nil
+        }
     }
 
     /// For the fleet itself, and for commands with their own connection to the database.
@@ -47,6 +52,9 @@ package struct JobAccess: Codable, Sendable, Equatable {
     /// Whether the caller must not see the content of such jobs.
     package func hides(_ name: String) -> Bool { level(of: name) < .masked }
 
+    /// What the caller sees of a text that comes from such jobs.
+    package func shown(_ text: String?, of name: String) -> String? { text.flatMap(level(of: name).shown) }
+
     /// Whether the caller's grants can hold for a job. A user's grants hold only for that user's jobs.
     func reaches(_ type: String, subject: String?) -> Bool {
         guard let user else { return true }
@@ -66,19 +74,21 @@ extension JobRecord {
         var record = self
         record.level = level
         if level == .masked {
-            (record.payload, record.output) = (
-                CredentialHeaders.masking(payload), output.map(CredentialHeaders.masking)
-            )
+            (record.payload, record.output) = (ViewerMask.json(payload), output.map(ViewerMask.json))
+            record.progress = progress.map(ViewerMask.json)
         } else if level < .masked {
             (record.payload, record.output, record.progress) = ("null", nil, nil)
-            // The kinds, codes and times of its errors stay. `try?`: an error that cannot be read is left out.
-            let hidden = RawJSON(unchecked: #"{"message":"(hidden)"}"#)
-            let errors = RawJSON(unchecked: errors).elements?.compactMap { try? $0.setting(hidden).text } ?? []
-            record.errors = "[\(errors.joined(separator: ","))]"
             (record.subject, record.group, record.producer, record.replyTo, record.correlationID) = (
                 nil, nil, nil, nil, nil
             )
         }
+        guard level < .whole else { return record }
+        // The kinds, codes and times of its errors stay. `try?`: an error that cannot be read is left out.
+        let errors = RawJSON(unchecked: errors).elements?.compactMap { error -> String? in
+            let message = error["message"]?.string.flatMap(level.shown) ?? ViewerMask.hidden
+            return try? error.setting(RawJSON(unchecked: JSONValue.object(["message": .string(message)]).text())).text
+        }
+        record.errors = "[\((errors ?? []).joined(separator: ","))]"
         return record
     }
 }

@@ -110,7 +110,7 @@ extension FleetStore {
             defer { previous = number }
             return try StoredLogLine(
                 number: number, leftOut: number - previous - 1, token: row.get(1), attempt: row.get(2),
-                at: row.get(3), level: row.get(4), text: row.get(5))
+                at: row.get(3), level: row.get(4), text: record.level.shown(row.get(5)) ?? "")
         }
     }
 }

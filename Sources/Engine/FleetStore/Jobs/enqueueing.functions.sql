@@ -8,6 +8,7 @@
 -- - unique_violation (23505): a different job has the same key.
 -- - invalid_parameter_value (22023): the type or the key is malformed, or the fleet does not know the type. An unknown type is an error
 --   and not a warning, because hardly any program reads warnings, and the job would wait for ever.
+-- - insufficient_privilege (42501): the caller is an application, and lacks a grant. See grants.functions.sql.
 create or replace function gaia.enqueue(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
@@ -15,13 +16,13 @@ create or replace function gaia.enqueue(
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
     run text default null, expires_at timestamptz default null, traceparent text default null
 ) returns text
-language plpgsql as $$
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 #variable_conflict use_variable
 declare
-    answer text := gaia.enqueue_known(
+    answer pg_catalog.text := gaia.enqueue_known(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
         group_failure, debounce, debounce_max, run, expires_at, traceparent);
-    refusal record;
+    refusal pg_catalog.record;
 begin
     -- We check only now that the type is known, so that a malformed type gets its more precise error. Raising rolls back the new job.
     if answer = 'scheduled' and not gaia.takes(type) then
@@ -36,7 +37,7 @@ create or replace function gaia.check_order(
     priority integer, group_name text, group_failure text, debounce interval, debounce_max interval) returns void
 language plpgsql immutable as $$
 declare
-    flaw constant text := case
+    flaw constant pg_catalog.text := case
         when group_failure not in ('block', 'skip') then 'the rule for a failure in a group must be ''block'' or ''skip'''
         when debounce is null and debounce_max is not null then 'a longest delay needs a debounce; give the quiet time too'
         when group_name is null and debounce is not null then 'a debounce needs a group; name one'
@@ -54,9 +55,8 @@ begin
 end $$;
 
 -- Adds a queue that gets the job's result, now or when the job ends. We do not lock the job, because the caller's transaction can be long.
--- The function runs with the owner's rights, so that a role can enqueue without the right to write gaia.waiter.
 create or replace function gaia.add_waiter(the_subsystem text, the_key text, the_queue text, the_id text) returns void
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id) values (the_subsystem, the_key, the_queue, the_id)
     on conflict do nothing;
@@ -74,7 +74,9 @@ create or replace function gaia.enqueue_known(
 language plpgsql as $$
 #variable_conflict use_variable
 declare
-    the_subsystem text := split_part(type, '.', 1);
+    the_subsystem pg_catalog.text := split_part(type, '.', 1);
+    is_application constant boolean := gaia.needs_grants(gaia.caller());
+    the_producer pg_catalog.text := 'sql';
     made boolean;
     has_ended boolean;
     existing gaia.job;
@@ -123,13 +125,16 @@ begin
             debounce_max := coalesce(debounce_max, least(debounce * 10, '24 hours'));
         end if;
     end if;
+    if is_application then
+        the_producer := gaia.require_job_grants(type, payload, key, group_name, run, reply_to);
+    end if;
     loop
         insert into gaia.job (
             subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
             not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at, traceparent)
         values (
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
-            'sql', now() + delay, deadline, backoff, priority, group_name, group_failure is not distinct from 'skip', debounce,
+            the_producer, now() + delay, deadline, backoff, priority, group_name, group_failure is not distinct from 'skip', debounce,
             debounce_max, run, expires_at, traceparent)
         on conflict on constraint job_pkey do nothing
         returning true, finished_at is not null into made, has_ended;
@@ -158,6 +163,10 @@ begin
         insert into gaia.scheduled_job (subsystem, key, due_at, reason)
         values (the_subsystem, key, now() + delay, case when has_ended then 'answer' else 'scheduled' end);
         return 'scheduled';
+    end if;
+    if is_application and not (existing.type = type and gaia.can_compare(existing)) then
+        raise exception 'the key ''%'' belongs to another job of the subsystem %', key, the_subsystem using errcode = 'unique_violation',
+            hint = format('use another key for this job; to repeat the job of another producer, you need the grant read:%s', type);
     end if;
     begin
         is_same := existing.type = type and case
@@ -189,12 +198,12 @@ language sql stable as $$
 $$;
 
 -- Deletes the given jobs if their keys can be reused (gaia.is_free), and returns how many. We also delete their rows in other tables, so
--- that the next job with the key does not inherit them. This runs with the owner's rights, because every role that enqueues needs it.
+-- that the next job with the key does not inherit them.
 create or replace function gaia.free_keys(subsystems text[], keys text[]) returns integer
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 declare
-    the_subsystems text[];
-    the_keys text[];
+    the_subsystems pg_catalog.text[];
+    the_keys pg_catalog.text[];
 begin
     -- To avoid deadlocks, we lock the jobs before any other rows: see "The order of locks" in docs/architecture.md.
     select array_agg(subsystem), array_agg(key) into the_subsystems, the_keys
@@ -217,5 +226,3 @@ begin
     delete from gaia.signal where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
     return cardinality(the_keys);
 end $$;
-
-revoke execute on function gaia.add_waiter, gaia.free_keys from public;

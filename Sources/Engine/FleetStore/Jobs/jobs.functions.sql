@@ -93,5 +93,3 @@ begin
             where (subsystem, key, reply_to, correlation_id) = (given.subsystem, given.key, given.queue, given.id)
             for update skip locked) locked));
 end $$;
-
-revoke execute on function gaia.publish_now, gaia.delete_waiters from public;

@@ -57,6 +57,7 @@ create table gaia.job (
     correlation_id gaia.short_string,
     subject gaia.short_string,
     traceparent gaia.short_string,
+    -- Who sent the job. From SQL this is 'sql', or 'sql ROLE' for an application.
     producer gaia.short_string,
     -- The name of the run that the job belongs to. Jobs that this job enqueues or calls join the same run.
     run text,

@@ -13,7 +13,7 @@
 create or replace function gaia.limit_patterns(the_name text) returns text[]
 language plpgsql immutable as $$
 declare
-    parts constant text[] := string_to_array(the_name, '.');
+    parts constant pg_catalog.text[] := string_to_array(the_name, '.');
 begin
     return the_name || array(select array_to_string(parts[:kept], '.') || '.*' from generate_series(cardinality(parts) - 1, 1, -1) kept);
 end $$;
@@ -268,11 +268,6 @@ end $$;
 create or replace trigger worker_limits after update of epoch on gaia.worker
 for each row when (old.epoch <> new.epoch) execute function gaia.limit_sweep();
 
-revoke execute on function
-    gaia.spend_units, gaia.limit_names_max, gaia.lock_bucket, gaia.limit_take, gaia.lock_permits, gaia.share_permits, gaia.limit_share,
-    gaia.limit_sweep
-from public;
-
 create or replace function gaia.limit_check_name(the_name text) returns void
 language plpgsql immutable as $$
 begin
@@ -346,7 +341,7 @@ declare
     rules_max constant integer := 10000;
     rule gaia.limit_rule;
     is_new_rate boolean;
-    flaw text;
+    flaw pg_catalog.text;
 begin
     perform gaia.limit_check_name(name);
     if rate <> 0 and rate not between 1e-6 and 1e12 or burst <= 0 or burst > 1e15 or concurrency not between 0 and 1000000 then
@@ -426,7 +421,7 @@ end $$;
 create or replace function gaia.limit_open(name text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
-    closed_until timestamptz;
+    closed_until pg_catalog.timestamptz;
 begin
     delete from gaia.limit_closed where limit_closed.name = limit_open.name returning until into closed_until;
     if closed_until is null or closed_until <= clock_timestamp() then return false; end if;
@@ -434,5 +429,3 @@ begin
     perform pg_notify('gaia_limit', '');
     return true;
 end $$;
-
-revoke execute on function gaia.limit_check_name, gaia.limit_set, gaia.limit_remove, gaia.limit_close, gaia.limit_open from public;

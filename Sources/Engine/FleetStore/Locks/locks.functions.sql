@@ -12,7 +12,6 @@ create or replace function gaia.lock_waiters_max() returns integer language sql 
 
 -- Whether a lock's holder is alive. For a worker we look at its epoch and not at the time, so it keeps its locks if a clock jumps forward.
 -- Any other holder (`the_worker` is null) is alive until `lease_end`.
--- Every role can call this, because 'gaia lock list' needs it. It reads gaia.worker with the caller's rights.
 create or replace function gaia.lock_lives(the_worker bigint, the_epoch integer, lease_end timestamptz) returns boolean
 language sql stable as $$
     select case when the_worker is null then lease_end > statement_timestamp() else gaia.epoch_lives(the_worker, the_epoch) end $$;
@@ -242,8 +241,8 @@ begin
     return next;
 end $$;
 
--- Checks a lock's name, and takes its advisory lock. Each function for other services calls this first. We require the isolation level
--- read committed, so that those functions see what the previous holder of the advisory lock has committed.
+-- Checks a lock's name and the caller's grant, and takes the advisory lock. Each function for other services calls this first. We require
+-- the isolation level read committed, so that those functions see what the previous holder of the advisory lock has committed.
 create or replace function gaia.lock_begin(the_name text) returns void
 language plpgsql as $$
 begin
@@ -254,6 +253,9 @@ begin
     end if;
     if the_name is null or octet_length(the_name) not between 1 and 200 then
         raise exception 'the name of a lock must have 1 to 200 bytes' using errcode = '22023';
+    end if;
+    if gaia.needs_grants(gaia.caller()) then
+        perform gaia.require_lock_grant(the_name);
     end if;
     if not gaia.lock_name(the_name, true) then
         raise exception 'another open transaction blocks the lock ''%''', the_name
@@ -272,7 +274,7 @@ begin
 end $$;
 
 -- The functions from here to lock_check are for services of any kind; docs/how-to/locks.md documents them. They run with the rights of
--- the schema's owner, so a service needs "usage" on the schema and nothing else.
+-- the schema's owner, so a service needs only the role gaia_lock and a grant for the name.
 
 -- Takes the lock if it is free. Returns its token, or null if another holds the lock or waits for it.
 create or replace function gaia.lock_try(name text, holder text, lease interval) returns bigint
@@ -286,7 +288,7 @@ end $$;
 create or replace function gaia.lock_queue(name text, holder text, lease interval, wait interval) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
-    replied record;
+    replied pg_catalog.record;
 begin
     perform gaia.lock_begin(name);
     replied := gaia.lock_ask(
@@ -343,6 +345,9 @@ end $$;
 create or replace function gaia.lock_check(name text, token bigint) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
+    if gaia.needs_grants(gaia.caller()) then
+        perform gaia.require_lock_grant(name);
+    end if;
     perform from gaia.lock
     where lock.name = lock_check.name and lock.token = lock_check.token and gaia.lock_lives(lock.worker, lock.epoch, lock.expires_at)
     for key share;
@@ -377,8 +382,3 @@ begin
 end $$;
 create or replace trigger worker_locks after update of epoch on gaia.worker
 for each row when (old.epoch <> new.epoch) execute function gaia.lock_sweep();
-
-revoke execute on function
-    gaia.lock_waiters_max, gaia.lock_name, gaia.lock_name_slowly, gaia.lock_pass, gaia.lock_advance, gaia.lock_ask, gaia.lock_enter,
-    gaia.lock_look, gaia.lock_leave, gaia.lock_force, gaia.lock_begin, gaia.lock_span, gaia.lock_sweep
-from public;

@@ -152,5 +152,3 @@ begin
     on conflict do nothing
     returning *;
 end $$;
-
-revoke execute on function gaia.token_floor, gaia.next_number, gaia.may_have_ended, gaia.may_have_lost, gaia.check_timeline from public;

@@ -62,6 +62,13 @@ extension FleetStore {
         }
     }
 
+    /// Removes a person's id from Activity, from the answers that are kept for repeated requests, and from the reasons of operators.
+    ///
+    /// - Returns: how many records had it.
+    package func eraseRecords(of person: String) async throws -> Int {
+        try await pool.execute(SQL.eraseRecords, [.text(person)]).single().get(0)
+    }
+
     /// - Returns: how many schedules named an erased person.
     package func eraseSchedules() async throws -> Int { try await pool.execute(SQL.eraseSchedules).single().get(0) }
 

@@ -4,9 +4,11 @@
 -- So erasing a stored job means writing it again, and a job that was still in a queue is erased when it arrives.
 
 -- Returns those of the given people who are erased. Call it in each transaction that stores personal data. It takes a shared lock ("GAIE"
--- in ASCII), so that `gaia forget` can wait for the transactions that checked just before the erasure.
+-- in ASCII), so that `gaia forget` can wait for the transactions that checked just before the erasure. It runs with the
+-- owner's rights, so that an application can call it without a right on the table.
 create or replace function gaia.erased_among(ids text[]) returns text[]
-language plpgsql set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
+language plpgsql security definer set search_path = pg_catalog, pg_temp
+set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
 begin
     perform pg_advisory_xact_lock_shared(1195460933, 0);
     return array(
@@ -54,8 +56,8 @@ end $$;
 create or replace function gaia.without_erased(the_type text, subject text, payload text) returns text
 language plpgsql as $$
 declare
-    people constant text[] := gaia.people_in(the_type, payload);
-    erased constant text[] := gaia.erased_among(people || subject);
+    people constant pg_catalog.text[] := gaia.people_in(the_type, payload);
+    erased constant pg_catalog.text[] := gaia.erased_among(people || subject);
     field gaia.person_field;
 begin
     if erased = '{}' then
@@ -75,7 +77,7 @@ end $$;
 
 -- Whether a job is erased, or `gaia forget` is about to erase it. Check this before you store text for a job that you have not locked.
 create or replace function gaia.is_erased(job gaia.job) returns boolean
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     if job.erased or job.subject is null and job.people is null then
         return coalesce(job.erased, false);
@@ -84,9 +86,9 @@ begin
 end $$;
 
 -- Whether the payload `given` matches the `stored` payload of an erased job, ignoring erased people. If nothing is left of the stored
--- payload, any payload matches. The function runs with its owner's rights, so that every role that can enqueue can call it.
+-- payload, any payload matches.
 create or replace function gaia.repeats_erased(the_type text, stored text, given text) returns boolean
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     if stored = '{}' then
         return true;
@@ -142,7 +144,7 @@ $$;
 
 -- Removes erased people from a schedule's payload when it is written. We refuse the schedule if it is only for erased people.
 create or replace function gaia.screen_schedule() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     new.payload := gaia.without_erased(new.type, new.subject, new.payload);
     if new.payload is null then
@@ -156,9 +158,9 @@ for each row execute function gaia.screen_schedule();
 
 -- Removes erased people from a job that is being written, and fills gaia.job.people from its payload. A job that is for other people too
 -- can still run. A job that is only for erased people is cancelled, even if it has failed, so that nobody can retry it. Only a succeeded
--- job keeps its state. The function runs with its owner's rights, so that it works for every role that can enqueue.
+-- job keeps its state.
 create or replace function gaia.screen_job() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 declare
     people text[];
     rest text;
@@ -284,6 +286,22 @@ begin
     return coalesce(cardinality(keys), 0);
 end $$;
 
+-- Replaces a person's id in a text that an operator or the fleet has written. Letters and digits beside it make it another word.
+create or replace function gaia.without_id(sentence text, person text) returns text
+language sql immutable as $$
+    select case when strpos(sentence, person) = 0 then sentence else regexp_replace(
+        sentence, '(?<![[:alnum:]])' || regexp_replace(person, '[][\\^$.|?*+(){}]', '\\\&', 'g') || '(?![[:alnum:]])', '(erased)', 'g') end
+$$;
+
+-- The same for the strings in a JSON text. Its names, numbers and layout stay, so that it can still be decoded.
+create or replace function gaia.json_without_id(document text, person text) returns text
+language sql immutable as $$
+    select string_agg(case when erased <> plain then to_json(erased)::text else token[1] end, '' order by position)
+    from regexp_matches(document, '"(?:[^"\\]|\\.)*":?|[^"]+', 'g') with ordinality as tokens (token, position),
+        lateral (select case when token[1] like '"%"' then gaia.readable_json(token[1]) #>> '{}' end) as string (plain),
+        gaia.without_id(plain, person) as erased
+$$;
+
 -- Removes a batch of a person's finished jobs from a backlog, and returns how many. Once none is left, we delete the person's limits, lanes
 -- and weight. Call it after gaia.erase_jobs, in a separate transaction, because it locks the subsystem's backlog.
 create or replace function gaia.erase_from_backlog(the_subsystem text, person text, jobs_max integer) returns integer
@@ -317,8 +335,3 @@ begin
     delete from gaia.limit_closed where name = any (names);
     return 0;
 end $$;
-
-revoke execute on function
-    gaia.erased_among, gaia.without_erased, gaia.is_erased, gaia.screen_attempt, gaia.erase_steps, gaia.screen_schedule,
-    gaia.screen_job, gaia.watch_people, gaia.declare_people, gaia.erase_jobs, gaia.erase_from_backlog
-from public;

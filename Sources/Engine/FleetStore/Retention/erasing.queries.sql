@@ -16,7 +16,13 @@ where locktype = 'advisory' and classid = 1195460933 and objsubid = 2
 
 -- name: eraseSubsystems
 -- Lists the subsystems whose backlog tables may contain a person's id as a subject.
-select name from gaia.subsystem union select subsystem from gaia.backlog_clock order by 1;
+-- A limit can be set for a subsystem that does not exist.
+select name from gaia.subsystem
+union select subsystem from gaia.backlog_clock
+union select subsystem from gaia.subject_weight
+union select split_part(name, '.', 2) from (select name from gaia.limit_rule union all select name from gaia.limit_closed) limits
+    where starts_with(name, 'subject.')
+order by 1;
 
 -- name: bitmapScans
 -- Allows bitmap scans for the rest of this transaction. The index job_people cannot be read in any other way.
@@ -65,3 +71,44 @@ with screened as materialized (
     from unnest($1::text[], $2::text[], $3::text[]) with ordinality as given (type, subject, payload, position)
 )
 select rest is distinct from payload as names_erased, nullif(rest, payload) as rest from screened order by position;
+
+-- name: eraseRecords
+-- Removes a person from what the fleet records about requests. Their targets, answers and reasons are free text, such as the name of a
+-- limit or a run, so we look for the id in them. Returns how many rows had it.
+-- $1 id
+with actions as (
+    -- `actor` is the person's id if they have signed in to the pages.
+    update gaia.operator_action
+    set target = gaia.without_id(target, $1::text), outcome = gaia.without_id(outcome, $1),
+        actor = case when actor = $1 then '(erased)' else actor end
+    where (target, outcome) is distinct from (gaia.without_id(target, $1), gaia.without_id(outcome, $1)) or actor = $1
+    returning 1
+), requests as (
+    -- The row stays, because a repeat of its request must still change nothing.
+    update gaia.request set answer = gaia.json_without_id(answer, $1)
+    where case when strpos(replace(answer, '\/', '/'), substring(to_json($1)::text from '^"(.*)"$')) > 0
+        then answer <> gaia.json_without_id(answer, $1) end
+    returning 1
+), bulk_actions as (
+    update gaia.bulk_action
+    set reason = gaia.without_id(reason, $1), actor = case when actor = $1 then '(erased)' else actor end
+    where reason <> gaia.without_id(reason, $1) or actor = $1
+    returning 1
+), cancellations as (
+    update gaia.cancellation set reason = gaia.without_id(reason, $1) where reason <> gaia.without_id(reason, $1) returning 1
+), runs as (
+    -- The leader needs a run's name to cancel the jobs that it still has. Later jobs are found by the hash.
+    update gaia.run_cancellation request
+    set reason = gaia.without_id(reason, $1),
+        run = case when run = gaia.without_id(run, $1) or exists (select from gaia.job where job.run = request.run) then run end
+    where reason <> gaia.without_id(reason, $1)
+        or run <> gaia.without_id(run, $1) and not exists (select from gaia.job where job.run = request.run)
+    returning 1
+), pauses as (
+    update gaia.pause set reason = gaia.without_id(reason, $1) where reason <> gaia.without_id(reason, $1) returning 1
+), closed as (
+    update gaia.limit_closed set reason = gaia.without_id(reason, $1) where reason <> gaia.without_id(reason, $1) returning 1
+)
+select count(*) from (
+    table actions union all table requests union all table bulk_actions union all table cancellations union all table runs
+    union all table pauses union all table closed) changed;

@@ -19,9 +19,9 @@ $$;
 create or replace function gaia.content_hash(payload text) returns bytea
 language plpgsql immutable strict as $$
 declare
-    string constant text := '"(?:[^"\\]|\\.)*"';
-    huge_exponent constant text := '[eE][-+]?0*[1-9][0-9]{3}';
-    content text := payload;
+    string constant pg_catalog.text := '"(?:[^"\\]|\\.)*"';
+    huge_exponent constant pg_catalog.text := '[eE][-+]?0*[1-9][0-9]{3}';
+    content pg_catalog.text := payload;
 begin
     if payload !~ huge_exponent or regexp_replace(payload, string, '', 'g') !~ huge_exponent then
         content := payload::jsonb::text;
@@ -36,9 +36,9 @@ exception when data_exception or program_limit_exceeded then
 end $$;
 
 -- Whether the payload `given` matches that of a stored job, of which retention has kept only the `hash`. For an erased job, we ignore the
--- entries of erased people. The function runs with its owner's rights, so that every role that can enqueue can call it.
+-- entries of erased people.
 create or replace function gaia.repeats_removed(the_type text, is_erased boolean, hash bytea, given text) returns boolean
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     if is_erased then
         return coalesce(hash in (sha256('{}'), gaia.content_hash(gaia.without_erased(the_type, null, given))), false);
@@ -108,7 +108,7 @@ $$;
 create or replace function gaia.refile_jobs(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
 declare
-    places constant tid[] := gaia.places_of_jobs(the_subsystem, keys);
+    places constant pg_catalog.tid[] := gaia.places_of_jobs(the_subsystem, keys);
 begin
     update gaia.job
     set kept_as = gaia.kept_as(job), kept_from = case when state <> 'indeterminate' then finished_at end, reviews = 0
@@ -244,5 +244,3 @@ begin
     select coalesce(sum(gaia.retain_jobs(subsystem, its_keys, span, key_span, slack)), 0) into deleted
     from (select subsystem, array_agg(key) as its_keys from unnest(subsystems, keys) as job (subsystem, key) group by subsystem) batch;
 end $$;
-
-revoke execute on function gaia.delete_jobs, gaia.remove_details, gaia.retain_jobs, gaia.retain, gaia.refile_jobs from public;

@@ -11,7 +11,7 @@ package struct StoredValue: Sendable {
     /// Nil if there is no value, or if the caller must not see it.
     fileprivate init?(_ row: PostgresRow, _ level: JobAccess.Level) throws {
         guard level >= .masked, let text = try row.get("value", as: String?.self) else { return nil }
-        self.text = level == .whole ? text : CredentialHeaders.masking(text)
+        self.text = level == .whole ? text : ViewerMask.json(text)
         bytes = try row.get("bytes")
         isWhole = text.utf8.count == bytes
     }

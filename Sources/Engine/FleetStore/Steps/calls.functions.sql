@@ -84,15 +84,15 @@ create or replace function gaia.start_child(
 language plpgsql as $$
 declare
     depth_max constant integer := (gaia.step_limits()).call_depth;
-    callers record;
-    child_group text;
+    callers pg_catalog.record;
+    child_group pg_catalog.text;
     existing gaia.job;
     has_steps boolean;
-    cycle_flaw text;
-    hint text;
+    cycle_flaw pg_catalog.text;
+    hint pg_catalog.text;
 begin
     child_subsystem := split_part(child ->> 'type', '.', 1);
-    -- Build the child's default key. Clients cannot use keys that begin with 'call/' (see ReservedNames.swift), so it cannot clash.
+    -- Build the child's default key. Clients cannot use keys that begin with 'call/' (see JobNames.swift), so it cannot clash.
     child_key := 'call/' || caller.subsystem || '/' || caller.key || '/' || the_name || gaia.revision_suffix(caller.revisions, the_name);
     child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
         else 'call/' || left(the_name, 30) || '~' || encode(gaia.text_hash(child_key), 'hex') end);
@@ -168,5 +168,3 @@ exception when data_exception or unique_violation then
     get stacked diagnostics flaw = message_text, hint = pg_exception_hint;
     flaw := concat_ws('; ', flaw, nullif(hint, ''));
 end $$;
-
-revoke execute on function gaia.stop_children, gaia.wake_relatives, gaia.start_child from public;

@@ -2,14 +2,14 @@
 
 -- Implements gaia.signal, with the payload as text. Our own programs call it directly, because jsonb cannot store all valid JSON.
 create or replace function gaia.send_signal(job text, name text, the_payload text, key text) returns text
-language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+language plpgsql set enable_seqscan = off set jit = off as $$
 #variable_conflict use_variable
 declare
-    limits constant record := gaia.step_limits();
+    limits constant pg_catalog.record := gaia.step_limits();
     unread_bytes_max constant integer := 4 << 20;
-    the_subsystem constant text := split_part(job, '/', 1);
-    the_key constant text := substr(job, strpos(job, '/') + 1);
-    flaw constant text := coalesce(gaia.flaw_in_step_name(name), 'the signal ''' || name || ''' ' || case
+    the_subsystem constant pg_catalog.text := split_part(job, '/', 1);
+    the_key constant pg_catalog.text := substr(job, strpos(job, '/') + 1);
+    flaw constant pg_catalog.text := coalesce(gaia.flaw_in_step_name(name), 'the signal ''' || name || ''' ' || case
         when (job ~ '^[^/]+/[^\x01-\x1f\x7f]+$' and octet_length(the_key) <= 200) is not true then 'needs its job as SUBSYSTEM/KEY'
         when not exists (select from gaia.known_subsystem where known_subsystem.name = the_subsystem)
             then format('is for the subsystem ''%s'', which does not exist; write SUBSYSTEM/KEY', the_subsystem)
@@ -60,15 +60,16 @@ end $$;
 --   select gaia.signal('shop/order-17', 'approved', '{"by": "ada"}', 'approval-4711');
 -- `key` makes a repeat harmless. Without one, the name is the key, so the job gets this signal once. Returns 'sent' or 'duplicate'.
 -- Errors: object_not_in_prerequisite_state (55000) if the job has ended; unique_violation (23505) if the key belongs to another
--- signal; program_limit_exceeded (54000) if too many signals wait; invalid_parameter_value (22023).
+-- signal; program_limit_exceeded (54000) if too many signals wait; invalid_parameter_value (22023); insufficient_privilege (42501).
 create or replace function gaia.signal(job text, name text, payload jsonb default 'null', key text default null) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
+    if gaia.needs_grants(gaia.caller()) then
+        perform gaia.require_signal_grant(job);
+    end if;
     if gaia.is_too_deep(payload) then
         raise exception 'the signal ''%'' has a payload that nests deeper than 100 levels; flatten it', name
             using errcode = 'invalid_parameter_value';
     end if;
     return gaia.send_signal(job, name, coalesce(payload, 'null')::text, key);
 end $$;
-
-revoke execute on function gaia.send_signal, gaia.signal from public;

@@ -42,7 +42,7 @@ create or replace function gaia.flaw_in_step(
 returns text
 language plpgsql stable as $$
 declare
-    limits constant record := gaia.step_limits();
+    limits constant pg_catalog.record := gaia.step_limits();
 begin
     return coalesce(
         gaia.flaw_in_step_name(the_name),
@@ -88,7 +88,7 @@ create or replace function gaia.add_step(
 returns text
 language plpgsql as $$
 declare
-    new_state constant text := case verb when 'record' then 'succeeded' when 'start' then 'started' else 'failed' end;
+    new_state constant pg_catalog.text := case verb when 'record' then 'succeeded' when 'start' then 'started' else 'failed' end;
 begin
     if failed.number is not null then
         delete from gaia.step where key = locked.key and subsystem = locked.subsystem and name = the_name;
@@ -142,8 +142,8 @@ create or replace function gaia.write_wait(
     out answer text, out result text)
 language plpgsql as $$
 declare
-    the_signal constant text := case verb when 'signal' then value end;
-    flaw text;
+    the_signal constant pg_catalog.text := case verb when 'signal' then value end;
+    flaw pg_catalog.text;
 begin
     -- A cancelled job that is undoing its steps must finish. So we let it wait for calls, but cancel any sleep or wait for a signal.
     answer := case when locked.is_undoing and verb <> 'call' then 'cancelled' else 'waiting' end;
@@ -209,7 +209,7 @@ create or replace function gaia.write_step(
     out answer text, out result text)
 language plpgsql as $$
 declare
-    the_kind constant text := case when verb in ('record', 'start', 'forget', 'fail') then 'step' else verb end;
+    the_kind constant pg_catalog.text := case when verb in ('record', 'start', 'forget', 'fail') then 'step' else verb end;
     bytes constant integer := case when verb in ('record', 'fail') then octet_length(value) else 0 end;
     the_use constant bigint := case when verb in ('start', 'forget') then value::bigint else 1 end;
     locked gaia.job;
@@ -261,14 +261,15 @@ end $$;
 -- writes happen once, however often the job runs.
 --   select gaia.record_step('shop/order-17', 3, 'book', '{"entry": 4711}');
 -- Errors: object_not_in_prerequisite_state (55000) if the token no longer owns the job; unique_violation (23505) if the step is
--- recorded already; invalid_parameter_value (22023). The job's row stays locked until the transaction ends, so commit soon.
+-- recorded already; invalid_parameter_value (22023); insufficient_privilege (42501).
+-- The job's row stays locked until the transaction ends, so commit soon.
 create or replace function gaia.record_step(job text, token bigint, name text, output jsonb default 'null') returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 #variable_conflict use_variable
 declare
-    the_subsystem constant text := split_part(job, '/', 1);
-    the_key constant text := substr(job, strpos(job, '/') + 1);
-    written record;
+    the_subsystem constant pg_catalog.text := split_part(job, '/', 1);
+    the_key constant pg_catalog.text := substr(job, strpos(job, '/') + 1);
+    written pg_catalog.record;
 begin
     if (strpos(job, '/') > 0 and token is not null) is not true then
         raise exception 'the step ''%'' needs its job as SUBSYSTEM/KEY, and the token of the attempt', name
@@ -276,6 +277,9 @@ begin
     elsif gaia.is_too_deep(output) then
         raise exception 'the step ''%'' has a result that nests deeper than 100 levels; flatten it', name
             using errcode = 'invalid_parameter_value';
+    end if;
+    if gaia.needs_grants(gaia.caller()) then
+        perform gaia.require_grant('work', the_subsystem);
     end if;
     perform from gaia.job running
     where running.subsystem = the_subsystem and running.key = the_key and running.token = token and running.state = 'running'
@@ -305,8 +309,3 @@ begin
         from gaia.step where key = the_key and subsystem = the_subsystem)
     where subsystem = the_subsystem and key = the_key;
 end $$;
-
-revoke execute on function
-    gaia.start_afresh, gaia.replay_step, gaia.add_step, gaia.update_started_step, gaia.write_wait, gaia.write_step, gaia.record_step,
-    gaia.count_steps
-from public;

@@ -46,7 +46,7 @@ declare
     bytes bigint := 0;
     is_erased boolean;
     -- The names of the job's unread signals. We load them once, so that thousands of waits do not each search gaia.signal.
-    unread text[];
+    unread pg_catalog.text[];
     place integer;
 begin
     for wait in
@@ -274,7 +274,3 @@ begin
     perform from gaia.wake order by id desc limit 1;
     has_more := found;
 end $$;
-
-revoke execute on function
-    gaia.wake_later, gaia.end_waits, gaia.begin_undo, gaia.wake_job, gaia.suspend, gaia.can_wake, gaia.follow_wakes
-from public;

@@ -17,10 +17,9 @@ create or replace trigger worker_subsystems after insert on gaia.worker
 for each row execute function gaia.note_subsystems();
 
 -- Whether the fleet accepts jobs of this type. A subsystem without known types accepts any type. `KnownTypes` in the program
--- follows the same rule. This function and the next two run with the owner's rights, since a role that can enqueue need not read
--- these tables.
+-- follows the same rule.
 create or replace function gaia.takes(the_type text) returns boolean
-language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql stable as $$
 begin
     return exists (select from gaia.job_type where name = the_type)
         or exists (select from gaia.known_subsystem where name = split_part(the_type, '.', 1))
@@ -29,21 +28,21 @@ end $$;
 
 -- Whether a subsystem is in the mode 'fair'.
 create or replace function gaia.is_fair(the_subsystem text) returns boolean
-language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql stable as $$
 begin
     return exists (select from gaia.subsystem where name = the_subsystem and mode = 'fair');
 end $$;
 
 -- Explains why the fleet does not accept a type. The hint suggests the known type with the most similar name (by Levenshtein distance).
 create or replace function gaia.type_refusal(the_type text, out cause text, out hint text)
-language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql stable as $$
 declare
-    the_subsystem constant text := split_part(the_type, '.', 1);
+    the_subsystem constant pg_catalog.text := split_part(the_type, '.', 1);
     is_subsystem_known constant boolean := exists (select from gaia.known_subsystem where name = the_subsystem);
     -- The smallest distance so far. It starts at the distance from which a name is too different to be a typing error.
     fewest integer := least(3, length(the_type) / 4) + 1;
-    closest text;
-    candidate text;
+    closest pg_catalog.text;
+    candidate pg_catalog.text;
     -- Two rows of the Levenshtein table: the distances from a prefix of the candidate to each prefix of the type.
     previous integer[];
     present integer[];
@@ -86,5 +85,3 @@ language sql stable as $$
         where state = 'live' and lease_until > now() and mode <> 'intake' and subsystem = any (subsystems)
           and (types ? the_type or not exists (select from jsonb_object_keys(types) handled where starts_with(handled, subsystem || '.'))))
 $$;
-
-revoke execute on function gaia.note_subsystems from public;

@@ -69,12 +69,12 @@ end $$;
 create or replace function gaia.add_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
 declare
-    subsystems text[];
-    keys text[];
+    subsystems pg_catalog.text[];
+    keys pg_catalog.text[];
     flags boolean[];
     failure_flags boolean[];
-    mixed text;
-    unknown text;
+    mixed pg_catalog.text;
+    unknown pg_catalog.text;
 begin
     select array_agg(subsystem), array_agg(key), array_agg(always), array_agg(on_failure),
         min(subsystem || '/' || key) filter (where is_mixed)
@@ -144,7 +144,7 @@ end $$;
 -- Enqueues a job like gaia.enqueue, but the job waits for the jobs in `after`.
 --   select gaia.enqueue_after('["api/a", {"job": "api/b", "always": true}]', 'api.request.v1', '{"url": "http://…"}', 'report');
 -- Errors: invalid_parameter_value (22023) for a malformed list or a cycle; unique_violation (23505) if the job exists and does not wait
--- for these jobs. It runs with the rights of the schema's owner, so that a service needs no right to update jobs.
+-- for these jobs.
 create or replace function gaia.enqueue_after(
     after jsonb, type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
@@ -156,9 +156,9 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp
 -- Force index lookups, as FleetStore.keyed does: the caller's session may have planned these statements when the tables were empty.
 set enable_seqscan = off set jit = off as $$
 declare
-    the_subsystem constant text := split_part(type, '.', 1);
-    answer text;
-    flawed jsonb;
+    the_subsystem constant pg_catalog.text := split_part(type, '.', 1);
+    answer pg_catalog.text;
+    flawed pg_catalog.jsonb;
 begin
     if jsonb_typeof(after) is distinct from 'array' then
         raise exception '''after'' must be a JSON list, such as ["api/a"]' using errcode = 'invalid_parameter_value';
@@ -181,6 +181,10 @@ begin
     if found then
         raise exception '% in ''after'' does not name a job', left(flawed::text, 300) using errcode = 'invalid_parameter_value',
             hint = 'write "SUBSYSTEM/KEY", or {"job": "SUBSYSTEM/KEY"} with either "always": true or "on_failure": true';
+    end if;
+    if gaia.needs_grants(gaia.caller()) then
+        -- The handler gets the outputs of these jobs.
+        perform gaia.require_grant('read', subsystem) from (select distinct subsystem from gaia.upstreams(after) order by 1) upstream;
     end if;
     answer := gaia.enqueue(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
@@ -227,7 +231,6 @@ begin
     job.expires_at := coalesce(job.expires_at, clock_timestamp() + job.expires_in_ms * ms);
     -- gaia.enqueue counts a delay from the start of the transaction, which can be long ago.
     delay := coalesce(job.delay_ms, 0) * ms + case when job.delay_ms > 0 then clock_timestamp() - now() else '0' end;
-    -- Most roles have no right to call gaia.enqueue_after, so a job without `after` must not go through it.
     if job.after is null then
         return gaia.enqueue(
             job.type, job.payload, job.key, delay, job.reply_to, job.correlation_id, job.subject, coalesce(job.max_attempts, 0),
@@ -254,19 +257,19 @@ create or replace function gaia.fan_out(
 ) returns text
 language plpgsql as $$
 declare
-    children constant jsonb := (
+    children constant pg_catalog.jsonb := (
         select jsonb_agg(jsonb_build_object(
             'job', split_part(document ->> 'type', '.', 1) || '/' || (document ->> 'key'),
             'always', is_always, 'on_failure', is_on_failure))
         from jsonb_array_elements(jobs) document);
-    child jsonb;
+    child pg_catalog.jsonb;
     is_next_waiting boolean;
-    the_subject text;
-    the_run text;
+    the_subject pg_catalog.text;
+    the_run pg_catalog.text;
     is_from_cleanup boolean;
     is_held boolean;
     corrected_since bigint;
-    child_subsystem text;
+    child_subsystem pg_catalog.text;
 begin
     if next_key is not null then
         -- Lock the follow-up job first, so that it cannot start before the new jobs have become its dependencies.
@@ -329,5 +332,3 @@ begin
     end if;
     return 'enqueued';
 end $$;
-
-revoke execute on function gaia.add_dependencies, gaia.make_wait, gaia.enqueue_after, gaia.fan_out from public;

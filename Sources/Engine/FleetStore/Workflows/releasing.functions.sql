@@ -35,7 +35,7 @@ end $$;
 
 -- A dead-lettered job blocks the jobs that wait for it. So when a dead letter is added, changed or removed, the leader must check them.
 create or replace function gaia.dead_letter_changed() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+language plpgsql set enable_seqscan = off set jit = off as $$
 begin
     perform gaia.wake_workflow(coalesce(new.subsystem, old.subsystem), coalesce(new.key, old.key));
     return null;
@@ -390,8 +390,3 @@ begin
         progress = case when is_cycle then 'done' else progress end
     where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, its_subsystem, its_key);
 end $$;
-
-revoke execute on function
-    gaia.wake_dependents, gaia.wake_dependencies, gaia.wake_workflow, gaia.is_all_stopped, gaia.end_wait, gaia.settle_dependencies,
-    gaia.break_cycle, gaia.dead_letter_changed
-from public;

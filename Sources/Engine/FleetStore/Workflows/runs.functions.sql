@@ -73,7 +73,7 @@ language plpgsql as $$
 declare
     jobs_max constant integer := 1000;
     seen integer := 0;
-    listed record;
+    listed pg_catalog.record;
     locked gaia.job;
 begin
     select 0, 0, 0, true into cancelled, requested, spared, is_complete;
@@ -140,5 +140,3 @@ begin
     select * into cancelled, requested, spared, is_complete from gaia.sweep_run(request, true);
     is_known := exists (select from gaia.jobs_of_run(run));
 end $$;
-
-revoke execute on function gaia.cancel_with_run, gaia.sweep_run, gaia.cancel_run from public;

@@ -33,7 +33,7 @@ extension DashboardPages {
         guard let job = try await store.diagnostics(of: record.identity) else { throw missing }
         let isHidden = record.level < .masked
         var explainer = JobExplainer(
-            store: store, parts: dashboard.servers.parts, hidesMessages: isHidden
+            store: store, parts: dashboard.servers.parts, level: record.level
         ) { name in
             let broker = await dashboard.watch.use().read().snapshot.broker
             return broker.fault == nil ? broker.content?.queues.first { $0.name == name } : nil

@@ -55,12 +55,12 @@ extension DashboardPages {
             ["Cause", "#Jobs", "#Last"], Array(causes.prefix(LastHour.rowsMax)),
             empty: "No job of the last hour is discarded now."
         ) { cause in
-            let isHidden = access.hides(cause.type)
+            let message = access.shown(cause.message, of: cause.type)
             return [
                 """
                 <a href='\(address("/failure", ["group": cause.name]))'>\(Self.code(cause))</a> \
                 <span class='hint'>\(origin(cause))</span>\
-                \(if: !isHidden, "<small>\(cause.count > 1 ? "The latest of them: " : "")\(cause.message, max: 140)</small>")
+                \(if: message != nil, "<small>\(cause.count > 1 ? "The latest of them: " : "")\(message ?? "", max: 140)</small>")
                 """,
                 "\(cause.lastHour)", .time(cause.last),
             ]

@@ -328,3 +328,7 @@ begin
     end loop;
     return pause;
 end $$;
+
+-- The subject of a memory job names the user whose memories it changes. `MemoryFeature` has these rules for tokens.
+insert into gaia.guarded_job (scope, is_internal) values ('memory', false), ('memory.embed.v1', true)
+on conflict (scope) do update set is_internal = excluded.is_internal;

@@ -174,7 +174,8 @@ final class ContextAPI: Sendable {
         }
         let after = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
         try web.unfinished.requireRoom(for: caller)
-        let children = try given.map { try child($0, after: after, of: request.parent, caller) }
+        let children = try await web.admit(
+            given.map { try child($0, after: after) }, from: caller, parent: request.parent)
         if let flaw = after.flaw(for: children.map(\.job)) { throw InvalidJobDocument("no job was enqueued: \(flaw)") }
         let refusals = try await retryingOnce { try await web.enqueuer.refusals(of: children) }
         for case (let child, let refusal?) in zip(children, refusals) {
@@ -192,8 +193,8 @@ final class ContextAPI: Sendable {
         return #"{"jobs":[\#(ids.joined(separator: ","))]}"#
     }
 
-    /// Reads a child, and checks the caller's grants as for any job. Only a child in the job's own subsystem needs none.
-    func child(_ json: RawJSON, after: [Upstream], of parent: Job, _ caller: Caller) throws -> JobDocument {
+    /// Reads a child. It is not admitted yet.
+    func child(_ json: RawJSON, after: [Upstream]) throws -> JobDocument {
         let document = try JobDocument(compact: json.text[...].utf8)
         if let member = ["delay_ms", "cron", "after"].first(where: { json[$0] != nil }) {
             throw InvalidJobDocument(
@@ -204,11 +205,7 @@ final class ContextAPI: Sendable {
             throw Problem.tooLarge(
                 "the payload of \(document.job.identity) has more than \(bytesMax) bytes (limits.payload_bytes)")
         }
-        let subsystem = document.job.type.subsystem
-        let isGranted = subsystem == parent.identity.subsystem && !isBuiltIn(subsystem)
-        return try web.settings.features.admit(
-            JobDocument(job: document.job, payload: document.payload, delay: nil, after: after),
-            from: caller, isGranted: isGranted, parent: parent)
+        return JobDocument(job: document.job, payload: document.payload, delay: nil, after: after)
     }
 
     /// Whether a feature brings the subsystem. Its workers do not run the application's own handlers, so they are trusted less.
@@ -218,30 +215,26 @@ final class ContextAPI: Sendable {
 
     // MARK: Locks and limits
 
-    /// The member `name`, if the caller can use it. Only a token that can use the names of a built-in subsystem through jobs can use
-    /// them directly.
+    /// The member `name`, if the caller can use it.
     private func name(_ request: Request, isLimit: Bool) throws -> String {
-        let caller = request.call.caller
-        try requireNames(of: caller, in: request.job.type.subsystem)
-        guard isLimit else {
-            let name = try request.body.required("name") { try request.body.string($0) }
+        let name: String
+        if isLimit {
+            name = try request.body.required("name", request.body.limitName)
+        } else {
+            name = try request.body.required("name") { try request.body.string($0) }
             do { try LockLimit.check(name) } catch { throw InvalidJobDocument(error.description) }
-            if name.utf8.starts(with: "file/".utf8) { try caller.require(Grant("enqueue", "file")) }
-            return name
         }
-        let name = try request.body.required("name", request.body.limitName)
-        try require(limit: name, of: caller)
+        try require(name, isLimit: isLimit, for: request.claim, request.call.caller)
         return name
     }
 
-    private func requireNames(of caller: Caller, in subsystem: String) throws {
-        if isBuiltIn(subsystem) { try caller.require(.operate) }
-    }
-
-    private func require(limit name: String, of caller: Caller) throws {
-        if let subsystem = ["api", "network"].first(where: { name.hasPrefix("\($0).") }) {
-            try caller.require(Grant("enqueue", subsystem))
-        }
+    /// Locks and limits apply to the whole fleet. A worker needs a grant for those that do not begin with its job's subsystem.
+    private func require(_ name: String, isLimit: Bool, for claim: ClaimID, _ caller: Caller) throws {
+        let (kind, prefix) =
+            isLimit ? ("limit", "\(claim.identity.subsystem).") : ("lock", "\(claim.identity.subsystem)/")
+        if name.utf8.starts(with: prefix.utf8) { return }
+        try caller.require(
+            name: Grant(kind, name), otherwise: "use the \(kind) '\(prefix)\(name)', which needs no grant")
     }
 
     /// For a job in `snooze` or `fail`: the outcome that makes it wait for its `limit`. Nil if it names none.
@@ -250,8 +243,7 @@ final class ContextAPI: Sendable {
             if job.json("units") != nil { throw InvalidJobDocument("'units' needs 'limit'") }
             return nil
         }
-        try requireNames(of: caller, in: claim.identity.subsystem)
-        try require(limit: name, of: caller)
+        try require(name, isLimit: true, for: claim, caller)
         guard job.json("for_ms") == nil, job.json("retry_after_ms") == nil,
             try job.string("kind") ?? "throttled" == "throttled"
         else {

@@ -139,7 +139,8 @@ extension ContextAPI {
         let parent = try await claimed(claim, by: worker).job
         let document: JobDocument
         do {
-            document = try child(hasKey ? job : job.addingKey(), after: [], of: parent, caller)
+            let given = try child(hasKey ? job : job.addingKey(), after: [])
+            document = try await web.admit([given], from: caller, parent: parent)[0]
         } catch let error as InvalidJobDocument {
             throw refused(error.description)
         }

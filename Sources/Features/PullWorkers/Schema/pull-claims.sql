@@ -298,7 +298,3 @@ begin
         perform gaia.settle(part.subsystem, part.keys, part.taken_ats, part.is_published, part.pause);
     end loop;
 end $$;
-
-revoke execute on function
-    gaia.pull_note, gaia.pull_ask, gaia.pick_pulled, gaia.claim_picked, gaia.claim_pulled, gaia.withdraw_pulled, gaia.settle_pulled
-from public;

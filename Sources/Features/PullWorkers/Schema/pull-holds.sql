@@ -112,5 +112,3 @@ begin
         perform gaia.release_holds(array[wanted]);
     end if;
 end $$;
-
-revoke execute on function gaia.share_held_permits, gaia.release_holds, gaia.take_hold from public;

@@ -295,7 +295,3 @@ begin
             using errcode = 'GA006';
     end if;
 end $$;
-
-revoke execute on function
-    gaia.check_worker_mode, gaia.check_pull_worker, gaia.rescue_pulled, gaia.make_room_for_worker, gaia.register_pull_worker
-from public;

@@ -68,5 +68,3 @@ begin
     result := case when verb = 'fail' and stored.kind <> 'step' then json_build_object('state', stored.state, 'kind', stored.kind)
         else gaia.pulled_step(stored) end;
 end $$;
-
-revoke execute on function gaia.write_pulled_step from public;

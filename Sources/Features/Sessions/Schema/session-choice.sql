@@ -341,5 +341,3 @@ begin
     end loop;
     return chosen;
 end $$;
-
-revoke execute on function gaia.first_open_task, gaia.choose_task, gaia.match_sessions from public;

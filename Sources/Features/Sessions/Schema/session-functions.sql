@@ -5,7 +5,7 @@
 
 -- Stores the capabilities and preferences of a session that registers.
 create or replace function gaia.store_session() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     if gaia.zone_time(now(), coalesce(new.profile ->> 'zone', 'UTC')) is null then
         raise exception 'there is no time zone ''%''; use a name such as Europe/Berlin', new.profile ->> 'zone' using errcode = 'GA006';
@@ -39,7 +39,7 @@ end $$;
 -- Each epoch of a session begins with one event, and ends with one. The leader runs this when it ends an epoch, so it must use no table of
 -- this feature.
 create or replace function gaia.announce_session() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 declare
     was_session constant boolean := coalesce(old.state <> 'gone' and 'session' = any (old.subsystems), false);
     is_session constant boolean := new.state <> 'gone' and 'session' = any (new.subsystems);
@@ -63,7 +63,7 @@ for each row when (new.mode = 'remote') execute function gaia.announce_session()
 
 -- Adds an event for each of these tasks that was just claimed. gaia.follow_task adds the event for the end of the claim.
 create or replace function gaia.own_claims(keys text[]) returns void
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 declare
     claim gaia.task_claim;
 begin
@@ -119,7 +119,7 @@ end $$;
 create or replace function gaia.task_flaw(task jsonb) returns text
 language plpgsql immutable as $$
 declare
-    flaw text;
+    flaw pg_catalog.text;
 begin
     select min(case
         when name = 'priority' then '''priority'' is an option of the job; give it beside the payload'
@@ -151,11 +151,12 @@ end $$;
 -- Makes gaia.enqueue fail for an invalid task. gaia.enqueue schedules each new job, so the trigger can be on gaia.scheduled_job. On
 -- gaia.job, PostgreSQL would prepare its condition for every claim of a plain job.
 create or replace function gaia.check_task() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 declare
     flaw constant text := (
         select gaia.task_flaw(payload::jsonb) from gaia.job_by_key('session', new.key)
-        where type = 'session.task.v1' and producer = 'sql' and payload_hash is null and created_at = now() and not erased);
+        where type = 'session.task.v1' and split_part(producer, ' ', 1) = 'sql' and payload_hash is null and created_at = now()
+          and not erased);
 begin
     if flaw is not null then
         raise exception 'the payload is not valid for session.task.v1: %', flaw
@@ -171,7 +172,7 @@ for each row when (new.subsystem = 'session') execute function gaia.check_task()
 create or replace function gaia.task_of(job gaia.job, out task gaia.task)
 language plpgsql immutable as $$
 declare
-    members jsonb;
+    members pg_catalog.jsonb;
 begin
     -- Instructions can have the character 0, and jsonb cannot. So we replace it with another control character.
     members := replace(replace(job.payload, '\\', '\u005c'), '\u0000', '\u0001');
@@ -199,9 +200,9 @@ end $$;
 create or replace function gaia.add_ready_task(entry gaia.backlog, task gaia.task, first_due timestamptz, given_back_by bigint) returns void
 language plpgsql as $$
 declare
-    folded constant text[] := array(select distinct gaia.fold_path(path) from unnest(task.paths) path);
-    needed constant text[] := coalesce(task.capabilities, '{}');
-    hash constant bytea := gaia.text_hash(row(entry.priority, task.lesson, needed, given_back_by)::text || (folded = '{}'));
+    folded constant pg_catalog.text[] := array(select distinct gaia.fold_path(path) from unnest(task.paths) path);
+    needed constant pg_catalog.text[] := coalesce(task.capabilities, '{}');
+    hash constant pg_catalog.bytea := gaia.text_hash(row(entry.priority, task.lesson, needed, given_back_by)::text || (folded = '{}'));
     ready gaia.ready_task;
 begin
     insert into gaia.ready_task (key, bucket, priority, lesson, capabilities, last_worker, subject, paths, prefixes, since, turn)
@@ -216,7 +217,7 @@ end $$;
 
 -- Updates the tables of this feature when a task enters the backlog, changes its state there, or leaves it. The backlog is locked.
 create or replace function gaia.follow_task() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 declare
     is_arriving constant boolean := coalesce(old.state, 'new') in ('new', 'blocked') and new.state in ('ready', 'behind');
     claim gaia.task_claim;
@@ -279,7 +280,7 @@ for each row when (old.subsystem = 'session') execute function gaia.follow_task(
 -- Deletes the texts of a task when its job is deleted, or has ended and is erased. Its questions also go when retention removes its
 -- details, and when a retry changes its payload or repeats its success: the answers were given for other work.
 create or replace function gaia.delete_task() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+language plpgsql as $$
 begin
     if tg_op = 'DELETE' or new.erased and new.finished_at is not null then
         delete from gaia.task where key = old.key;
@@ -427,8 +428,3 @@ cross join lateral (
         end as reason
     offset 0
 ) stuck;
-
-revoke execute on function
-    gaia.store_session, gaia.refuse_task, gaia.add_ready_task, gaia.follow_task, gaia.delete_task, gaia.own_note, gaia.own_claims,
-    gaia.check_task, gaia.own_ask, gaia.answer_question, gaia.publish_session_event, gaia.announce_session
-from public;

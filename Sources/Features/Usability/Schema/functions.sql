@@ -362,8 +362,8 @@ $$;
 create or replace function usability.add_partitions(times timestamptz[]) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp set timezone = 'UTC' as $$
 declare
-    day timestamptz;
-    name text;
+    day pg_catalog.timestamptz;
+    name pg_catalog.text;
 begin
     lock table only usability.event in share update exclusive mode;
     for day in select distinct date_trunc('day', at) from unnest(times) at loop
@@ -382,7 +382,7 @@ $$;
 create or replace function usability.drop_events(before timestamptz) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set timezone = 'UTC' set lock_timeout = '200ms' as $$
 declare
-    name text;
+    name pg_catalog.text;
 begin
     if (select relkind from pg_class where oid = 'usability.event'::regclass) <> 'p' then
         execute format('select %s.drop_chunks(''usability.event'', older_than => $1)', usability.timescale()) using before;
@@ -398,8 +398,6 @@ exception when lock_not_available then
     return false;
 end
 $$;
-
-revoke execute on function usability.add_partitions, usability.drop_events from public;
 
 -- Deletes some old rows of the other tables. Returns false if there may be more.
 create or replace function usability.prune(before timestamptz, snapshots_before timestamptz) returns boolean language plpgsql as $$
@@ -486,3 +484,7 @@ begin
     union all select 'memberships of classes', count(*) from members having count(*) > 0;
 end
 $$;
+
+-- `UsabilityFeature.internalTypes` has this rule for tokens.
+insert into gaia.guarded_job (scope, is_internal) values ('usability.review.v1', true)
+on conflict (scope) do update set is_internal = excluded.is_internal;

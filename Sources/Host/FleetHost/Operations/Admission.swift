@@ -5,14 +5,29 @@ import FleetStore
 import FleetWeb
 import HTTPTypes
 
+extension WebContext {
+    /// Decides whether a caller can send these jobs. One job that it cannot send refuses all.
+    ///
+    /// - Parameter parent: the running job that sends them. Only its type, key, group and run are read.
+    /// - Returns: the jobs to enqueue, in the same order.
+    package func admit(_ documents: [JobDocument], from caller: Caller, parent: Job? = nil) async throws
+        -> [JobDocument]
+    {
+        var known = KnownMarks()
+        if let first = documents.first, !caller.hasAllNames {
+            do { known = try await enqueuer.marks(of: Set(documents.map(\.job.type))) } catch {
+                throw EnqueueResult(first.job, .failed, "\(error)").problem
+            }
+        }
+        return try documents.map { try settings.features.admit($0, from: caller, parent: parent, known) }
+    }
+}
+
 extension Features {
     /// Decides whether a caller can send a job. Every job that comes with a token passes here, by whichever route.
     ///
-    /// - Parameters:
-    ///   - isGranted: whether a grant of the route replaces `enqueue:TYPE`. It does not in a shared subsystem.
-    ///   - parent: the running job that sends this one. Only its type, key, group and run are read.
     /// - Returns: the job to enqueue. A user's job has the user as its subject, and keys and groups of the user's own.
-    package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false, parent: Job? = nil) throws
+    fileprivate func admit(_ document: JobDocument, from caller: Caller, parent: Job?, _ known: KnownMarks) throws
         -> JobDocument
     {
         let type = document.job.type
@@ -22,14 +37,12 @@ extension Features {
                 .forbidden, code: "not_for_users",
                 "\(type.subsystem) does not keep users apart; let your application send \(type) with its own token")
         }
-        if !isGranted || isShared(type.subsystem) { try caller.require(Grant("enqueue", type.name)) }
+        // The grant `work` covers the children in its own subsystem, unless they could reach what belongs to others.
+        if parent?.type.subsystem != type.subsystem || isShared(type.subsystem) {
+            try caller.require(Grant("enqueue", type.name))
+        }
         // A schedule replaces any other with its name, and outlives the token.
         if document.cron != nil { try caller.require(.operate) }
-        if type == NoopParameters.type {
-            // A no-op job with `limit` or `permit` could use up any limit of the fleet, and so stop the jobs of others.
-            let payload = RawJSON(unchecked: document.payload)
-            if payload["limit"] != nil || payload["permit"] != nil { try caller.require(.operate) }
-        }
         if let queue = document.job.replyTo {
             try caller.require(Grant("read", type.name))
             // A result in a queue of the fleet would be taken for a job or a request.
@@ -48,9 +61,20 @@ extension Features {
                 try caller.require(Grant("read", subsystem))
             }
         }
-        try caller.requireNames(of: document.job, parent: parent)
-        for feature in on { try feature.admit(document.job, from: caller) }
+        try caller.requireNames(of: document, parent: parent, subsystems: known.subsystems)
+        try admit(payloadOf: document, from: caller, known)
         return document
+    }
+
+    /// The part of the decision that depends on the payload.
+    fileprivate func admit(payloadOf document: JobDocument, from caller: Caller, _ known: KnownMarks) throws {
+        if document.job.type == NoopParameters.type {
+            // A no-op job with `limit` or `permit` could use up any limit of the fleet, and so stop the jobs of others.
+            let payload = RawJSON(unchecked: document.payload)
+            if payload["limit"] != nil || payload["permit"] != nil { try caller.require(.operate) }
+        }
+        try caller.requireNames(in: document, known.byType[document.job.type])
+        for feature in on { try feature.admit(document.job, from: caller) }
     }
 
     /// Whether the jobs of a subsystem can reach what belongs to others, such as their files. That holds for all subsystems of this
@@ -113,6 +137,28 @@ extension Features {
 }
 
 extension OperationContext {
+    /// Decides whether the caller can send this job.
+    ///
+    /// - Returns: the job to enqueue.
+    func admit(_ document: JobDocument) async throws -> JobDocument {
+        guard let caller else { return document }
+        return try settings.features.admit(document, from: caller, parent: nil, await marks(of: document.job.type))
+    }
+
+    /// Decides whether the caller can have this payload run, in a job whose other parts it has not chosen.
+    func admit(payloadOf document: JobDocument) async throws {
+        guard let caller else { return }
+        try settings.features.admit(payloadOf: document, from: caller, await marks(of: document.job.type))
+    }
+
+    private func marks(of type: JobType) async throws -> KnownMarks {
+        let own = try await settings.features.definitions().filter { $0.type == type }.map { JobTypeRecord($0).schema }
+        let registered = try await store.schemas(of: type)
+        var known = KnownMarks()
+        known.byType[type] = try PayloadMarks(schemas: own + registered)
+        return known
+    }
+
     /// Refuses a payload that does not fit its type. If the fleet knows no schema, only a worker can tell.
     func checkPayload(of document: JobDocument) async throws {
         var check = settings.features.jobCheck

@@ -78,7 +78,7 @@ package struct SetWeight: ChangingOperation {
         (self.subsystem, self.subject, self.weight) = (subsystem, subject, weight)
     }
 
-    /// Without the subject, because erasing a person does not reach it there.
+    /// Without the subject, because viewers see Activity, also if the subjects of a type are hidden from them.
     package var change: Change { Change("set weight", on: subsystem) { $0.scope = "weight \(subsystem) \(subject)" } }
 
     package func check(in _: OperationContext) throws {

@@ -85,7 +85,7 @@ extension DeadItem {
         let level = access.level(of: job.type)
         self.init(
             group: "d-\(job.fingerprint)", subsystem: job.identity.subsystem, key: job.identity.key, type: job.type,
-            cause: "\(job.kind) \(job.code)", message: level < .masked ? "(hidden)" : job.message, at: job.at,
+            cause: "\(job.kind) \(job.code)", message: level.shown(job.message) ?? "(hidden)", at: job.at,
             worker: job.worker, queue: nil, attempt: job.attempt, payload: Self.shown(job.payload, level))
     }
 
@@ -93,13 +93,13 @@ extension DeadItem {
         let level = access.level(of: message)
         self.init(
             group: group, subsystem: message.identity?.subsystem, key: level < .masked ? nil : message.key,
-            type: message.type, cause: message.reason, message: level < .masked ? "(hidden)" : message.explanation,
+            type: message.type, cause: message.reason, message: level.shown(message.explanation) ?? "(hidden)",
             at: nil, worker: message.worker, queue: message.queue, attempt: nil,
             payload: Self.shown(String(decoding: message.delivery.body, as: UTF8.self), level))
     }
 
     private static func shown(_ payload: String, _ level: JobAccess.Level) -> String {
-        level == .whole ? payload : level == .masked ? CredentialHeaders.masking(payload) : "(hidden)"
+        level == .whole ? payload : level == .masked ? ViewerMask.json(payload) : "(hidden)"
     }
 }
 
@@ -120,7 +120,7 @@ package struct ListDeadLetters: FleetOperation {
             let groups = found.groups.map { group, members in
                 ListFailures.Group(
                     group: group, type: members[0].type, cause: members[0].reason,
-                    message: context.access.level(of: members[0]) < .masked ? nil : members[0].explanation,
+                    message: context.access.level(of: members[0]).shown(members[0].explanation),
                     count: members.count)
             }
             return Answer(groups: groups, gaps: found.gaps)

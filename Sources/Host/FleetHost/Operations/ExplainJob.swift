@@ -56,8 +56,8 @@ private struct JobFinder {
     private var messageBytesMax: Int { context.caller == nil ? 64 << 20 : 1 << 20 }
     private var named: String? { subsystem ?? JobIdentity(key)?.subsystem }
 
-    private func explainer(hidesMessages: Bool = false) throws -> JobExplainer {
-        JobExplainer(store: context.store, parts: try context.settings.statusParts(), hidesMessages: hidesMessages) {
+    private func explainer(level: JobAccess.Level = .whole) throws -> JobExplainer {
+        JobExplainer(store: context.store, parts: try context.settings.statusParts(), level: level) {
             [broker] name in
             let status = try await broker.queueStatus(name)
             return BrokerSnapshot.Queue(name: name, ready: status?.messages, consumers: status?.consumers)
@@ -75,7 +75,8 @@ private struct JobFinder {
         for record in records {
             guard let diagnostics = try await context.store.diagnostics(of: record.identity) else { continue }
             found.append(
-                try await explainer(hidesMessages: context.access.hides(record.type)).explain(record, diagnostics))
+                try await explainer(level: min(record.level, context.access.level(of: record.type))).explain(
+                    record, diagnostics))
         }
         answer.explanations = found + answer.explanations
         return answer
@@ -112,11 +113,11 @@ private struct JobFinder {
         let explanations = messages.map { message in
             let name = message.identity.map { "\($0)" } ?? message.key ?? key
             // A message without a valid type, such as an enqueue request, can contain jobs of any type.
-            let isHidden = context.access.hides(message.identity == nil ? "*" : message.type)
+            let reason = context.access.level(of: message).shown(message.explanation).map { ": \($0)" } ?? ""
             return JobExplanation(
                 job: name, cause: message.reason,
                 sentence: "A message with this key was dead-lettered (\(message.reason))"
-                    + "\(isHidden ? "" : ": \(message.explanation)"). To see it: \(shell: "gaia dead show \(name)")",
+                    + "\(reason). To see it: \(shell: "gaia dead show \(name)")",
                 timeline: [])
         }
         return ExplainJob.Answer(explanations: explanations, notes: found.gaps)

@@ -82,10 +82,13 @@ package struct ForgetPerson: ChangingOperation {
     private func eraseLedger(_ store: FleetStore) async throws -> [Erasure] {
         let schedules = try await store.eraseSchedules()
         let jobs = try await store.eraseJobs(of: person, patience: Self.patience)
+        let records = try await store.eraseRecords(of: person)
         let locked = Erasure("ledger", .stays, "jobs that another transaction keeps locked (\(jobs.locked))")
         return [
             Erasure("ledger", .removed, "contents of jobs, or the person's entries in them", count: jobs.erased),
             Erasure("ledger", .removed, "schedules, or the person's entries in them", count: schedules),
+            Erasure(
+                "ledger", .removed, "the id in Activity, in the answers to requests and in reasons", count: records),
         ] + (jobs.locked > 0 ? [locked] : [])
     }
 

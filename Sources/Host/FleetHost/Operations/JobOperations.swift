@@ -257,13 +257,13 @@ package struct ListFailures: FleetOperation {
             (self.group, self.type, self.cause, self.message, self.count) = (group, type, cause, message, count)
         }
 
-        fileprivate init(_ jobs: DiscardedGroup, isHidden: Bool) {
+        fileprivate init(_ jobs: DiscardedGroup, level: JobAccess.Level) {
             self.init(
                 group: "d-\(jobs.name)", type: jobs.type, cause: "\(jobs.kind) \(jobs.code)",
-                message: isHidden ? nil : jobs.message, count: jobs.count)
-            host = isHidden || jobs.host.isEmpty ? nil : jobs.host
+                message: level.shown(jobs.message), count: jobs.count)
+            host = level < .masked || jobs.host.isEmpty ? nil : jobs.host
             (first, last, trend) = (jobs.first, jobs.last, jobs.trend)
-            subgroups = jobs.subgroups.map { Group($0, isHidden: isHidden) }
+            subgroups = jobs.subgroups.map { Group($0, level: level) }
         }
     }
 
@@ -312,7 +312,7 @@ package struct ListFailures: FleetOperation {
             groups[0].subgroups = try await context.store.discardedGroups(of: groups[0].name, atMost: limit)
         }
         return Answer(
-            groups: groups.prefix(limit).map { Group($0, isHidden: context.access.hides($0.type)) },
+            groups: groups.prefix(limit).map { Group($0, level: context.access.level(of: $0.type)) },
             next: groups.count > limit ? offset + limit : nil)
     }
 }

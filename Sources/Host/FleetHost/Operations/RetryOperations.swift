@@ -200,10 +200,9 @@ package struct PlanJobRetry: FleetOperation {
             throw Problem(.unprocessableContent, "a payload can have at most \(bytesMax) bytes (limits.payload_bytes)")
         }
         let job = Job(type: type, key: key, payload: Array(json.text.utf8), subject: record.subject)
-        if let caller = context.caller {
-            for feature in context.settings.features.on { try feature.admit(job, from: caller) }
-        }
-        try await context.checkPayload(of: JobDocument(job: job, payload: json.text, delay: nil))
+        let document = JobDocument(job: job, payload: json.text, delay: nil)
+        try await context.admit(payloadOf: document)
+        try await context.checkPayload(of: document)
         return json.text
     }
 }
@@ -221,7 +220,7 @@ package struct RetryJob: ChangingOperation {
 
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/retry", needs: .grant(.operate), .jobs,
-        "Run a discarded, cancelled or indeterminate job again. It keeps its key, its errors and its succeeded steps, and starts at attempt 1. To change the payload, you also need `enqueue:TYPE` and `read:TYPE`.",
+        "Run a discarded, cancelled or indeterminate job again. It keeps its key, its errors and its succeeded steps, and starts at attempt 1. To change the payload, you also need `enqueue:TYPE`, `read:TYPE`, and the grants for the names in the new payload.",
         id: "retry", members: PlanJobRetry.members.adding(["confirm": .confirm]),
         notes: ["state": .jobState, "plan": .retryPlan], errors: [404, 409])
     let subsystem, key: String

@@ -134,7 +134,7 @@ package struct ShowRun: FleetOperation {
             failures.append(
                 FailedJob(
                     job: job.identity.description, type: job.type, state: job.state, code: job.errorCode,
-                    message: context.access.hides(job.type) ? nil : job.errorMessage, remedy: remedy))
+                    message: context.access.shown(job.errorMessage, of: job.type), remedy: remedy))
         }
         let tree = isPage ? [] : RunTree(details.jobs, total: details.summary.jobs).lines
         return Answer(run: RunView(details.summary), failures: failures, tree: tree, details: details)

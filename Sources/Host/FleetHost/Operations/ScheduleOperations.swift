@@ -49,7 +49,7 @@ package struct ScheduleView: Codable, Sendable {
         let level = context.access.level(of: record.type)
         let readable = level < .masked ? nil : record
         payload = readable.map {
-            RawJSON(unchecked: level == .whole ? $0.payload : CredentialHeaders.masking($0.payload))
+            RawJSON(unchecked: level == .whole ? $0.payload : ViewerMask.json($0.payload))
         }
         (replyTo, correlationId, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
         (priority, group, groupFailure) = (record.priority, readable?.group?.name, record.group?.onFailure.rawValue)
@@ -193,7 +193,7 @@ package struct SetSchedule: ChangingOperation, NamesSchedule {
 
     package func run(in context: OperationContext) async throws -> Answer {
         let features = context.settings.features
-        let admitted = try context.caller.map { try features.admit(document, from: $0) } ?? document
+        let admitted = try await context.admit(document)
         let enqueuer = Enqueuer(
             ledger: context.store, publisher: nil, payloadBytesMax: context.settings.shared.payloadBytesMax,
             check: features.jobCheck, patience: Self.patience)
@@ -217,7 +217,7 @@ package struct RunSchedule: ChangingOperation, NamesSchedule {
 
     package static let endpoint = Endpoint(
         .post, "/v1/schedules/{name}/run", needs: .grant(.operate), .schedules,
-        "Create a job of a schedule now. This also works for a paused schedule, and does not move its next tick. The key of the job is `cron/NAME/run-ID`. It also needs the grant `enqueue:TYPE`.",
+        "Create a job of a schedule now. This also works for a paused schedule, and does not move its next tick. The key of the job is `cron/NAME/run-ID`. It also needs the grant `enqueue:TYPE`, and those for the names in its job.",
         members: [
             "name": .scheduleName,
             "id": .string("Names the run. The default is random.", pattern: "^[A-Za-z0-9_.-]{1,64}$"),
@@ -250,8 +250,7 @@ package struct RunSchedule: ChangingOperation, NamesSchedule {
         let schedule = try await record(in: context)
         let type = schedule.type
         if let caller = context.caller {
-            try caller.require(Grant("enqueue", type))
-            try context.settings.features.refuseInternal(JobType(validating: type))
+            try await admit(schedule, from: caller, context)
             try context.unfinished?.requireRoom(for: caller)
         }
         guard
@@ -271,6 +270,26 @@ package struct RunSchedule: ChangingOperation, NamesSchedule {
             context.unfinished?.add(run.job, bytes: schedule.payload.utf8.count, for: caller)
         }
         return Answer(type: type, key: run.job.key, status: run.outcome.rawValue)
+    }
+
+    /// The caller causes a new job, so it needs the same grants as if it sent that job.
+    private func admit(_ schedule: CronRecord, from caller: Caller, _ context: OperationContext) async throws {
+        let (type, payload) = try (JobType(validating: schedule.type), RawJSON(schedule.payload).text)
+        try caller.require(Grant("enqueue", type.name))
+        try context.settings.features.refuseInternal(type)
+        let job = Job(type: type, key: name, payload: Array(payload.utf8), subject: schedule.subject)
+        do {
+            if let group = schedule.group { try caller.require(group: group.name, of: type) }
+            try await context.admit(payloadOf: JobDocument(job: job, payload: payload, delay: nil))
+        } catch let refusal as Problem
+            where refusal.code == "missing_grant" && context.access.level(of: type.name) < .masked
+        {
+            // The missing grant would quote a payload that the caller cannot see.
+            throw Problem(
+                .forbidden, code: "missing_grant",
+                "this token lacks a grant for a name in the schedule; with the grant read:\(type), this error says which"
+            )
+        }
     }
 
     package func outcome(of answer: Answer) -> String? { "The job \(answer.job) was created." }

@@ -16,8 +16,8 @@ package struct DownloadParameters: JobParameters {
     package var path: String
     /// Sent with each request, such as `Authorization`.
     package var headers: [String: String]?
-    /// More headers, each with the name of a secret in braces: `Bearer {github}`.
-    package var secrets: [String: String]?
+    /// Names from the setting `worker.credentials`.
+    package var credentials: [String]?
     /// More statuses after which the job is retried.
     package var retryStatus: [Int]?
     /// `sha256:`, `sha512:` or `md5:` and the digest in hexadecimal.
@@ -40,7 +40,7 @@ package struct DownloadParameters: JobParameters {
     }
 
     enum CodingKeys: String, CodingKey {
-        case url, path, headers, secrets, checksum, size
+        case url, path, headers, credentials, checksum, size
         case retryStatus = "retry_status"
         case bytesPerSecond = "bytes_per_second"
         case ifExists = "if_exists"
@@ -56,9 +56,10 @@ package struct DownloadParameters: JobParameters {
         [
             "url": .string(description: "http:// or https://", format: "uri", lengthMax: CurlRequest.maxURLBytes),
             "path": .string(
-                description: "path of the downloaded file, such as data:images/a.png", lengthMax: RootedPath.bytesMax),
+                description: "path of the downloaded file, such as data:images/a.png",
+                format: JSONSchema.Mark.writePath.rawValue, lengthMax: RootedPath.bytesMax),
             "headers": .map(of: .string(), description: "sent with each request"),
-            "secrets": Secrets.schema(for: "headers"),
+            "credentials": CredentialStore.schema,
             "retry_status": StatusRules.schema,
             "checksum": .string(description: "sha256:, sha512: or md5: and the digest in hexadecimal", lengthMax: 135),
             "size": .integer(description: "expected size in bytes; the job fails if the file has another size", min: 0),
@@ -83,7 +84,7 @@ package struct DownloadParameters: JobParameters {
         try ParameterCheck.range(bytesPerSecond, "bytes_per_second", Self.bytesPerSecondRange)
         try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1_000...Self.timeoutMillisecondsMax)
         try StatusRules.check(retried: retryStatus)
-        try Secrets.check(secrets, headers: headers)
+        try CredentialStore.check(credentials, headers: headers)
         try checkHeaders()
     }
 
@@ -154,15 +155,17 @@ package struct DownloadOutput: Codable, Sendable {
     /// The number of requests in this attempt.
     package let requests: Int
     /// The URL of the file after redirects.
-    package let finalURL: String?
-    package let etag: String?
-    package let lastModified: String?
+    package var finalURL: String?
+    package var etag: String?
+    package var lastModified: String?
     /// The time for receiving in this attempt, without the checksum.
     package let transferMilliseconds: Int64
     package let bytesPerSecond: Int64
+    /// The members that are missing because they had a secret of this job, such as `final_url`.
+    package var withheld: [String]?
 
     enum CodingKeys: String, CodingKey {
-        case path, bytes, sha256, status, requests, etag
+        case path, bytes, sha256, status, requests, etag, withheld
         case resumedBytes = "resumed_bytes"
         case finalURL = "final_url"
         case lastModified = "last_modified"

@@ -14,25 +14,26 @@ extension NetworkSubsystem {
             summary: "downloads a file over HTTP, verifies it, and resumes after interruptions",
             timeout: .milliseconds(DownloadParameters.timeoutMillisecondsMax + 60_000)
         ) { [self] (parameters: DownloadParameters, context: JobContext) -> DownloadOutput in
-            do {
-                return try await metrics.downloading { try await download(parameters, context) }
-            } catch {
-                if (error as? LimitError)?.failure.limitWait == nil { metrics.downloaded(.failed) }
-                // A message can name the host of a redirect, which the server has chosen.
-                let mask = secrets.mask
-                switch error {
-                case let error as FileError: throw mask(JobFailure(error))
-                case let error as CurlError: throw mask(JobFailure(error))
-                case let failure as JobFailure: throw mask(failure)
-                case let error as AsyncSemaphore.Overloaded: throw JobFailure.overloaded(error.description)
-                default: throw error
+            try await credentials.withCredentials { credentials in
+                do {
+                    return try await metrics.downloading { try await download(parameters, credentials, context) }
+                } catch {
+                    if (error as? LimitError)?.failure.limitWait == nil { metrics.downloaded(.failed) }
+                    switch error {
+                    case let error as FileError: throw JobFailure(error)
+                    case let error as CurlError: throw JobFailure(error)
+                    case let error as AsyncSemaphore.Overloaded: throw JobFailure.overloaded(error.description)
+                    default: throw error
+                    }
                 }
             }
         }
     }
 
-    private func download(_ parameters: DownloadParameters, _ context: JobContext) async throws -> DownloadOutput {
-        let headers = try secrets.adding(parameters.secrets, to: parameters.headers, for: parameters.url)
+    private func download(
+        _ parameters: DownloadParameters, _ credentials: JobCredentials, _ context: JobContext
+    ) async throws -> DownloadOutput {
+        let isRedirectable = try credentials.checkDownload(of: parameters.url, with: parameters.credentials)
         let target = try parameters.target()
         try roots.checkWritable(target)
         let checks = DownloadChecks(parameters, key: context.key, bytesMax: settings.downloadBytesMax)
@@ -49,7 +50,8 @@ extension NetworkSubsystem {
                 defer { part.discard() }
                 // The bandwidth limit counts from here.
                 let begin = ContinuousClock.now
-                let transfer = try DownloadTransfer(self, parameters, headers: headers, context, part)
+                let transfer = try DownloadTransfer(
+                    self, parameters, credentials, isRedirectable: isRedirectable, context, part)
                 let received = try await transfer.run()
                 let duration = ContinuousClock.now - begin
                 let sha256 = try await verified(part, checks, isInOnePiece: received.resumed == 0)
@@ -62,7 +64,7 @@ extension NetworkSubsystem {
                         .busy, "\(target)", "was created and deleted again while the download was being saved")
                 }
                 metrics.downloaded(.done, in: duration)
-                return DownloadOutput(target, sha256, received, duration)
+                return try DownloadOutput(target, sha256, received, duration, without: credentials.used)
             }
         }
     }
@@ -172,12 +174,18 @@ extension DownloadOutput {
             finalURL: nil, etag: nil, lastModified: nil, transferMilliseconds: 0, bytesPerSecond: 0)
     }
 
-    init(_ target: RootedPath, _ sha256: String, _ received: DownloadTransfer.Received, _ duration: Duration) {
+    init(
+        _ target: RootedPath, _ sha256: String, _ received: DownloadTransfer.Received, _ duration: Duration,
+        without secrets: UsedSecrets
+    ) throws {
         self.init(
             path: "\(target)", bytes: received.bytes, sha256: sha256, status: "downloaded",
             resumedBytes: received.resumed, requests: received.requests, finalURL: received.head?.finalURL,
             etag: received.head?.header("ETag"), lastModified: received.head?.header("Last-Modified"),
             transferMilliseconds: duration.milliseconds,
             bytesPerSecond: Int64(Double(received.bytes) / max(duration / .seconds(1), 1e-6)))
+        try secrets.remove(&finalURL, as: "final_url", in: &withheld)
+        try secrets.remove(&etag, as: "etag", in: &withheld)
+        try secrets.remove(&lastModified, as: "last_modified", in: &withheld)
     }
 }

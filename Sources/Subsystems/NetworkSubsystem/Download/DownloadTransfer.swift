@@ -30,8 +30,9 @@ actor DownloadTransfer {
     private let part: PartialFile
     /// The URL's host, for the fleet's limits.
     private let host: String
-    /// The job's headers, with its secrets.
-    private let headers: [String: String]
+    private let credentials: JobCredentials
+    /// False if a credential goes into the URL.
+    private let isRedirectable: Bool
     private let checks: DownloadChecks
     private let bandwidth: Bandwidth
     /// Also the longest wait for a limit: a download that is postponed must start again from its first byte.
@@ -46,13 +47,14 @@ actor DownloadTransfer {
     static let receiveWindow = 64 << 10
 
     init(
-        _ subsystem: NetworkSubsystem, _ parameters: DownloadParameters, headers: [String: String],
-        _ context: JobContext, _ part: PartialFile
+        _ subsystem: NetworkSubsystem, _ parameters: DownloadParameters, _ credentials: JobCredentials,
+        isRedirectable: Bool, _ context: JobContext, _ part: PartialFile
     ) throws {
         host = try parameters.host()
         self.subsystem = subsystem
         self.parameters = parameters
-        self.headers = headers
+        self.credentials = credentials
+        self.isRedirectable = isRedirectable
         self.context = context
         self.part = part
         checks = DownloadChecks(parameters, key: context.key, bytesMax: subsystem.settings.downloadBytesMax)
@@ -69,7 +71,7 @@ actor DownloadTransfer {
         while !part.state.isComplete {
             let before = part.state
             do {
-                try await ask()
+                try await credentials.renewingTokens { try await ask() }
                 break
             } catch let mismatch as Mismatch {
                 part.discard()
@@ -100,7 +102,7 @@ actor DownloadTransfer {
         }
         received.requests += 1
         end = nil
-        var headers = headers.sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
+        var headers = (parameters.headers ?? [:]).sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
         if state.isResumable, let validator = state.validator {
             headers.append(("Range", "bytes=\(state.offset)-"))
             headers.append(("If-Range", validator.text))
@@ -110,22 +112,19 @@ actor DownloadTransfer {
         var request = CurlRequest(
             url: parameters.url, headers: headers, timeout: left, idleTimeout: subsystem.settings.idleTimeout,
             maxResponseBytes: Int(subsystem.settings.downloadBytesMax), receiveWindow: Self.receiveWindow,
-            followRedirects: 5, acceptEncoding: false,
+            followRedirects: isRedirectable ? 5 : 0, acceptEncoding: false,
             caFile: subsystem.settings.caFile)
-        // A redirect can lead to any host, so all secrets are masked. It must not take one there in its URL either.
-        let mask = subsystem.secrets.mask
-        request.locationFilter = { mask($0) }
-        // If the connection breaks, the next request asks again for the bytes that the stream has held back.
-        let stream = SecretMask.Stream(mask)
+        try await credentials.authorize(&request, with: parameters.credentials, key: context.idempotencyKey)
         _ = try await subsystem.curl.perform(request) { [self] piece in
             switch piece {
-            case .head(let head): try await take(mask(head), asked: state)
-            case .bytes(let bytes): try await take(stream.pass(bytes))
+            case .head(var head):
+                try credentials.checkTokens(status: head.status, from: head.finalURL)
+                // The URL of the request has the credential.
+                if !isRedirectable { head.finalURL = parameters.url }
+                try await take(head, asked: state)
+            case .bytes(let bytes): try await take(bytes)
             }
         }
-        // A response that is too short can end inside a secret. The next request would then add the rest of it, unmasked.
-        let held = stream.finish()
-        if part.state.offset + Int64(held.count) >= (end ?? 0) { try await take(held) }
         // Did the server send as much as it announced? libcurl checks only Content-Length, not Content-Range.
         guard let end, part.state.offset != end else { return }
         if part.state.offset > end {

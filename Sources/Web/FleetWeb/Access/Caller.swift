@@ -24,8 +24,7 @@ package struct Caller: Sendable {
         principal: String, name: String, user: String? = nil, grants: [Grant], kinds: GrantKinds = GrantKinds()
     ) {
         (self.principal, self.name, self.user, self.kinds) = (principal, name, user, kinds)
-        self.grants =
-            user == nil ? grants : (grants.contains(.all) ? kinds.all.map(\.whole) : grants).filter(kinds.isForUsers)
+        self.grants = user == nil ? grants : kinds.ofUser(grants)
     }
 
     /// Refuses a user who names somebody else.
@@ -47,11 +46,14 @@ package struct Caller: Sendable {
     }
 
     /// The answer if it has none of these grants.
-    package func missing(_ grants: [String]) -> Problem {
+    ///
+    /// - Parameter otherwise: what the caller can do without them.
+    package func missing(_ grants: [String], otherwise: String? = nil) -> Problem {
         let isPossible = grants.contains { kinds.isForUsers(Grant(String($0.prefix { $0 != ":" }))) }
         let forUser =
             isPossible ? "add it to the claim 'scope'" : "a user's JWT cannot have it; use a token from: gaia token add"
-        let advice = user == nil ? "an admin can replace its grants: gaia token set" : forUser
+        let forToken = "an admin can replace its grants: gaia token set"
+        let advice = (otherwise.map { "\($0), or " } ?? "") + (user == nil ? forToken : forUser)
         var problem = Problem(
             .forbidden, code: "missing_grant",
             "this token lacks the grant \(grants.map { String($0.prefix(300)) }.joined(separator: " or ")); \(advice)")

@@ -10,6 +10,7 @@ package struct Grant: Hashable, Sendable, CustomStringConvertible {
     package static let all = Grant("*")
     package static let view = Grant("view")
     package static let operate = Grant("operate")
+    static let bytesMax = 300
 
     package init(_ kind: String, _ scope: String? = nil) { (self.kind, self.scope) = (kind, scope) }
 
@@ -17,7 +18,7 @@ package struct Grant: Hashable, Sendable, CustomStringConvertible {
     package init(parsing text: String) throws(InvalidGrant) {
         let parts = text.utf8.split(separator: UInt8(ascii: ":"), maxSplits: 1, omittingEmptySubsequences: false)
         // A JWT separates its grants by spaces.
-        guard text.utf8.count <= 300, !parts.contains(where: \.isEmpty),
+        guard text.utf8.count <= Self.bytesMax, !parts.contains(where: \.isEmpty),
             text.utf8.allSatisfy({ $0 > 0x20 && $0 != 0x7F })
         else {
             throw InvalidGrant("'\(text.prefix(100))' is not a grant; write KIND or KIND:SCOPE, without spaces")
@@ -38,8 +39,15 @@ package enum TokenRole: String, Sendable, CaseIterable {
     case viewer, `operator`, admin
 }
 
-/// What the grants with one name mean. The host has six kinds, and features add theirs.
+/// What the grants with one name mean. The host has its own kinds, and features add theirs.
 package struct GrantKind: Sendable {
+    /// Whether such a grant holds in a user's JWT.
+    enum ForUsers {
+        case no, yes
+        /// It can reach what belongs to others. So the JWT must name it, and `*` does not include it.
+        case onlyByName
+    }
+
     package let name: String
     /// What stands for the scope in help texts, such as `SUBSYSTEM`. Nil if this kind has no scope.
     package let scope: String?
@@ -47,7 +55,9 @@ package struct GrantKind: Sendable {
     /// The scope that covers all others.
     package let widest: String
     let roles: [TokenRole]
-    let isForUsers: Bool
+    var forUsers: ForUsers
+    /// Another kind that a grant of this kind gives too, with the same scope.
+    var includes: String?
     let covers: @Sendable (_ held: String, _ needed: String) -> Bool
     let flaw: @Sendable (String) -> String?
     let check: @Sendable (String, FleetStore) async throws -> Void
@@ -66,7 +76,7 @@ package struct GrantKind: Sendable {
         check: @escaping @Sendable (String, FleetStore) async throws -> Void = { _, _ in }
     ) {
         (self.name, self.scope, self.help, self.widest, self.roles) = (name, scope, help, widest, roles)
-        (self.isForUsers, self.covers, self.flaw, self.check) = (isForUsers, covers, flaw, check)
+        (forUsers, self.covers, self.flaw, self.check) = (isForUsers ? .yes : .no, covers, flaw, check)
     }
 
     /// Such as `enqueue:JOBS`.
@@ -100,7 +110,7 @@ package final class GrantKinds: Sendable {
                 GrantKind(
                     "view", help: "See the state of the fleet, without private payloads.", roles: [.viewer, .operator]),
                 GrantKind("operate", help: "Change the fleet: pause, retry, set limits and more.", roles: [.operator]),
-            ] + added
+            ] + GrantKind.ofNames + added
     }
 
     package subscript(name: String) -> GrantKind? { all.first { $0.name == name } }
@@ -129,15 +139,20 @@ package final class GrantKinds: Sendable {
         try await kind.check(scope, store)
     }
 
-    /// Whether a grant has an effect in a user's JWT. There, `*` stands for all such grants.
-    package func isForUsers(_ grant: Grant) -> Bool { self[grant.kind]?.isForUsers == true }
+    /// Whether a grant has an effect in a user's JWT.
+    package func isForUsers(_ grant: Grant) -> Bool { (self[grant.kind]?.forUsers ?? .no) != .no }
+
+    /// What these grants give in a user's JWT. There, `*` stands for all grants that act only for that user.
+    func ofUser(_ grants: [Grant]) -> [Grant] {
+        grants.flatMap { $0 == .all ? all.filter { $0.forUsers == .yes }.map(\.whole) : [$0] }.filter(isForUsers)
+    }
 
     func covers(_ held: Grant, _ needed: Grant) -> Bool {
         if held == .all { return true }
-        guard held.kind == needed.kind else { return false }
+        guard held.kind == needed.kind || self[held.kind]?.includes == needed.kind else { return false }
         guard let scope = held.scope, let wanted = needed.scope else { return held.scope == needed.scope }
         // By bytes, as the database compares. To Swift, different spellings of a letter are equal.
         if scope.utf8.elementsEqual(wanted.utf8) { return true }
-        return self[held.kind].map { scope == $0.widest || $0.covers(scope, wanted) } ?? false
+        return self[needed.kind].map { scope == $0.widest || $0.covers(scope, wanted) } ?? false
     }
 }

@@ -49,7 +49,7 @@ create table gaia.unfinished_job (
     id bigint generated always as identity primary key,
     -- SHA-256 of the principal, in hexadecimal.
     owner text not null,
-    -- Empty for a schedule, and '(run)' for a cancelled run. Their name is the key.
+    -- Empty for a schedule, and '(run)' for a cancelled run. The key is the schedule's name, or the SHA-256 of the run's name.
     subsystem text not null,
     key text not null,
     -- Without the job's steps and log. So it is 0 for a worker that has only written those.

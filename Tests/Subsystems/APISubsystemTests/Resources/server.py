@@ -9,8 +9,6 @@ Prints its port when it listens, and runs until it is killed.
     /headers               sends the same header twice
     /hops/N[?wait=S]       redirects to /hops/N-1 after S seconds; /hops/0 has a body
     /to?url=U              a redirect to U
-    /leak?url=U            a redirect to U, followed by the last word of the header Authorization
-    /reverse?text=T        returns T backwards
     /endless?status=N[&to=U]   an endless body, with a redirect to U
     /bomb/N                N MiB of zeros, compressed to a thousandth
     /count                 the number of requests since the last /count, and the number of connections
@@ -60,10 +58,6 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.send(302, b"on", [("Location", place)]) if left else self.send(200, b"landed")
         elif parts[0] == "to":
             self.send(302, b"", [("Location", query["url"])])
-        elif parts[0] == "leak":
-            self.send(302, b"", [("Location", query["url"] + self.headers["Authorization"].split()[-1])])
-        elif parts[0] == "reverse":
-            self.send(200, query["text"][::-1].encode())
         elif parts[0] == "endless":
             self.send_response(int(query.get("status", 200)))
             self.send_header("Transfer-Encoding", "chunked")

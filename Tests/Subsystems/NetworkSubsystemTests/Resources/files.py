@@ -10,7 +10,6 @@ range=half      the second request gets half of the announced range
 range=ignore    ignores Range; =blind: ignores If-Range; =early, =short, =silent, =gone: a wrong 206 or a 416
 etag=none|weak  no ETag, or a weak one; modified=old adds a usable Last-Modified, modified=now one that is too recent
 nolength=1      no Content-Length; the body ends with the connection
-text=TEXT       the file repeats this text
 hold=N          sends nothing before N connections are open
 status=N&after=S  this status, with Retry-After
 redirect=URL    302
@@ -68,7 +67,7 @@ async def serve_file(writer, size, options, headers):
         writer.write(head(302, [("Location", options["redirect"]), ("Content-Length", "0")]))
         return
     is_other = "change" in options and turn > 1
-    block = options.get("text", "").encode() or (OTHER if is_other else BLOCK)
+    block = OTHER if is_other else BLOCK
     etag = {"none": None, "weak": 'W/"a"'}.get(options.get("etag"), '"b"' if is_other else '"a"')
     modified = {"old": "Mon, 30 Nov 2026 11:00:00 GMT", "now": "Mon, 30 Nov 2026 12:00:00 GMT"}.get(options.get("modified"))
     answer = [("ETag", etag)] if etag else []

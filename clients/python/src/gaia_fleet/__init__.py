@@ -7,6 +7,7 @@ Sending
     options      the options of a job
     values       converts values to JSON and back, or refuses them
     schemas      describes types to the fleet
+    marks        the types of parameters that need a grant, such as paths
     transaction  sends a job in the application's transaction
     connection   repeats a request until it is answered
     errors       the errors of senders and handlers
@@ -55,11 +56,12 @@ from .errors import (
 from .fleet import Fleet, Handle, JobFunction, JobType, Run
 from .hooks import Hooks
 from .job import Job, PlainJob, Upstream
+from .marks import CommandName, CredentialName, ReadPath, WritePath
 from .options import NewJob, Options, Schedule, always, on_failure
 
 __version__ = "0.1.0"
 __all__ = [
-    "Busy", "CallFailed", "Cancelled", "Failure", "Fleet", "FleetError", "Handle", "Hooks", "Job", "JobError", "JobFacts",
-    "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "Run", "Schedule", "SignalTimedOut", "Snooze", "StepError",
-    "Stopped", "Suspended", "Upstream", "always", "on_failure",
+    "Busy", "CallFailed", "Cancelled", "CommandName", "CredentialName", "Failure", "Fleet", "FleetError", "Handle", "Hooks",
+    "Job", "JobError", "JobFacts", "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "ReadPath", "Run", "Schedule",
+    "SignalTimedOut", "Snooze", "StepError", "Stopped", "Suspended", "Upstream", "WritePath", "always", "on_failure",
 ]  # fmt: skip

@@ -178,7 +178,8 @@ def set_schedule(connection: Connection, document: dict[str, Any], **options: An
         connection.request("POST", "/v1/jobs", document, **options)
     except FleetError as error:
         detail = error.detail
-        if error.code == "missing_grant":  # The server names only one of them, and not always its scope.
+        # The server names only one of these two, and not always its scope. It names a grant for the payload exactly.
+        if error.code == "missing_grant" and ("grant operate" in detail or "grant enqueue:" in detail):
             advice = "an admin can replace its grants: gaia token set"
             detail = f"the token needs the grants operate and enqueue:{document['type']}; {advice}"
         raise FleetError(error.status, error.code, f"cannot set the schedule '{document['key']}': {detail}") from error

@@ -5,9 +5,12 @@ from typing import Any
 import pydantic
 from pydantic.json_schema import GenerateJsonSchema
 
+from . import marks
+
 
 def describe(adapter: pydantic.TypeAdapter[Any]) -> dict[str, Any]:
     described = adapter.json_schema(schema_generator=Generator)
+    marks.check(described, adapter.core_schema)
     return dict(_inline(described, described.pop("$defs", {})))
 
 

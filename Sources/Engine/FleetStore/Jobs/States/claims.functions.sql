@@ -202,5 +202,3 @@ begin
     from (select number, key from claimed where state = 'running' union all select number, key from locked where is_own) owned;
     return coalesce(running, '{}');
 end $$;
-
-revoke execute on function gaia.rescue, gaia.claim_taken from public;

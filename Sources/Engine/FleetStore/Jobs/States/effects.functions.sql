@@ -1,11 +1,10 @@
 -- What else happens when a job is stored, changes its state, or is deleted. These are triggers, so that no statement can forget them.
--- They run with the owner's rights, because a role that can enqueue or cancel need not write the other tables.
 --
 -- Most jobs belong to no run, are not called by another job, and succeed. No trigger fires for them. But PostgreSQL still prepares each
 -- trigger's condition for every statement. So we have only one trigger for each event, and keep its condition short.
 
 create or replace function gaia.job_stored() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+language plpgsql set enable_seqscan = off set jit = off as $$
 begin
     -- If the job is for an erased person, we erase the signals that arrived before it, because they can contain that person's data.
     if new.erased then
@@ -27,7 +26,7 @@ create or replace trigger job_stored after insert on gaia.job
 for each row when (new.erased or new.run is not null or new.finished_at is not null) execute function gaia.job_stored();
 
 create or replace function gaia.job_changed() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+language plpgsql set enable_seqscan = off set jit = off as $$
 declare
     has_ended constant boolean := new.finished_at is not null;
     -- A worker's completion keeps the token. Every other way to end a running job raises it.
@@ -89,7 +88,7 @@ execute function gaia.job_changed();
 -- Deletes the steps and the log of deleted jobs, so that the next job with the same key does not get them. Retention deletes thousands
 -- of jobs at a time, so this runs once for each statement.
 create or replace function gaia.jobs_deleted() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+language plpgsql set enable_seqscan = off set jit = off as $$
 declare
     batch record;
 begin
@@ -103,5 +102,3 @@ begin
 end $$;
 create or replace trigger jobs_deleted after delete on gaia.job referencing old table as gone
 for each statement execute function gaia.jobs_deleted();
-
-revoke execute on function gaia.job_stored, gaia.job_changed, gaia.jobs_deleted from public;

@@ -196,7 +196,3 @@ begin
     where ctid = any (due);
     return cardinality(due);
 end $$;
-
-revoke execute on function
-    gaia.queue_jobs, gaia.hold_back, gaia.make_due, gaia.unclaim_jobs, gaia.end_job, gaia.restart_jobs, gaia.expire_jobs
-from public;

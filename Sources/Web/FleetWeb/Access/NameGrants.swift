@@ -1,0 +1,101 @@
+import RootedFiles
+
+// The grants for the names that a job touches. Each has a pattern: an exact name, or a prefix followed by `*`. Names are compared by
+// their bytes, as the database and the kernel do.
+//
+// `covers` answers two questions: whether a pattern covers a job's name, and whether it covers the pattern of a new token. A pattern
+// has `*` only at its end, so it is right for both to treat the other text as a plain name.
+
+extension GrantKind {
+    static let ofNames: [GrantKind] = [
+        .files("read-file", "Send jobs that read these files or directories.", isForReading: true),
+        .files("write-file", "Send jobs that read, create, change or delete them.", isForReading: false),
+        .names("credential", "Send jobs that use these credentials.", users: .onlyByName),
+        .names("command", "Send jobs that run these commands.", users: .onlyByName),
+        .names("key", "Use keys with a '/', which can belong to the children of other jobs."),
+        .names("group", "Use groups that jobs of other types can be in."),
+        .names("run", "Add jobs to runs that others can use too."),
+    ]
+
+    /// A kind whose scope is a pattern of names.
+    package static func names(_ name: String, _ help: String) -> GrantKind { names(name, help, users: .no) }
+
+    private static func names(_ name: String, _ help: String, users: ForUsers) -> GrantKind {
+        var kind = GrantKind(
+            name, scope: "PATTERN", help: help, roles: [.operator],
+            covers: { held, needed in held.prefixOfPattern.map { needed.utf8.starts(with: $0.utf8) } ?? false },
+            flaw: { $0.flawInPattern })
+        kind.forUsers = users
+        return kind
+    }
+
+    /// Whatever covers a directory covers all that is under it. So a job that lists or deletes a tree stays within its grant.
+    private static func files(_ name: String, _ help: String, isForReading: Bool) -> GrantKind {
+        var kind = GrantKind(
+            name, scope: "ROOT:PATTERN", help: help, roles: [.operator],
+            covers: { held, needed in
+                guard let prefix = held.prefixOfPattern else { return needed.utf8.starts(with: "\(held)/".utf8) }
+                // `data:in/*` can list the directory `data:in`, but cannot delete it.
+                return (isForReading ? "\(needed)/" : needed).utf8.starts(with: prefix.utf8)
+            },
+            flaw: { pattern in
+                // A prefix is valid if some path begins with it.
+                let path = pattern.prefixOfPattern.map { "\($0)x" } ?? pattern
+                let parsed = try? RootedPath(path)
+                let isNormal = parsed?.isRoot == false && parsed?.description.utf8.elementsEqual(path.utf8) == true
+                let advice =
+                    "write a path such as data:reports/may.csv, data:reports/* or data:*, without '..' and '//'"
+                return pattern.flawInPattern ?? (isNormal ? nil : advice)
+            })
+        (kind.forUsers, kind.includes) = (.onlyByName, isForReading ? nil : "read-file")
+        return kind
+    }
+}
+
+extension Grant {
+    /// The grant for a path, which it spells as the worker does. So `data:a//./b` needs the same grant as `data:a/b`.
+    ///
+    /// - Returns: nil if it is not a valid path.
+    package init?(_ kind: String, path text: String) {
+        guard let path = try? RootedPath(text) else { return nil }
+        self.init(kind, path.description)
+    }
+
+    /// The narrowest grant that a token can have and that covers this one. A name can contain what a pattern cannot, such as a space.
+    package var grantable: Grant {
+        guard let scope else { return self }
+        var (prefix, room) = (String.UnicodeScalarView(), Self.bytesMax - kind.utf8.count - 2)
+        for scalar in scope.unicodeScalars {
+            room -= UTF8.width(scalar)
+            guard room >= 0, scalar > " ", scalar != "*", scalar != "\u{7F}" else {
+                return Grant(kind, "\(String(prefix))*")
+            }
+            prefix.append(scalar)
+        }
+        let isRoot = kind.hasSuffix("-file") && (try? RootedPath(scope))?.isRoot == true
+        return isRoot || scope.isEmpty ? Grant(kind, "\(scope)*") : self
+    }
+}
+
+extension Caller {
+    /// Requires a grant for the name in its scope.
+    ///
+    /// - Parameter otherwise: what the caller can do without the grant.
+    package func require(name grant: Grant, otherwise: @autoclosure () -> String? = nil) throws(Problem) {
+        if !has(grant) { throw missing([grant.grantable.description], otherwise: otherwise()) }
+    }
+
+    /// Whether no name of a job can be refused for lack of a grant.
+    package var hasAllNames: Bool { GrantKind.ofNames.allSatisfy { has($0.whole) } }
+}
+
+extension String {
+    /// Nil if the pattern is an exact name.
+    fileprivate var prefixOfPattern: String? {
+        utf8.last == UInt8(ascii: "*") ? String(decoding: utf8.dropLast(), as: UTF8.self) : nil
+    }
+
+    fileprivate var flawInPattern: String? {
+        utf8.dropLast().contains(UInt8(ascii: "*")) ? "a pattern can have '*' only at its end" : nil
+    }
+}
