@@ -61,7 +61,7 @@ struct MemoryStoreTests {
             try await memories.add("cat")
             try await memories.pool.script(
                 """
-                create table gate ();
+                create table public.gate ();
                 create function hold() returns trigger language plpgsql
                 as 'begin while not exists (select from public.gate) loop perform pg_sleep(0.05); end loop; return new; end';
                 create trigger hold before update on gaia.memory_user for each row when (new.name = 'ada') execute function hold();
@@ -72,7 +72,7 @@ struct MemoryStoreTests {
                     "select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
                 try await eventually("its statements to wait") { try await memories.column(waiting) == [2] }
                 #expect(try await memories.store.store(.init(user: "bo", content: "dog"), as: "user:bo").created)
-                try await memories.pool.script("insert into gate default values")
+                try await memories.pool.script("insert into public.gate default values")
                 try await group.waitForAll()
             }
         }
