@@ -165,6 +165,14 @@ let featureTargets: [Target] = [
     features.tests("DashboardTests", ["FleetChaos", "LabTestKit", "FleetModel", "FleetStore", "WebTestKit"]),
 
     features.library(
+        "FilesFeature",
+        feature + [
+            "CurlClient", "Digests", "FileSubsystem", "GAIAFleetClient", "GAIAFleetSubsystems", "RootedFiles", "Roots",
+            "SubsystemKit",
+        ]),
+    features.tests("FilesTests", ["DevTools", "WebTestKit"]),
+
+    features.library(
         "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics],
         hasTexts: true, isTestable: true),
     features.tests(
@@ -229,6 +237,7 @@ let package = Package(
         drivers.library("Digests", ["CCrypto"]),
         drivers.library("DurationText"),
         drivers.library("JSONText"),
+        drivers.library("TextEncodings"),
         drivers.library("SystemThreads", ["CLinux", "DurationText"]),
         drivers.library("Spawning", ["CLinux", "SystemThreads"]),
         drivers.library("AMQPClient", ["CRabbitMQ", "Credentials", "SystemThreads", deque, log]),
@@ -236,9 +245,12 @@ let package = Package(
         drivers.library("AddressPolicy", ["Credentials"]),
         drivers.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque, heap]),
         drivers.library("RootedFiles", ["CFiles", "Digests", "SystemThreads", deque]),
+        drivers.library("ObjectStore", ["CLibXML", "CurlClient", "Digests"], isTestable: true),
+        drivers.library("Roots", ["Digests", "ObjectStore", "RootedFiles", "SystemThreads"]),
         drivers.library("ProcessRunner", ["CLinux", "Spawning", "SystemThreads"], isTestable: true),
 
         drivers.tests("AddressPolicyTests", ["AddressPolicy"]),
+        drivers.tests("TextEncodingsTests", ["TextEncodings"]),
         drivers.tests(
             "AMQPClientTests",
             ["AMQPClient", "FleetModel", "FleetStack", "LabTestKit", "RawAMQP", "SystemThreads", "TestSupport", log]),
@@ -246,6 +258,7 @@ let package = Package(
             "PostgresClientTests", ["PostgresClient", "FleetStack", "LabTestKit", "SystemThreads", "TestSupport", log]),
         drivers.tests(
             "CurlClientTests", ["CurlClient", "AddressPolicy", "FleetStack", "TestSupport"], exclude: ["Resources"]),
+        drivers.tests("RootsTests", ["Roots", "ObjectStore", "RootedFiles", "LabTestKit", "TestSupport"]),
         drivers.tests("RootedFilesTests", ["RootedFiles", "FleetStack", "TestSupport"]),
         drivers.tests(
             "ProcessRunnerTests", ["ProcessRunner", "FleetStack", "process-tricks", "process-worker", "TestSupport"]),
@@ -320,20 +333,26 @@ let package = Package(
                 "SystemThreads", metrics,
             ],
             isTestable: true),
-        subsystems.library("SubsystemKit", ["FleetModel", "Digests", "RootedFiles"]),
+        subsystems.library("SubsystemKit", ["FleetModel", "Digests", "RootedFiles", "Roots"]),
         subsystems.library(
             "Outbound",
-            ["FleetModel", "AddressPolicy", "CurlClient", "Digests", "RootedFiles", "SubsystemKit", "SystemThreads"]),
+            [
+                "FleetModel", "AddressPolicy", "CurlClient", "Digests", "RootedFiles", "SubsystemKit", "SystemThreads",
+                metrics,
+            ]),
         subsystems.library(
             "APISubsystem",
             [
                 "FleetModel", "FleetObservability", "CurlClient", "AddressPolicy", "Outbound", "RootedFiles",
-                "SubsystemKit", "SystemThreads", metrics, tracing,
+                "Digests", "Roots", "SubsystemKit", "SystemThreads", "TextEncodings", metrics, tracing,
             ],
             isTestable: true),
         subsystems.library(
             "FileSubsystem",
-            ["FleetModel", "JSONText", "RootedFiles", "SubsystemKit", "SystemThreads", "CLibXML", metrics],
+            [
+                "FleetModel", "JSONText", "RootedFiles", "SubsystemKit", "SystemThreads", "TextEncodings", "CLibXML",
+                metrics,
+            ],
             isTestable: true),
         subsystems.library(
             "NetworkSubsystem",
@@ -343,12 +362,13 @@ let package = Package(
             ],
             isTestable: true),
         subsystems.library(
-            "ProcessSubsystem", ["FleetModel", "Outbound", "ProcessRunner", "RootedFiles", "SubsystemKit", metrics]),
+            "ProcessSubsystem",
+            ["FleetModel", "Outbound", "ProcessRunner", "RootedFiles", "SubsystemKit", "TextEncodings", metrics]),
         subsystems.library(
             "BrowserSubsystem",
             [
                 "FleetModel", "BrowserPool", "CurlClient", "DevTools", "EgressProxy", "Outbound", "ProcessRunner",
-                "RootedFiles", "SubsystemKit", metrics,
+                "RootedFiles", "Roots", "SubsystemKit", "SystemThreads", metrics,
             ],
             hasTexts: true, isTestable: true),
 
@@ -364,12 +384,12 @@ let package = Package(
             "APISubsystemTests",
             [
                 "APISubsystem", "LoadGenerators", "AddressPolicy", "CurlClient", "FleetModel", "FleetStack",
-                "RootedFiles", "CFloors", "TestSupport", metricsTestKit,
+                "Digests", "Outbound", "RootedFiles", "CFloors", "LabTestKit", "TestSupport", metricsTestKit,
             ], exclude: ["Resources"]),
         subsystems.tests(
             "FileSubsystemTests",
             [
-                "FileSubsystem", "CLibXML", "RootedFiles", "FleetModel", "FleetStack", "file-work", "TestSupport",
+                "FileSubsystem", "CLibXML", "RootedFiles", "FleetModel", "LabTestKit", "file-work", "TestSupport",
                 metrics, metricsTestKit,
             ], exclude: ["Resources"]),
         subsystems.tests(
@@ -382,13 +402,14 @@ let package = Package(
             "ProcessSubsystemTests",
             [
                 "FleetTestKit", "process-tricks", "ProcessSubsystem", "ProcessRunner", "LoadGenerators", "FleetModel",
-                "FleetObservability", "Outbound", "RootedFiles", "TestSupport",
+                "FleetObservability", "LabTestKit", "Outbound", "RootedFiles", "TestSupport",
             ],
             exclude: ["Resources"]),
         subsystems.tests(
             "BrowserSubsystemTests",
             [
-                "BrowserSubsystem", "LoadGenerators", "BrowserPool", "DevTools", "AddressPolicy", "FleetModel",
+                "BrowserSubsystem", "LabTestKit", "LoadGenerators", "BrowserPool", "DevTools", "AddressPolicy",
+                "FleetModel",
                 "FleetStack", "Outbound", "RootedFiles", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
 
@@ -461,7 +482,7 @@ let package = Package(
             [
                 "GAIAFleet", coreMetrics, "FleetConfiguration", "FleetModel", "FleetStore", "FleetWorker",
                 "APISubsystem", "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem",
-                "BrowserPool", "Outbound", "RootedFiles",
+                "BrowserPool", "Outbound", "PostgresClient", "RootedFiles", log,
             ], hasTexts: true),
 
         api.tests(
@@ -538,6 +559,7 @@ let package = Package(
         programs.executable(
             "gaia", ["AllFeatures", "FleetCommands", "FleetHost", "FleetModel", arguments], linkerSettings: deployed),
         usersService("example-service", at: "Sources/Programs/ExampleService"),
+        usersService("export-service", at: "docs/examples/export/Sources"),
         // For the test of the model, in Tests/Model.
         usersService("puppet-worker", at: "Tests/Support/PuppetWorker"),
 
@@ -549,7 +571,7 @@ let package = Package(
 
         support.support("TestSupport", ["FleetModel", "SystemThreads"]),
         // What tests and benchmarks need of private servers, and the lab does not.
-        support.support("LabTestKit", ["FleetStack", "FleetStore", "PostgresClient", "Spawning"]),
+        support.support("LabTestKit", ["FleetStack", "FleetStore", "PostgresClient", "Roots", "Spawning"]),
         support.support("RawAMQP", ["AMQPClient", "TestSupport"]),
         support.support(
             "FleetTestKit",

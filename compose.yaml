@@ -31,6 +31,9 @@ services:
       GAIA_PAGES_MANAGEMENT_URL: http://127.0.0.1:${MANAGEMENT_PORT:-15672}
       # The other subsystems are left to the service `worker`.
       GAIA_WORKER_SUBSYSTEMS: gaia
+      # For `gaia file`, and for the files on the page of a job.
+      GAIA_FILE_ROOTS: data=/srv/files
+    volumes: [files:/srv/files]
     ports: ["127.0.0.1:${WEB_PORT:-8080}:8080", "127.0.0.1:${ADMIN_PORT:-9464}:9464"]
     stop_grace_period: 40s
     depends_on:

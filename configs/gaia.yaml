@@ -76,6 +76,8 @@ http:
   wait_ms: 60000
   # The largest request body. It must be larger than limits.payload_bytes and limits.output_bytes.
   body_bytes: 4194304
+  # The largest file that a client can put.
+  upload_bytes: 17179869184
 
 # HTTP endpoints for the health and metrics of a worker or dispatcher (docs/how-to/monitoring.md).
 admin:
@@ -116,6 +118,8 @@ api:
   connections: 1000
   # Maximum number of HTTP connections of a worker to one host.
   connections_per_host: 256
+  # A connection that was idle for longer is not used again. It is exact to a second.
+  idle_connection_ms: 30000
   # The largest response body in a result, after decompression.
   response_bytes: 262144
   # A PEM file of CAs to trust instead of the system's.
@@ -127,7 +131,8 @@ api:
 
 # Files (docs/reference/jobs/file.md). Without roots, file jobs are not served.
 file:
-  # Directories that jobs can use, as NAME=DIRECTORY. Add :ro to make one read-only.
+  # Where jobs keep files, as NAME=DIRECTORY or NAME=s3://BUCKET/PREFIX. Add :ro to make a root read-only, and :local if each
+  # machine has its own.
   # roots: [data=/srv/data, "templates=/srv/templates:ro"]
 
 # Programs (docs/reference/jobs/process.md). Without commands, process jobs are not served.
@@ -135,7 +140,7 @@ process:
   # The commands that jobs can run. Each has a program, a template of its arguments, and the roots that it can use
   # (docs/reference/jobs/process.md).
   # commands: {sort: {run: [/usr/bin/sort, "--key={column}"], values: {column: integer}}}
-  # Where each run gets a private directory, for its temporary files and its outputs.
+  # Where each run gets a private directory, for its temporary files and the copies of its inputs and outputs.
   temporary_directory: /tmp
   # If false, programs also run on a kernel without Landlock. There they can use all files that their user can.
   require_landlock: true
@@ -152,6 +157,10 @@ process:
   cpu_seconds: 3600
   # The largest file that a process can write.
   file_bytes: 1073741824
+  # Maximum size of all files that are copied for one run, and of all that are copied back.
+  staged_bytes: 8589934592
+  # Maximum number of files and directories that are copied for one run, and that are copied back.
+  staged_entries: 100000
 
 # Sends traces to a collector, as OTLP over HTTP (docs/how-to/monitoring.md).
 trace:
@@ -231,20 +240,30 @@ browser:
   user: separate
   # With 'required' no browser starts without Chromium's sandbox. Use 'off' only on a machine that is itself a sandbox.
   sandbox: required
-  # Maximum number of browsers of a worker. Each has at most 32 tabs.
+  # Maximum number of browsers of a worker.
   instances: 4
+  # Maximum number of tabs of one browser. Fewer use more memory, but a browser's crash then fails fewer jobs.
+  tabs_per_instance: 32
   # Maximum number of tabs of a worker, including those kept ready.
   tabs: 64
   # Tabs kept ready for the next jobs.
   warm_tabs: 4
   # A browser that uses more memory gets no more jobs. At twice as much it is killed.
   instance_bytes: 2147483648
-  # Where browsers keep their profiles while they run.
+  # The largest download or other file that a job can write, and the most that it can upload.
+  file_bytes: 536870912
+  # The most that the pages of one job can send and receive, including uploads and downloads.
+  traffic_bytes: 1073741824
+  # Directories of unpacked extensions to load. They need the package chromium.
+  # extensions: [/opt/extensions/one]
+  # A PEM file of CAs to trust in addition to Chromium's own. It needs the package libnss3-tools.
+  # ca_file: /etc/gaia/cas.pem
+  # Where browsers keep their profiles, and the uploads and downloads of running jobs.
   profile_parent: /tmp
   # Addresses, ranges and host names that pages can reach although they are not public.
   # allow: [10.20.0.0/16, intranet.example]
 
-# Downloads (docs/reference/jobs/network.md).
+# Downloads and name lookups (docs/reference/jobs/network.md).
 network:
   # Maximum number of concurrent downloads of a worker.
   connections: 1000
@@ -254,6 +273,8 @@ network:
   # ca_file: /etc/ssl/own-ca.pem
   # The largest file to download.
   download_bytes: 10737418240
+  # How long a worker keeps the addresses of a name, for HTTP calls, downloads and lookups. 0 turns the cache off.
+  dns_cache_ms: 60000
 
 # A proxy for HTTP calls, downloads and browsers (docs/how-to/proxy.md).
 proxy:
@@ -263,6 +284,25 @@ proxy:
   # password_file: /run/secrets/proxy-password
   # Addresses, ranges and domains that jobs reach without the proxy. This does not allow them: see api.allow.
   # direct: [10.0.0.0/8, corp.example]
+
+# The S3-compatible store of the roots that are buckets (docs/reference/jobs/file.md).
+s3:
+  # The store's address. The default is Amazon S3.
+  # endpoint: https://s3.example.org:9000
+  # The region of the buckets.
+  region: us-east-1
+  # The id of the key with which requests are signed.
+  # access_key: gaia-fleet
+  # A file that contains the id. The files of the keys are read for each request, so keys can change.
+  # access_key_file: /run/secrets/s3-access-key
+  # The key's secret. It is safer in GAIA_S3_SECRET_KEY or s3.secret_key_file.
+  # secret_key: a-long-random-text
+  # A file that contains the secret.
+  # secret_key_file: /run/secrets/s3-secret-key
+  # A file that contains the token of a temporary key.
+  # session_token_file: /run/secrets/s3-session-token
+  # A PEM file with the certificate authorities to trust for the store, instead of the system's.
+  # ca_file: /etc/gaia/store-ca.pem
 
 # Events for WebSocket clients and as server-sent events (docs/how-to/live.md).
 live:

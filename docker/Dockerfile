@@ -17,13 +17,14 @@ RUN apt-get update \
 WORKDIR /build
 
 # The build directory is a cache mount, because with a separate layer SwiftPM would compile the dependencies again after each
-# change. The tests are copied because Package.swift names them. Only debug information is stripped: profiles need the function
-# names.
+# change. The tests and one example are copied because Package.swift names them. Only debug information is stripped: profiles
+# need the function names.
 COPY Package.swift ./
 COPY packaging/licenses packaging/
 COPY Plugins Plugins
 COPY Sources Sources
 COPY Tests Tests
+COPY docs/examples/export/Sources docs/examples/export/Sources
 RUN --mount=type=cache,target=/build/.build,sharing=locked \
     swift build -c release --explicit-target-dependency-import-check error --product gaia \
  && install -D .build/release/gaia /out/gaia \
@@ -37,14 +38,14 @@ RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get upgrade --yes \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
       ca-certificates curl haproxy libcurl4t64 libpq5 librabbitmq4 libssl3t64 libstdc++6 libxml2 tini zlib1g \
-      libdw1t64 libgoogle-perftools4t64 \
+      libdw1t64 libgoogle-perftools4t64 libnss-wrapper \
  && rm -rf /var/lib/apt/lists/*
 # For heap profiles. This gperftools is newer than that of the build, and may not let the program switch sampling on.
 ENV TCMALLOC_SAMPLE_PARAMETER=2097152
-# A fixed user id, so that you can set the owner of mounted files. File jobs use /srv/files. A new volume there belongs to this
+# A fixed user id, so that you can set the owner of mounted files. A root can be at /srv/files. A new volume there belongs to this
 # user, because the directory does.
 RUN groupadd --gid 10001 gaia \
- && useradd --uid 10001 --gid gaia --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin gaia \
+ && useradd --uid 10001 --gid gaia --comment 'GAIA Fleet' --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin gaia \
  && install -d -o gaia -g gaia /srv/files
 COPY docker/health /usr/local/bin/gaia-health
 COPY --from=build /out/gaia /usr/local/bin/gaia
@@ -68,7 +69,7 @@ FROM gaia AS browser
 USER root
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-      chromium chromium-headless-shell fonts-dejavu-core fonts-noto-core \
+      chromium chromium-headless-shell fonts-dejavu-core fonts-noto-core libnss3-tools \
  && rm -rf /var/lib/apt/lists/*
 USER gaia
 

@@ -111,6 +111,10 @@ services:
     hostname: postgres-3
     volumes: [postgres-3:/home/postgres/pgdata, ./postgresql/patroni.yaml:/gaia/patroni.yaml:ro]
 
+  # One node. While it is down, only the jobs that need files wait.
+  store:
+    extends: {file: services.yaml, service: store}
+
   migrate:
     extends: {file: services.yaml, service: migrate}
     environment:
@@ -165,12 +169,14 @@ services:
       GAIA_AMQP_URL: amqps://gaia-worker@rabbitmq-1,rabbitmq-2,rabbitmq-3/gaia?cacertfile=/run/secrets/ca.pem
       GAIA_DATABASE_URL: "postgres://gaia_worker@postgres-1,postgres-2,postgres-3/gaia\
         ?target_session_attrs=read-write&sslmode=verify-full&sslrootcert=/run/secrets/ca.pem"
-    depends_on: *after-setup
+    depends_on: &after-store
+      <<: *after-setup
+      store: {condition: service_healthy}
 
   browser:
     extends: {file: services.yaml, service: browser}
     environment: *worker-environment
-    depends_on: *after-setup
+    depends_on: *after-store
 
   doctor:
     extends: {file: services.yaml, service: doctor}
@@ -209,5 +215,5 @@ volumes:
   postgres-1:
   postgres-2:
   postgres-3:
-  files:
+  store:
   prometheus:

@@ -27,6 +27,9 @@ services:
     extends: {file: services.yaml, service: postgres}
     volumes: [postgres:/var/lib/postgresql/data]
 
+  store:
+    extends: {file: services.yaml, service: store}
+
   migrate:
     extends: {file: services.yaml, service: migrate}
     environment:
@@ -69,12 +72,14 @@ services:
     environment: &worker-environment
       GAIA_AMQP_URL: amqps://gaia-worker@rabbitmq/gaia?cacertfile=/run/secrets/ca.pem
       GAIA_DATABASE_URL: postgres://gaia_worker@postgres/gaia?sslmode=verify-full&sslrootcert=/run/secrets/ca.pem
-    depends_on: *after-setup
+    depends_on: &after-store
+      <<: *after-setup
+      store: {condition: service_healthy}
 
   browser:
     extends: {file: services.yaml, service: browser}
     environment: *worker-environment
-    depends_on: *after-setup
+    depends_on: *after-store
 
   load:
     extends: {file: services.yaml, service: load}
@@ -113,6 +118,6 @@ services:
 volumes:
   rabbitmq:
   postgres:
-  files:
+  store:
   prometheus:
   grafana:

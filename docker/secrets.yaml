@@ -5,6 +5,9 @@ secrets:
   rabbitmq-key.pem: {file: "${GAIA_SECRETS:-./secrets}/rabbitmq-key.pem"}
   postgres.pem: {file: "${GAIA_SECRETS:-./secrets}/postgres.pem"}
   postgres-key.pem: {file: "${GAIA_SECRETS:-./secrets}/postgres-key.pem"}
+  store.pem: {file: "${GAIA_SECRETS:-./secrets}/store.pem"}
+  store-key.pem: {file: "${GAIA_SECRETS:-./secrets}/store-key.pem"}
+  store-secret: {file: "${GAIA_SECRETS:-./secrets}/store-secret"}
   rabbitmq-definitions.json: {file: "${GAIA_SECRETS:-./secrets}/rabbitmq-definitions.json"}
   erlang-cookie: {file: "${GAIA_SECRETS:-./secrets}/erlang-cookie"}
   amqp-admin: {file: "${GAIA_SECRETS:-./secrets}/amqp-admin"}

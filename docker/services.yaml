@@ -13,6 +13,14 @@ x-secrets-of-postgres: &secrets-of-postgres
   - database-operator
   - database-monitor
 
+# The root `data` is a bucket in the service `store`. To use a store of your own, see docs/how-to/sharing-files.md.
+x-roots: &roots
+  GAIA_FILE_ROOTS: data=s3://gaia/data
+  GAIA_S3_ENDPOINT: https://store:8333
+  GAIA_S3_CA_FILE: /run/secrets/ca.pem
+  GAIA_S3_ACCESS_KEY: gaia
+  GAIA_S3_SECRET_KEY_FILE: /run/secrets/store-secret
+
 services:
   # The base of all fleet processes: no capabilities, a read-only file system, and secrets only as files.
   gaia:
@@ -71,6 +79,7 @@ services:
     extends: gaia
     command: [web]
     environment:
+      <<: *roots
       GAIA_ADMIN_LISTEN: 0.0.0.0:9464
       GAIA_ADMIN_TOKEN_FILE: /run/secrets/admin-token
       GAIA_HTTP_LISTEN: 0.0.0.0:8080
@@ -81,6 +90,7 @@ services:
       - {source: amqp-web, target: amqp-password}
       - {source: database-web, target: database-password}
       - jwt-secret
+      - store-secret
     restart: unless-stopped
     stop_grace_period: 40s
     deploy:
@@ -116,16 +126,19 @@ services:
     extends: gaia
     command: [worker]
     environment:
+      <<: *roots
       GAIA_ADMIN_LISTEN: 0.0.0.0:9464
       GAIA_ADMIN_TOKEN_FILE: /run/secrets/admin-token
-      GAIA_FILE_ROOTS: data=/srv/files
+      # Each write to the bucket collects up to 8 MiB there. In /tmp, that would count as memory.
+      TMPDIR: /var/tmp
       GAIA_WORKER_DRAIN_MS: 25000
       GAIA_WORKER_RELEASE: ${GAIA_WORKER_RELEASE:-}
     secrets:
       - admin-token
       - {source: amqp-worker, target: amqp-password}
       - {source: database-worker, target: database-password}
-    volumes: [files:/srv/files]
+      - store-secret
+    volumes: [/var/tmp]
     restart: unless-stopped
     # Longer than GAIA_WORKER_DRAIN_MS, so that the worker can return running jobs before it is killed.
     stop_grace_period: 40s
@@ -250,6 +263,33 @@ services:
     restart: unless-stopped
     stop_grace_period: 60s
     shm_size: 256mb
+    deploy:
+      resources:
+        limits: {memory: 1G}
+
+  # An S3-compatible store for the files of jobs.
+  store:
+    image: ${STORE_IMAGE:-docker.io/chrislusf/seaweedfs:4.18}
+    entrypoint: [sh, /gaia/start]
+    # The user that owns /data in the image.
+    user: "1000:1000"
+    volumes:
+      - ./store/start:/gaia/start:ro
+      - store:/data
+    secrets: [store.pem, store-key.pem, store-secret]
+    read_only: true
+    tmpfs: [/tmp]
+    cap_drop: [ALL]
+    security_opt: [no-new-privileges:true]
+    healthcheck:
+      # The start script creates this file when the bucket exists.
+      test: [CMD, test, -e, /tmp/ready]
+      interval: 5s
+      timeout: 30s
+      retries: 6
+      start_period: 60s
+    restart: unless-stopped
+    stop_grace_period: 60s
     deploy:
       resources:
         limits: {memory: 1G}

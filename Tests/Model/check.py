@@ -33,6 +33,7 @@ NOT_MODELLED = {
     "/v1/forget": "an erasure ends the life of a job, and test_hidden.py checks it",
     "/v1/dead/retry /v1/dead/drop": "the model has no dead letters, and drops jobs in another way",
     "/v1/subsystems /v1/types /v1/tokens /v1/revocations": "they set the fleet up, and change no job",
+    "/v1/files /v1/roots": "the model has no files; test_files.py and test_roots.py check them",
     "/v1/classes /v1/consents /v1/instances /v1/routes /v1/memory-models": "they belong to other features",
     "/v1/lessons /v1/questions /v1/status/sessions": "the model has no sessions",
     "paused": "the model starts each tick by hand",

@@ -199,6 +199,17 @@ def test_a_callers_domain_never_runs_as_the_owner(role: str, way: str, schema: s
     assert f"{ledger.name}_{role}" in seen and f"{ledger.name}_owner" not in seen
 
 
+def test_only_the_roles_that_write_get_a_saved_sign_in(ledger: Ledger) -> None:
+    ledger.add_application("browsing")
+    query = "select content from gaia.browser_sign_in"
+    with ledger.connect("worker") as worker, ledger.connect("reader") as reader, ledger.connect("browsing") as application:
+        worker.execute("insert into gaia.browser_sign_in values ('shop', '{}', now(), 'infinity', 'secret')")
+        assert worker.execute(query).fetchall() == [(b"secret",)]
+        assert reader.execute(query).fetchall() == []
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            application.execute(query)
+
+
 def test_a_migration_calls_no_function_of_the_schema_public(ledger: Ledger) -> None:
     trap = "create function public.unnest(text[]) returns setof text language plpgsql as $$ begin raise 'trapped'; end $$"
     ledger.sql(f"{trap}; update gaia.migration set functions_hash = 0 where name = 'web'")

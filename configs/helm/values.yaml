@@ -14,6 +14,16 @@ amqp:
   url: ""  # amqps://gaia@broker.example/gaia?cacertfile=/etc/gaia/ca.pem
   password: {name: gaia, key: amqp-password}
 
+# The root `data` of gaia web and of the workers of the kind builtin (docs/how-to/sharing-files.md). The bucket must exist. Without a URL,
+# there is no such root. Those in settings.file.roots are added.
+bucket:
+  url: ""  # s3://BUCKET/PREFIX
+  # endpoint: https://store.example  # without it, Amazon S3
+  # region: eu-central-1
+  # caFile: /etc/gaia/ca.pem
+  accessKey: {name: gaia, key: s3-access-key}
+  secretKey: {name: gaia, key: s3-secret-key}
+
 # For the migration and all Swift processes: the content of gaia.yaml (docs/reference/settings.md), and files in /etc/gaia.
 settings: {}
 #  log: {format: json}

@@ -203,13 +203,17 @@ def check_rotation(system: Kubernetes) -> None:
 def with_roles(release: str, **workers: dict) -> dict:
     builtin = {
         "replicas": 4,
-        "settings": {"worker": {"release": release}, "file": {"roots": ["data=/srv/files"]}},
+        "settings": {"worker": {"release": release}, "file": {"roots": ["logs=/srv/files"]}},
         "volumes": [{"name": "files", "persistentVolumeClaim": {"claimName": "files"}}],
         "volumeMounts": [{"name": "files", "mountPath": "/srv/files"}],
     }
     return COMMON | separate("worker", "worker") | {
         # So that all pods fit on a node with two cores.
         "defaults": {"resources": {"requests": {"cpu": "50m"}}},
+        "bucket": {
+            "url": "s3://gaia/data", "endpoint": "https://store.gaia.svc:8333", "caFile": "/etc/gaia/ca.pem",
+            "accessKey": {"name": "store", "key": "access-key"}, "secretKey": {"name": "servers", "key": "store-secret"},
+        },
         "migration": separate("owner", "admin"),
         "dispatcher": separate("dispatcher", "dispatcher"),
         "web": separate("web", "web") | {"ingress": {"host": "fleet.example", "className": "any", "tlsSecretName": "tls"}},

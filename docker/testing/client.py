@@ -79,8 +79,10 @@ class Client:
         if self.visits(number):
             return key, "browser.visit.v1", {"url": "http://web:8080/healthz", "want": ["text"]}
         if self.appends(number):
-            path = f"data:{self.run}/{number % self.files}.log"
+            path = f"logs:{self.run}/{number % self.files}.log"
             return key, "file.append.v1", {"path": path, "content": f"{key}\n", "parents": True}
+        if number % 20 == 2:
+            return key, "file.write.v1", {"path": f"data:{self.run}/{number}", "content": key, "parents": True}
         # The payload must depend only on the key. The same key with another payload would be a conflict.
         return key, "gaia.noop.v1", {"ms": number * 37 % 100}
 

@@ -13,6 +13,7 @@ SERVER_FILES = {
         DIRECTORY / "rabbitmq/start", DIRECTORY / "rabbitmq/container.conf", CONFIGS / "rabbitmq/rabbitmq.conf",
         CONFIGS / "rabbitmq/advanced.config", CONFIGS / "rabbitmq/tls.conf"],
     "postgres": [DIRECTORY / "postgresql/first-start.sh", CONFIGS / "postgresql/roles.sql", CONFIGS / "postgresql/postgresql.conf"],
+    "store": [DIRECTORY / "store/start"],
 }
 TIMEOUT = "--timeout=240s"
 
@@ -42,7 +43,7 @@ class Kubernetes(System):
         servers = (DIRECTORY / "testing/kubernetes.yaml").read_text()
         self.run("apply", "--filename=-", input=servers.replace("BROKER-IMAGE", self.broker_image))
         self.await_deployments()
-        say("RabbitMQ and PostgreSQL are ready")
+        say("RabbitMQ, PostgreSQL and the store are ready")
 
     def helm(self, *arguments: str, values: dict | None = None) -> str:
         """Runs Helm. The values are its standard input, for `--values=-`."""

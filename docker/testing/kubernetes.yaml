@@ -1,4 +1,4 @@
-# Used by the scenario `kubernetes` of docker/test: RabbitMQ and PostgreSQL as in services.yaml, and a volume that the workers share.
+# Used by the scenario `kubernetes` of docker/test: the servers of services.yaml, and a volume that the workers share.
 # The servers keep no data, so do not use them for anything else. Without their requests, they get no processor time on a busy node.
 apiVersion: v1
 kind: Service
@@ -86,6 +86,47 @@ spec:
         - {name: files, configMap: {name: postgres, defaultMode: 0555}}
         - {name: secrets, secret: {secretName: servers}}
         - {name: run, emptyDir: {medium: Memory}}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: store}
+stringData: {access-key: gaia}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: store}
+spec:
+  selector: {app.kubernetes.io/component: store}
+  ports: [{port: 8333}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: store}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/component: store}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/component: store}
+    spec:
+      automountServiceAccountToken: false
+      containers:
+        - name: store
+          image: docker.io/chrislusf/seaweedfs:4.18
+          command: [sh, /gaia/start]
+          readinessProbe:
+            exec: {command: [test, -e, /tmp/ready]}
+            timeoutSeconds: 10
+          resources:
+            requests: {cpu: 100m}
+          volumeMounts:
+            - {name: files, mountPath: /gaia}
+            - {name: secrets, mountPath: /run/secrets}
+            - {name: data, mountPath: /data}
+      volumes:
+        - {name: files, configMap: {name: store}}
+        - {name: secrets, secret: {secretName: servers}}
+        - {name: data, emptyDir: {}}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

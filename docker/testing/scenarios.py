@@ -49,7 +49,7 @@ def single(system: Compose, jobs: int) -> None:
     with Client(system, system.ports[:1], run_name()) as client:
         client.publish_until(jobs // 4)
         scale_under_load(system, client, jobs // 8)
-        for service in ["gateway", "worker", "rabbitmq", "postgres", "dispatcher", "web"] + ["browser"] * system.has_browser:
+        for service in ["gateway", "worker", "rabbitmq", "postgres", "store", "dispatcher", "web"] + ["browser"] * system.has_browser:
             system.kill(service)
             say(f"{service} killed; {len(client.published)} jobs published, {len(client.outcomes)} done")
             system.bring_back(service)

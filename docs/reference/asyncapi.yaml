@@ -833,11 +833,14 @@ components:
       additionalProperties: false
       description: makes one HTTP call; the response is the output
       properties:
-        body: {description: sent unchanged, type: string}
+        body: {description: 'a text, sent as UTF-8 unless the header Content-Type names another charset', type: string}
+        body_base64: {description: 'bytes, in place of body', type: string}
+        body_file: {description: 'a file as root:path, in place of body', format: gaia-read-path, type: string}
         credentials:
           description: names of credentials in the setting worker.credentials
           items: {format: gaia-credential, maxLength: 200, type: string}
           type: array
+        encoding: {description: 'the encoding of the response body, such as windows-1252; when absent, the declared charset', type: string}
         expected_status:
           description: the statuses that mean success; 200 to 299 when absent
           items: {maximum: 599, minimum: 100, type: integer}
@@ -846,11 +849,11 @@ components:
           type: string}
         follow_redirects: {description: maximum number of redirects to follow; none when absent, maximum: 20, minimum: 0, type: integer}
         form:
-          additionalProperties: {type: string}
+          additionalProperties: {description: 'a string, or a list of strings to repeat the name'}
           description: the fields of a URL-encoded form, in place of body
           type: object
         headers:
-          additionalProperties: {type: string}
+          additionalProperties: {description: 'a string, or a list of strings to repeat the name'}
           description: Idempotency-Key is added with the job's key, unless it is set here
           type: object
         json: {description: 'a JSON body, in place of body'}
@@ -858,15 +861,30 @@ components:
           description: GET when absent
           enum: [GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS]
           type: string
+        multipart:
+          description: the parts of a form with files, in place of body
+          items:
+            additionalProperties: false
+            properties:
+              base64: {description: 'the content as bytes, in place of value', type: string}
+              content_type: {description: 'application/octet-stream when absent, if the part has a filename', type: string}
+              file: {description: 'the content from a file, as root:path, in place of value', format: gaia-read-path, type: string}
+              filename: {description: 'marks the part as a file; for file, the last name of its path when absent', type: string}
+              name: {description: the name of the field; several parts can have the same, type: string}
+              value: {description: the content as text, type: string}
+            required: [name]
+            type: object
+          type: array
         response:
-          description: where the response body goes; auto, when absent, uses a file only for large ones
+          description: where the response body goes; auto uses a file only for large ones, and is the default without file
           enum: [inline, file, auto]
           type: string
         retry_status:
           description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
           items: {maximum: 599, minimum: 202, type: integer}
           type: array
-        timeout_ms: {description: for the whole call with its redirects; 30000 when absent, maximum: 240000, minimum: 1, type: integer}
+        timeout_ms: {description: 'for the whole call with its redirects; when absent, 30000 and 1000 for each 256 KiB of a body with
+            files', maximum: 3600000, minimum: 1, type: integer}
         url: {description: 'http:// or https://', format: uri, maxLength: 16384, type: string}
       required: [url]
       title: api.request.v1
@@ -878,6 +896,8 @@ components:
         body_base64: {type: string}
         bytes: {type: integer}
         duration_ms: {type: integer}
+        encoding: {type: string}
+        encoding_error: {type: string}
         file:
           additionalProperties: true
           properties:
@@ -888,7 +908,9 @@ components:
           type: object
         final_url: {type: string}
         headers:
-          additionalProperties: {type: string}
+          additionalProperties:
+            items: {type: string}
+            type: array
           type: object
         status: {type: integer}
         withheld:
@@ -900,6 +922,7 @@ components:
       additionalProperties: false
       description: 'runs steps in a browser: open, click, type, read; returns the result of each'
       properties:
+        fail_on_status: {description: whether a step fails if it opens a page with a status of 400 or higher, type: boolean}
         page:
           additionalProperties: false
           description: how to request and show the page
@@ -927,14 +950,23 @@ components:
               items: {format: gaia-credential, maxLength: 200, type: string}
               type: array
             dialogs:
-              description: the answer to alert, confirm and prompt; dismiss when absent
+              description: the answer to alert, confirm and prompt; when absent they are dismissed, and an action that asks a question
+                fails
               enum: [accept, dismiss]
               type: string
             headers:
               additionalProperties: {type: string}
               description: sent only to the origins of the URLs in the job's parameters
               type: object
+            ignore:
+              description: what does not fail the job, although it has not asked for it
+              items:
+                enum: [downloads, new_tabs, file_choosers, invalid_forms]
+                type: string
+              type: array
             locale: {description: a BCP 47 tag such as de-DE, type: string}
+            sign_in: {description: start with the cookies and storage that a script has saved under this name, format: gaia-use-sign-in,
+              maxLength: 200, type: string}
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
@@ -953,6 +985,19 @@ components:
             With never, an operator decides'
           enum: [never, always]
           type: string
+        save_sign_in:
+          additionalProperties: false
+          description: after the last step, save the cookies and storage for jobs that have this name in page.sign_in
+          properties:
+            name: {description: an earlier sign-in with this name is replaced, format: gaia-save-sign-in, maxLength: 200, type: string}
+            origins:
+              description: where it can be used, such as https://example.org; when absent, the origins of the script's URLs and of its
+                last page
+              items: {format: uri, type: string}
+              type: array
+            ttl_seconds: {description: how long later jobs can use it; 86400 when absent, maximum: 7776000, minimum: 1, type: integer}
+          required: [name]
+          type: object
         step_timeout_ms: {description: for each step without its own timeout_ms; 10000 when absent, maximum: 1200000, minimum: 1, type: integer}
         steps:
           description: 1 to 200 steps, run in order
@@ -960,22 +1005,36 @@ components:
             additionalProperties: false
             properties:
               background: {description: print background colours and images; true when absent, type: boolean}
+              checked: {description: 'check: the state that the box must have; true when absent', type: boolean}
               clear: {description: 'type: clear the field first', type: boolean}
               count: {description: 'click: 2 for a double click; 1 when absent', maximum: 3, minimum: 1, type: integer}
               credential: {description: 'type: in place of text, a password in worker.credentials; the next step must send the form',
                 format: gaia-credential, maxLength: 200, type: string}
               do:
                 description: the action; the other members depend on it
-                enum: [goto, click, type, press, select, scroll, wait, evaluate, screenshot, pdf]
+                enum: [goto, click, type, press, select, check, upload, scroll, wait, read, evaluate, screenshot, pdf, close_tab]
                 type: string
+              download:
+                additionalProperties: false
+                description: the step must start a download, which is saved
+                properties:
+                  file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
+                    type: string}
+                type: object
+              expect: {description: 'type: what the field must have afterwards, if the page reformats the text', maxLength: 10000, type: string}
               expression: {description: 'evaluate: JavaScript; a promise is awaited, the value must be JSON', maxLength: 262144, type: string}
               file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
                 type: string}
+              files:
+                description: 'upload: the files, each as root:path'
+                items: {format: gaia-read-path, type: string}
+                type: array
               frame: {description: run the step in the iframe with this CSS selector, type: string}
               full_page: {description: 'capture the whole page, up to 16384 pixels, instead of the viewport', type: boolean}
               key: {description: 'press: a character, or a name such as Enter, ArrowDown or Control+A', type: string}
               landscape: {type: boolean}
               ms: {description: 'wait: time to wait', maximum: 600000, minimum: 0, type: integer}
+              new_tab: {description: 'the step must open a new tab, in which the script goes on until a step close_tab', type: boolean}
               paper:
                 description: a4 when absent
                 enum: [a3, a4, a5, letter, legal]
@@ -992,6 +1051,7 @@ components:
                 description: 'select: values or texts of the options'
                 items: {type: string}
                 type: array
+              verify: {description: 'type, select, check: whether the field must keep its new content; true when absent', type: boolean}
               wait_until:
                 description: 'goto: when the page counts as loaded; load when absent, or selector if there is one'
                 enum: [domcontentloaded, load, network_idle, selector]
@@ -1015,6 +1075,7 @@ components:
               items: {type: string}
               type: array
             console_errors_total: {type: integer}
+            denied_downloads: {type: integer}
             dialogs:
               items:
                 additionalProperties: true
@@ -1026,19 +1087,56 @@ components:
                 type: object
               type: array
             dialogs_total: {type: integer}
+            ignored_file_choosers: {type: integer}
             popups: {type: integer}
             refused_hosts:
               items: {type: string}
               type: array
-          required: [dialogs, dialogs_total, popups, refused_hosts]
+          required: [denied_downloads, dialogs, dialogs_total, ignored_file_choosers, popups, refused_hosts]
+          type: object
+        sign_in:
+          additionalProperties: true
+          properties:
+            expires_at: {type: string}
+            name: {type: string}
+            origins:
+              items: {type: string}
+              type: array
+            unsaved_databases:
+              items: {type: string}
+              type: array
+          required: [expires_at, name, origins]
           type: object
         steps:
           items:
             additionalProperties: true
             properties:
               do:
-                enum: [goto, click, type, press, select, scroll, wait, evaluate, screenshot, pdf]
+                enum: [goto, click, type, press, select, check, upload, scroll, wait, read, evaluate, screenshot, pdf, close_tab]
                 type: string
+              download:
+                additionalProperties: true
+                properties:
+                  file:
+                    additionalProperties: true
+                    properties:
+                      bytes: {type: integer}
+                      path: {type: string}
+                      sha256: {type: string}
+                    required: [bytes, path, sha256]
+                    type: object
+                  name: {type: string}
+                required: [file]
+                type: object
+              files:
+                items:
+                  additionalProperties: true
+                  properties:
+                    bytes: {type: integer}
+                    path: {type: string}
+                  required: [bytes, path]
+                  type: object
+                type: array
               ms: {type: integer}
               pdf:
                 additionalProperties: true
@@ -1083,6 +1181,13 @@ components:
       additionalProperties: false
       description: opens a web page in a browser; returns text, links, a screenshot and so on
       properties:
+        download:
+          additionalProperties: false
+          description: the URL, its page or evaluate must start a download, which is saved
+          properties:
+            file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
+              type: string}
+          type: object
         evaluate: {description: 'JavaScript, evaluated in the page; a promise is awaited, the value must be JSON', maxLength: 262144,
           type: string}
         fail_on_status: {description: whether a status of 400 or higher fails the job, type: boolean}
@@ -1113,14 +1218,23 @@ components:
               items: {format: gaia-credential, maxLength: 200, type: string}
               type: array
             dialogs:
-              description: the answer to alert, confirm and prompt; dismiss when absent
+              description: the answer to alert, confirm and prompt; when absent they are dismissed, and an action that asks a question
+                fails
               enum: [accept, dismiss]
               type: string
             headers:
               additionalProperties: {type: string}
               description: sent only to the origins of the URLs in the job's parameters
               type: object
+            ignore:
+              description: what does not fail the job, although it has not asked for it
+              items:
+                enum: [downloads, new_tabs, file_choosers, invalid_forms]
+                type: string
+              type: array
             locale: {description: a BCP 47 tag such as de-DE, type: string}
+            sign_in: {description: start with the cookies and storage that a script has saved under this name, format: gaia-use-sign-in,
+              maxLength: 200, type: string}
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
@@ -1178,6 +1292,20 @@ components:
     browser.visit.v1.output:
       additionalProperties: true
       properties:
+        download:
+          additionalProperties: true
+          properties:
+            file:
+              additionalProperties: true
+              properties:
+                bytes: {type: integer}
+                path: {type: string}
+                sha256: {type: string}
+              required: [bytes, path, sha256]
+              type: object
+            name: {type: string}
+          required: [file]
+          type: object
         duration_ms: {type: integer}
         final_url: {type: string}
         html:
@@ -1220,6 +1348,7 @@ components:
               items: {type: string}
               type: array
             console_errors_total: {type: integer}
+            denied_downloads: {type: integer}
             dialogs:
               items:
                 additionalProperties: true
@@ -1231,11 +1360,12 @@ components:
                 type: object
               type: array
             dialogs_total: {type: integer}
+            ignored_file_choosers: {type: integer}
             popups: {type: integer}
             refused_hosts:
               items: {type: string}
               type: array
-          required: [dialogs, dialogs_total, popups, refused_hosts]
+          required: [denied_downloads, dialogs, dialogs_total, ignored_file_choosers, popups, refused_hosts]
           type: object
         screenshot:
           additionalProperties: true
@@ -1280,12 +1410,13 @@ components:
       additionalProperties: false
       description: appends to a file, once per key
       properties:
-        content: {description: 'text to write, as UTF-8; give either this or content_base64', type: string}
+        content: {description: text to write; give either this or content_base64, type: string}
         content_base64: {description: 'bytes to write, in Base64', type: string}
         create: {description: create a missing file; true when absent, type: boolean}
+        encoding: {description: 'the file''s encoding, such as windows-1252, utf-16 or shift_jis; utf-8 when absent', type: string}
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
         mode: {description: 'permissions of a new file, in octal; 0640 when absent', type: string}
-        parents: {description: create missing directories; false when absent, type: boolean}
+        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean}
         path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
       required: [path]
       title: file.append.v1
@@ -1302,13 +1433,14 @@ components:
       type: object
     file.copy.v1:
       additionalProperties: false
-      description: copies a file; the copy appears complete or not at all
+      description: copies a file or a directory; each file appears complete or not at all
       properties:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
         from: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
         mode: {description: 'permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than
             a copy''s source', type: string}
-        parents: {description: create missing directories; false when absent, type: boolean}
+        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean}
+        recursive: {description: copy a directory with its contents; false when absent, type: boolean}
         to: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
@@ -1321,10 +1453,11 @@ components:
       additionalProperties: true
       properties:
         bytes: {type: integer}
+        files: {type: integer}
         from: {type: string}
         repeated: {type: boolean}
         to: {type: string}
-      required: [bytes, from, repeated, to]
+      required: [bytes, files, from, repeated, to]
       type: object
     file.delete.v1:
       additionalProperties: false
@@ -1404,7 +1537,7 @@ components:
               type:
                 enum: [file, directory, symlink, other]
                 type: string
-            required: [bytes, mode, modified_ms, path, type]
+            required: [bytes, path, type]
             type: object
           type: array
         next_cursor: {type: string}
@@ -1417,7 +1550,7 @@ components:
       properties:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
         from: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
-        parents: {description: create missing directories; false when absent, type: boolean}
+        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean}
         to: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
@@ -1436,20 +1569,69 @@ components:
         to: {type: string}
       required: [bytes, copied, from, repeated, to]
       type: object
+    file.parse-csv.v1:
+      additionalProperties: false
+      description: reads the rows of a CSV file, in pages
+      properties:
+        columns:
+          description: names for all columns, in order; they replace the header's
+          items: {type: string}
+          type: array
+        cursor: {description: next_cursor of the previous page, maxLength: 400, type: string}
+        delimiter: {description: one ASCII character; a comma when absent, type: string}
+        encoding: {description: 'the file''s encoding, such as windows-1252, utf-16 or shift_jis; utf-8 when absent', type: string}
+        header: {description: whether the table starts with the names of its columns; true when absent, type: boolean}
+        limit: {description: maximum number of rows; a page never has more than 1000, minimum: 1, type: integer}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
+        quote: {description: 'one ASCII character, or empty if no field is quoted; " when absent', type: string}
+        skip_lines: {description: lines before the table; 0 when absent, maximum: 1000, minimum: 0, type: integer}
+        skip_malformed: {description: list bad rows in malformed instead of failing; false when absent, type: boolean}
+      required: [path]
+      title: file.parse-csv.v1
+      type: object
+    file.parse-csv.v1.output:
+      additionalProperties: true
+      properties:
+        blank_lines: {type: integer}
+        bytes_read: {type: integer}
+        columns:
+          items: {type: string}
+          type: array
+        first_row: {type: integer}
+        malformed:
+          items:
+            additionalProperties: true
+            properties:
+              last_line: {type: integer}
+              line: {type: integer}
+              problem: {type: string}
+              row: {type: integer}
+            required: [last_line, line, problem, row]
+            type: object
+          type: array
+        next_cursor: {type: string}
+        path: {type: string}
+        rows:
+          items: {description: an object of strings; an array of strings if the columns have no names}
+          type: array
+      required: [blank_lines, bytes_read, first_row, malformed, path, rows]
+      type: object
     file.parse-json.v1:
       additionalProperties: false
-      description: reads the value at a JSON pointer from a JSON document, or from each line of NDJSON
+      description: reads the value at a JSON pointer; reads a large array or the lines of NDJSON in pages
       properties:
+        cursor: {description: next_cursor of the previous page, maxLength: 400, type: string}
+        encoding: {description: 'the file''s encoding, such as windows-1252, utf-16 or shift_jis; utf-8 when absent', type: string}
         format:
-          description: json when absent
-          enum: [json, ndjson]
+          description: json, when absent, returns one value; array and ndjson return pages
+          enum: [json, array, ndjson]
           type: string
-        limit: {description: 'ndjson: maximum number of values', minimum: 1, type: integer}
-        offset: {description: 'ndjson: the byte to start at: next_offset of the previous page', minimum: 0, type: integer}
+        growing: {description: 'ndjson: lines are still appended, so each page has a next_cursor; false when absent', type: boolean}
+        limit: {description: maximum number of rows; a page never has more than 1000, minimum: 1, type: integer}
         path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
         pointer: {description: 'RFC 6901, such as /packages/0/name; the whole document when absent', type: string}
-        skip_malformed: {description: 'ndjson: count and skip lines that are not valid JSON; false when absent', type: boolean}
-        whole: {description: check the rest of the document after the value was found; false when absent, type: boolean}
+        skip_malformed: {description: list bad rows in malformed instead of failing; false when absent, type: boolean}
+        whole: {description: 'json: check the rest of the document after the value was found; false when absent', type: boolean}
       required: [path]
       title: file.parse-json.v1
       type: object
@@ -1457,12 +1639,22 @@ components:
       additionalProperties: true
       properties:
         bytes_read: {type: integer}
+        first_row: {type: integer}
         found: {type: boolean}
         kind: {type: string}
-        lines: {type: integer}
-        malformed: {type: integer}
+        malformed:
+          items:
+            additionalProperties: true
+            properties:
+              last_line: {type: integer}
+              line: {type: integer}
+              problem: {type: string}
+              row: {type: integer}
+            required: [last_line, line, problem, row]
+            type: object
+          type: array
         missing: {type: integer}
-        next_offset: {type: integer}
+        next_cursor: {type: string}
         path: {type: string}
         value: {}
         values:
@@ -1507,10 +1699,8 @@ components:
       additionalProperties: false
       description: reads a file, or a part of it, as text or in Base64
       properties:
-        encoding:
-          description: how to return the content; auto, when absent, is base64 unless it is UTF-8 text
-          enum: [auto, utf-8, base64]
-          type: string
+        encoding: {description: 'the file''s encoding, such as windows-1252, or base64; auto, when absent, is base64 unless it is UTF-8
+            text', type: string}
         length: {description: maximum number of bytes; 262144 when absent, minimum: 1, type: integer}
         offset: {description: 'where to start, in bytes; 0 when absent', minimum: 0, type: integer}
         path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
@@ -1558,12 +1748,13 @@ components:
       additionalProperties: false
       description: writes a file; it appears complete or not at all
       properties:
-        content: {description: 'text to write, as UTF-8; give either this or content_base64', type: string}
+        content: {description: text to write; give either this or content_base64, type: string}
         content_base64: {description: 'bytes to write, in Base64', type: string}
+        encoding: {description: 'the file''s encoding, such as windows-1252, utf-16 or shift_jis; utf-8 when absent', type: string}
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
         mode: {description: 'permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than
             a copy''s source', type: string}
-        parents: {description: create missing directories; false when absent, type: boolean}
+        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean}
         path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
@@ -1734,7 +1925,7 @@ components:
           items: {format: gaia-credential, maxLength: 200, type: string}
           type: array
         headers:
-          additionalProperties: {type: string}
+          additionalProperties: {description: 'a string, or a list of strings to repeat the name'}
           description: sent with each request
           type: object
         if_exists:
@@ -1757,6 +1948,7 @@ components:
       properties:
         bytes: {type: integer}
         bytes_per_second: {type: integer}
+        content_encoding: {type: string}
         etag: {type: string}
         final_url: {type: string}
         last_modified: {type: string}
@@ -1804,8 +1996,8 @@ components:
           description: names of credentials in the setting worker.credentials
           items: {format: gaia-credential, maxLength: 200, type: string}
           type: array
-        directory: {description: 'working directory, under a root, such as data:work; the program can use all that is in it', format: gaia-write-path,
-          type: string}
+        directory: {description: 'working directory, under a root, such as data:work; the program gets a copy, and its changes are saved
+            if it succeeds', format: gaia-write-path, type: string}
         environment:
           additionalProperties: {type: string}
           description: variables; only those that the command lists
@@ -1832,7 +2024,7 @@ components:
         output_bytes: {description: 'how many bytes of stdout and of stderr to keep; with 0, the log has none either', minimum: 0, type: integer}
         outputs:
           additionalProperties: {format: gaia-write-path, type: string}
-          description: for each output of the command, a file under a root; it appears if the program succeeds
+          description: for each output of the command, a file or directory under a root; it appears if the program succeeds
           type: object
         retry_exit:
           description: exit statuses after which the job is retried
@@ -1854,6 +2046,16 @@ components:
     process.run-once.v1.output:
       additionalProperties: true
       properties:
+        directory:
+          additionalProperties: true
+          properties:
+            bytes: {type: integer}
+            files: {type: integer}
+            path: {type: string}
+            removed: {type: integer}
+            sha256: {type: string}
+          required: [bytes, path]
+          type: object
         duration_ms: {type: integer}
         exit: {type: integer}
         max_resident_bytes: {type: integer}
@@ -1862,9 +2064,11 @@ components:
             additionalProperties: true
             properties:
               bytes: {type: integer}
+              files: {type: integer}
               path: {type: string}
+              removed: {type: integer}
               sha256: {type: string}
-            required: [bytes, path, sha256]
+            required: [bytes, path]
             type: object
           type: object
         stderr:
@@ -1922,8 +2126,8 @@ components:
           description: names of credentials in the setting worker.credentials
           items: {format: gaia-credential, maxLength: 200, type: string}
           type: array
-        directory: {description: 'working directory, under a root, such as data:work; the program can use all that is in it', format: gaia-write-path,
-          type: string}
+        directory: {description: 'working directory, under a root, such as data:work; the program gets a copy, and its changes are saved
+            if it succeeds', format: gaia-write-path, type: string}
         environment:
           additionalProperties: {type: string}
           description: variables; only those that the command lists
@@ -1950,7 +2154,7 @@ components:
         output_bytes: {description: 'how many bytes of stdout and of stderr to keep; with 0, the log has none either', minimum: 0, type: integer}
         outputs:
           additionalProperties: {format: gaia-write-path, type: string}
-          description: for each output of the command, a file under a root; it appears if the program succeeds
+          description: for each output of the command, a file or directory under a root; it appears if the program succeeds
           type: object
         retry_exit:
           description: exit statuses after which the job is retried
@@ -1972,6 +2176,16 @@ components:
     process.run.v1.output:
       additionalProperties: true
       properties:
+        directory:
+          additionalProperties: true
+          properties:
+            bytes: {type: integer}
+            files: {type: integer}
+            path: {type: string}
+            removed: {type: integer}
+            sha256: {type: string}
+          required: [bytes, path]
+          type: object
         duration_ms: {type: integer}
         exit: {type: integer}
         max_resident_bytes: {type: integer}
@@ -1980,9 +2194,11 @@ components:
             additionalProperties: true
             properties:
               bytes: {type: integer}
+              files: {type: integer}
               path: {type: string}
+              removed: {type: integer}
               sha256: {type: string}
-            required: [bytes, path, sha256]
+            required: [bytes, path]
             type: object
           type: object
         stderr:

@@ -8,7 +8,7 @@ from program import cases, enclosed, find, require, sources
 # Arguments that pass on a code which is declared elsewhere.
 PASSED_ON = re.compile(r'code\b|failure\.code|.*\.rawValue|.*\["code"\]|note\("code"\)|[\w.]+Code\b|"\\\(Swift\.type')
 # Python's names for these differ from Swift's.
-STATUSES = {"content_too_large": 413, "unprocessable_content": 422}
+STATUSES = {"content_too_large": 413, "range_not_satisfiable": 416, "unprocessable_content": 422}
 CONDITIONS = {
     "null_value_not_allowed": "22004",
     "invalid_parameter_value": "22023",
@@ -50,7 +50,7 @@ def rejection_reasons() -> set[str]:
 
 
 def problem_codes() -> set[str]:
-    codes = literal_codes("Problem|tooMany|invalidToken")
+    codes = literal_codes("Problem|tooMany|invalidToken") | set(find(r'self\.init\(\.\w+, code: "(\w+)"', "FleetFiles.swift"))
     codes |= {*cases("PullLeases.swift", "Code"), *cases("JobSignal.swift", "Reason")}
     codes |= set(find(r'case \w+ = "(\w+)"', "Changes.swift"))
     codes |= {*find(r'Code = "(\w+)"', "Entrances.swift"), *find(r'case \.\w+: "(\w+)"', "EnqueueResult.swift")}

@@ -30,7 +30,7 @@ METRIC_SECTIONS = {
 
 def prose(text: str) -> str:
     """Plain text as Markdown. Options, variables and quoted commands become code, and names of pages become links."""
-    parts = re.split(r"('gaia [^']+'|(?<![\w-])--[a-z][a-z-]*|\bGAIA_[A-Z_]+|\bdocs/[\w/-]+\.md|\b\w+://[^\s,;)]*[\w/])", text)
+    parts = re.split(r"('gaia [^']+'|(?<![\w-])--[a-z][a-z-]*|\bGAIA_[A-Z0-9_]+|\bdocs/[\w/-]+\.md|\b\w+://[^\s,;)]*[\w/])", text)
     parts[::2] = [re.sub(r"[\\*<\[`$]|(?<!\w)_", r"\\\g<0>", part) for part in parts[::2]]
     parts[1::2] = [
         f"[{part}](../{part[5:]})" if part.startswith("docs/") else "`" + part.strip("'") + "`" for part in parts[1::2]

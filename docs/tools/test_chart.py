@@ -85,3 +85,16 @@ def test_helm_accepts_secrets_in_a_secret(helm: str) -> None:
         "image": {"repository": "registry.example:5000/gaia", "tag": "1@sha256:00"},
     }
     assert (done := render(helm, values)).returncode == 0, done.stderr
+
+
+@pytest.mark.long
+def test_workers_and_web_get_the_bucket(helm: str) -> None:
+    bucket = {"url": "s3://files/data", "endpoint": "https://store.example"}
+    done = render(helm, own_worker() | {"bucket": bucket} | setting("file.roots", ["scratch=/tmp:local"]))
+    assert done.returncode == 0, done.stderr
+    with_bucket = [part for part in done.stdout.split("\n---") if "s3" in part.lower()]
+    assert [re.findall(r'(?m)^  name: "(.*)"', part) for part in with_bucket] == [["gaia-web"], ["gaia-worker-builtin"]]
+    for text in "data=s3://files/data,scratch=/tmp:local", "https://store.example", "s3-access-key", "s3-secret-key":
+        assert all(text in part for part in with_bucket)
+    assert "_S3_" not in render(helm, {}).stdout
+    assert render(helm, {"bucket": {"endpoint": "https://store.example"}}).returncode != 0

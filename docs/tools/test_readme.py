@@ -18,9 +18,12 @@ PROGRAMS = Path(os.environ["GAIA_TEST_BINARY"]).parent
 PLAIN = {name: value for name, value in os.environ.items() if not name.startswith("GAIA_")}
 
 
+def blocks(language: str) -> list[str]:
+    return re.findall(rf"(?ms)^```{language}\n(.*?)^```$", README)
+
+
 def block(language: str) -> str:
-    (code,) = re.findall(rf"(?ms)^```{language}\n(.*?)^```$", README)
-    return str(code)
+    return blocks(language)[0]
 
 
 @pytest.fixture
@@ -79,6 +82,13 @@ def test_the_examples_work_as_shown(directory: str, processes: Processes) -> Non
     assert not re.search(r"connected to|listens on|(worker|gateway) \S+ serves | leads|HAProxy", later)
     up.send_signal(signal.SIGINT)
     assert up.wait(PATIENCE) == 0, processes.log(up)
+
+
+def test_the_short_export_has_only_steps_types_and_members_of_the_example() -> None:
+    _, short = blocks("swift")
+    example = "".join(path.read_text() for path in (ROOT / "docs/examples/export/Sources").iterdir())
+    names = re.findall(r'call\(("[\w-]+)', short) + re.findall(r'"[\w.-]+\.v1"|"\w+":|"shop-\w+"', short)
+    assert len(names) > 30 and [name for name in names if name not in example] == []
 
 
 @pytest.mark.long

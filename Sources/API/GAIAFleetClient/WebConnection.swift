@@ -1,6 +1,7 @@
 import Credentials
 import CurlClient
 import FleetModel
+import Synchronization
 
 /// Sends requests to `gaia web` with a token, and repeats each until the fleet itself has answered.
 ///
@@ -116,6 +117,35 @@ package struct WebConnection: Sendable, CustomReflectable {
         let response = try await curl.perform(authorized)
         if response.status == 401, token.reload() != used { return try await perform(request) }
         return response
+    }
+
+    // MARK: Bodies of any size
+
+    /// Sends a request once, and passes the answer to `receiving` as it arrives, unless that is an error.
+    ///
+    /// - Parameter relative: its `url` is a path.
+    /// - Throws: ``Failure``, `CurlError`, or the error of `receiving` or of the request's upload.
+    package func stream(_ relative: CurlRequest, receiving: @Sendable (CurlPiece) async throws -> Void) async throws {
+        var request = relative
+        request.url = urls[0] + relative.url
+        request.headers.append(("Authorization", "Bearer \(token.value)"))
+        let refusal = Mutex<[UInt8]?>(nil)
+        let response = try await curl.perform(request) { piece in
+            let isRefused = refusal.withLock { (body: inout [UInt8]?) -> Bool in
+                switch piece {
+                case .head(let head): if head.status >= 300 || head.header("X-Gaia-Fleet") == nil { body = [] }
+                case .bytes(let bytes): if let count = body?.count, count < 64 << 10 { body? += bytes }
+                }
+                return body != nil
+            }
+            if !isRefused { try await receiving(piece) }
+        }
+        guard let body = refusal.withLock({ $0 }) else { return }
+        let answered = "\(urls[0]) answered \(response.status)"
+        guard response.header("X-Gaia-Fleet") != nil, let json = try? RawJSON(body) else {
+            throw Failure(status: 502, problem: nil, description: "\(answered), but not as gaia web does")
+        }
+        throw Failure(status: response.status, problem: json, description: json["detail"]?.string ?? answered)
     }
 
     // MARK: Jobs

@@ -10,6 +10,7 @@ import NetworkSubsystem
 import Outbound
 import ProcessSubsystem
 import RootedFiles
+import Roots
 
 extension SubsystemFactory {
     /// The subsystems of `Sources/Subsystems`.
@@ -20,6 +21,7 @@ extension SubsystemFactory {
                 settings.addresses.proxy = try context.proxy()
                 return APISubsystem(
                     settings, results: try context.results(bytesMax: settings.fileBytesMax),
+                    roots: try context.files().roots, resolver: try context.resolver(),
                     credentials: try context.credentials(), metrics: context.metrics)
             },
             SubsystemFactory(
@@ -29,10 +31,14 @@ extension SubsystemFactory {
                 var settings = try context.settings.settings(BrowserSettings.self)
                 settings.pool.addresses.proxy = try context.proxy()
                 let results = try context.results(bytesMax: settings.fileBytesMax)
-                let credentials = try context.credentials()
+                let (roots, credentials) = (try context.files().roots, try context.credentials())
+                let signIns = context.shared {
+                    SavedSignIns(pool: context.newPool(), logger: context.settings.logger("gaia"))
+                }
                 do throws(BrowserPoolError) {
                     return try BrowserSubsystem(
-                        settings, results: results, credentials: credentials, metrics: context.metrics)
+                        settings, roots: roots, results: results, signIns: signIns, credentials: credentials,
+                        metrics: context.metrics)
                 } catch {
                     throw ConfigurationError("\(error)")
                 }
@@ -47,7 +53,7 @@ extension SubsystemFactory {
                 let (files, credentials) = (try context.files(), try context.credentials())
                 do {
                     return try NetworkSubsystem(
-                        settings, roots: files.roots, threads: files.threads, credentials: credentials,
+                        settings, roots: files.roots, resolver: try context.resolver(), credentials: credentials,
                         metrics: context.metrics)
                 } catch let error as InvalidSetting {
                     throw ConfigurationError("network.ca_file", "\(error)")
@@ -71,10 +77,14 @@ extension SubsystemFactory {
                 if !context.runsJobs { settings.requiresLandlock = false }
                 let (files, credentials) = (try context.files(), try context.credentials())
                 do throws(InvalidSetting) {
-                    return try ProcessSubsystem(
-                        settings, roots: files.roots, threads: files.threads, credentials: credentials,
+                    let subsystem = try ProcessSubsystem(
+                        settings, roots: files.roots, credentials: credentials,
                         workerFiles: context.settings.privateFiles.map { WorkerFile($0.path, setting: $0.setting) },
                         metrics: context.metrics)
+                    for problem in subsystem.credentialsWithoutCommand {
+                        context.settings.logger("gaia").warning("\(problem)")
+                    }
+                    return subsystem
                 } catch {
                     throw ConfigurationError("\(error)")
                 }
@@ -84,10 +94,11 @@ extension SubsystemFactory {
 }
 
 /// The roots and threads of the file subsystem. The others write with them, so they are closed last.
-private struct SharedFiles: Subsystem {
+private struct SharedFiles: Subsystem, RootOwner {
     let files: FileSubsystem
 
     var definitions: [JobDefinition] { [] }
+    var workerRoots: (any WorkerRoots)? { BuiltInRoots(roots: files.roots) }
     func close() async { await files.close() }
 }
 
@@ -102,11 +113,15 @@ extension SubsystemFactory.Context {
     fileprivate func files() throws -> FileSubsystem {
         do {
             return try shared {
-                SharedFiles(files: try FileSubsystem(try settings.settings(FileSettings.self), metrics: metrics))
+                SharedFiles(files: try FileSubsystem(try settings.fileSettings(), metrics: metrics))
             }.files
         } catch let error as FileError {
             throw ConfigurationError("file.roots", "\(error)")
         }
+    }
+
+    fileprivate func resolver() throws -> Resolver {
+        try shared { Resolver(lifetime: try settings.settings(NetworkSettings.self).nameLifetime, metrics: metrics) }
     }
 
     /// Only workers read the secrets, so other processes can share their settings.
@@ -138,7 +153,7 @@ extension SubsystemFactory.Context {
     private func refuseUnderRoot(_ path: String) throws {
         func resolved(_ path: String) -> [String] { URL(filePath: path).resolvingSymlinksInPath().pathComponents }
         for root in try settings.settings(FileSettings.self).roots
-        where resolved(path).starts(with: resolved(root.directory)) {
+        where root.directory.map({ resolved(path).starts(with: resolved($0)) }) == true {
             throw InvalidSetting("\(path) is under the root '\(root.name)', where jobs can read it; move it")
         }
     }
@@ -147,7 +162,7 @@ extension SubsystemFactory.Context {
     fileprivate func results(bytesMax: Int) throws -> ResultFiles? {
         let files = try files()
         guard files.roots.roots.contains(where: \.isWritable) else { return nil }
-        return try ResultFiles(roots: files.roots, threads: files.threads, bytesMax: Int64(bytesMax))
+        return try ResultFiles(roots: files.roots, bytesMax: Int64(bytesMax))
     }
 }
 
@@ -165,6 +180,6 @@ extension FleetConfiguration {
 extension SubsystemFactory {
     package static let builtInSettings: [any SettingGroup.Type] = [
         APISettings.self, BrowserSettings.self, FileSettings.self, NetworkSettings.self, ProcessSettings.self,
-        ProxySettings.self,
+        ProxySettings.self, StoreSettings.self,
     ]
 }

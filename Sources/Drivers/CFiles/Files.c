@@ -4,6 +4,7 @@
 #include <limits.h>
 #include <linux/openat2.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/syscall.h>
 #include <sys/xattr.h>
 #include <unistd.h>
@@ -43,4 +44,10 @@ ssize_t gaia_get_attribute_at(int directory, const char *entry, const char *name
     char path[PATH_MAX];
     snprintf(path, sizeof path, "/proc/self/fd/%d/%s", directory, entry);
     return lgetxattr(path, name, value, capacity);
+}
+
+int gaia_create_unnamed(char *pattern) {
+    int descriptor = mkostemp(pattern, O_CLOEXEC);
+    if (descriptor >= 0) unlink(pattern);
+    return descriptor;
 }

@@ -1,5 +1,6 @@
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
@@ -14,6 +15,7 @@
 
 #include "Spawn.h"
 #include "ProcessTree.h"
+#include "RunDirectories.h"
 #include "UnusedLibraries.h"
 #include "Supervisor.h"
 
@@ -26,13 +28,19 @@ static char fork_server_name[] = "gaia-fork-server";
 static pid_t supervisors[SUPERVISORS_MAX];
 static size_t supervisor_count;
 
+/// The variable that names the parent of the runs' directories.
+#define RUNS_VARIABLE "GAIA_RUNS"
+/// The byte of a message with which a worker stops its fork server. Requests have 0.
+static const char stop_message = 1;
+static bool was_stopped;
+
 // MARK: - The worker's side
 
 int gaia_control_pair(int ends[2]) {
     return socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0, ends);
 }
 
-pid_t gaia_fork_server_start(int *socket, struct gaia_spawn_failure *failure) {
+pid_t gaia_fork_server_start(const char *runs, int *socket, struct gaia_spawn_failure *failure) {
     int ends[2];
     if (gaia_control_pair(ends) != 0) {
         *failure = (struct gaia_spawn_failure){.step = GAIA_SPAWN_STEP_PREPARE, .error = errno};
@@ -43,7 +51,9 @@ pid_t gaia_fork_server_start(int *socket, struct gaia_spawn_failure *failure) {
     static char bind_now[] = "LD_BIND_NOW=1";
     // The program can link tcmalloc, which calls into those libraries when its heap grows. With libc first, malloc is libc's.
     static char libc_first[] = "LD_PRELOAD=libc.so.6";
-    char *const environment[] = {bind_now, libc_first, NULL};
+    char runs_setting[sizeof RUNS_VARIABLE + PATH_MAX + 1];
+    snprintf(runs_setting, sizeof runs_setting, RUNS_VARIABLE "=%s", runs);
+    char *const environment[] = {bind_now, libc_first, runs_setting, NULL};
     const struct gaia_spawn_request request = {
         .executable = "/proc/self/exe",
         .executable_descriptor = -1,
@@ -62,6 +72,13 @@ pid_t gaia_fork_server_start(int *socket, struct gaia_spawn_failure *failure) {
     if (server < 0) close(ends[0]);
     else *socket = ends[0];
     return server;
+}
+
+void gaia_fork_server_stop(int socket) {
+    // If the message does not arrive, the fork server only takes longer to end.
+    ssize_t unused = send(socket, &stop_message, 1, MSG_NOSIGNAL | MSG_DONTWAIT);
+    (void)unused;
+    close(socket);
 }
 
 /// Space for the control message with the descriptors of one request, aligned as required.
@@ -140,7 +157,8 @@ static bool serve(int socket, int signals) {
         .msg_iov = &vector, .msg_iovlen = 1, .msg_control = control.bytes, .msg_controllen = sizeof control.bytes};
     ssize_t count = recvmsg(socket, &message, MSG_CMSG_CLOEXEC | MSG_DONTWAIT);
     if (count < 0) return errno == EAGAIN || errno == EINTR || errno == EMFILE;
-    if (count == 0) return false;
+    was_stopped = count > 0 && byte == stop_message;
+    if (count == 0 || was_stopped) return false;
     struct cmsghdr *header = CMSG_FIRSTHDR(&message);
     if (header == NULL || header->cmsg_type != SCM_RIGHTS) return true;
     int descriptors[GAIA_JOB_FD_COUNT];
@@ -197,6 +215,18 @@ static void kill_everything(int signals) {
     }
 }
 
+/// How long to wait for a dying worker to end. Until then it has the locks on the directories of its runs.
+static const int worker_end_milliseconds = 2000;
+
+/// - `worker`: a process descriptor, or -1.
+static void remove_run_directories(int worker) {
+    const char *runs = getenv(RUNS_VARIABLE);
+    if (runs == NULL || runs[0] == '\0') return;
+    struct pollfd ended = {.fd = worker, .events = POLLIN};
+    poll(&ended, 1, worker_end_milliseconds);
+    gaia_run_directories_sweep(runs);
+}
+
 static _Noreturn void run_fork_server(int standard_input) {
     prctl(PR_SET_NAME, "gaia-forkserver");  // at most 15 bytes
     unmap_unused_libraries();
@@ -215,6 +245,7 @@ static _Noreturn void run_fork_server(int standard_input) {
     int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     if (signals < 0 || socket < 0 || null < 0 || dup2(null, standard_input) < 0) _exit(1);
 
+    int worker = gaia_pidfd_open(getppid());
     bool may_have_strays = false;
     while (true) {
         // A child that we did not fork was left by a killed supervisor. Kill such children one round at a time, so that a process
@@ -232,6 +263,8 @@ static _Noreturn void run_fork_server(int standard_input) {
         if (events[0].revents != 0 && !serve(socket, signals)) break;
     }
     kill_everything(signals);
+    close(socket);
+    if (!was_stopped) remove_run_directories(worker);
     _exit(0);
 }
 

@@ -1,6 +1,7 @@
 #include "Supervisor.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <linux/sockios.h>
 #include <poll.h>
 #include <sched.h>
@@ -20,6 +21,7 @@
 #include <unistd.h>
 
 #include "ProcessTree.h"
+#include "RunDirectories.h"
 
 static const struct excluded_children exclude_none = {0};
 
@@ -95,6 +97,13 @@ static const struct gaia_job_request *map_request(int file) {
     return request;
 }
 
+/// Gives this process and its program their own user database. Returns a descriptor of `directory` in the new mount namespace,
+/// or -1 and errno. With the old descriptor, the program could not find out the path of its working directory.
+static int mount_users(const char *users, int directory) {
+    if (fchdir(directory) != 0 || gaia_mount_users(users) != 0) return -1;
+    return open(".", O_PATH | O_CLOEXEC);
+}
+
 static pid_t start(
     const struct gaia_job_request *request, const int descriptors[GAIA_JOB_FD_COUNT],
     struct gaia_spawn_failure *failure) {
@@ -102,8 +111,14 @@ static pid_t start(
     const char *end = text + request->text_bytes;
     char **arguments = read_strings(&text, end, request->argument_count);
     char **environment = read_strings(&text, end, request->variable_count);
-    if (arguments == NULL || environment == NULL || request->argument_count == 0) {
+    char **users = read_strings(&text, end, 1);
+    if (arguments == NULL || environment == NULL || users == NULL || request->argument_count == 0) {
         *failure = (struct gaia_spawn_failure){.step = GAIA_SPAWN_STEP_PREPARE, .error = EINVAL};
+        return -1;
+    }
+    int directory = descriptors[GAIA_JOB_FD_DIRECTORY];
+    if (users[0][0] != '\0' && (directory = mount_users(users[0], directory)) < 0) {
+        *failure = (struct gaia_spawn_failure){.step = GAIA_SPAWN_STEP_USER_NAME, .error = errno};
         return -1;
     }
     const struct gaia_spawn_request spawn = {
@@ -112,7 +127,7 @@ static pid_t start(
         .is_script = request->is_script,
         .arguments = arguments,
         .environment = environment,
-        .directory_descriptor = descriptors[GAIA_JOB_FD_DIRECTORY],
+        .directory_descriptor = directory,
         .standard_input = descriptors[GAIA_JOB_FD_INPUT],
         .standard_output = descriptors[GAIA_JOB_FD_OUTPUT],
         .standard_error = descriptors[GAIA_JOB_FD_ERROR],

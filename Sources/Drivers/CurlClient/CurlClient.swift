@@ -19,6 +19,7 @@
 ///  perform(request, receiving:)
 ///    ◀── BodyStream ──────────────────  head and body as they arrive, with a limited buffer
 ///        receiver behind ────────────▶  the transfer pauses until the receiver has caught up
+///    request.upload ▶ UploadStream ──▶  the request's body, piece by piece; the transfer pauses until there is one
 ///
 ///  task cancelled ──▶ Inbox ──eventfd──▶  the transfer is removed and its connection closed
 ///  request.timeout ────────────────────▶  a heap of deadlines: includes waiting, DNS and every hop
@@ -31,8 +32,9 @@
 /// Guarantees:
 /// - Only `http` and `https`. Credentials in a URL are refused. No proxy, `.netrc` or cookies from the
 ///   environment.
-/// - Names are resolved on other threads (libcurl's threaded resolver). The guard checks the resolved address, not the name. So a
-///   name that resolves to a private address is detected, on every hop.
+/// - The cookies that a redirect sets go with the later hops of that request, and with no other request.
+/// - Names are resolved on other threads (libcurl's threaded resolver), unless the request has ``CurlRequest/addresses``. The guard
+///   checks the resolved address, not the name. So a name that resolves to a private address is detected, on every hop.
 /// - With ``CurlConfiguration/router``, a hop first only resolves its host. Then it is refused, or it starts again, directly or
 ///   through the proxy.
 /// - A request is sent once. There is one exception: if a pooled connection breaks before the first byte of the response, libcurl

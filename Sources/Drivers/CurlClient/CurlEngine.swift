@@ -116,9 +116,10 @@ final class CurlEngine {
                 let transfer = Transfer(submission)
                 transfers[transfer.id] = transfer
                 deadlines.insert(Deadline(time: transfer.deadline, transfer: transfer.id))
-                admission.arrive(transfer.id, host: transfer.hop.url.origin, needsLookup: transfer.hop.url.needsLookup)
+                admission.arrive(transfer.id, host: transfer.hop.url.origin, needsLookup: transfer.hop.needsLookup)
             case .resume(let id):
                 if let transfer = transfers[id], let refusal = transfer.resumed(.now) { fail(transfer, refusal) }
+            case .resumeUpload(let id): transfers[id]?.resumeUpload()
             case .cancel(let id):
                 guard let transfer = transfers[id] else { continue }
                 fail(transfer, CurlError(.cancelled, "\(transfer.hop.url.origin): the task was cancelled"))
@@ -133,6 +134,10 @@ final class CurlEngine {
         let now = MonotonicInstant.now
         while let id = admission.startNext() {
             guard let transfer = transfers[id] else { preconditionFailure("every queued id has a transfer") }
+            if let router = configuration.router, let addresses = transfer.request.addresses {
+                route(transfer, router(transfer.hop.url, addresses))
+                continue
+            }
             do throws(CurlError) {
                 try start(transfer, configuration.router == nil ? .direct : .lookup, now)
             } catch {
@@ -178,11 +183,12 @@ final class CurlEngine {
         }
         if let error = easy.error(code) { return fail(transfer, error) }
         do throws(CurlError) {
-            if let next = try transfer.hop.next(status: easy.sink.status, location: easy.sink.location) {
+            let (status, headers) = (easy.sink.status, easy.sink.headers)
+            if let next = try transfer.hop.next(status: status, location: easy.sink.location, headers: headers) {
                 leave(transfer)
                 transfer.redirected(to: next)
-                admission.arrive(transfer.id, host: next.url.origin, needsLookup: next.url.needsLookup)
-            } else if let missing = easy.missing {
+                admission.arrive(transfer.id, host: next.url.origin, needsLookup: next.needsLookup)
+            } else if let missing = easy.missing ?? easy.unsent {
                 throw missing
             } else {
                 end(transfer, .success(transfer.response(from: easy, now: .now)))

@@ -60,13 +60,30 @@ package final class CurlMulti: Sendable {
     /// If the transfer breaks, the data received so far is delivered before the error is thrown, so a download can be resumed.
     ///
     /// - Returns: the response with an empty body.
-    /// - Throws: ``CurlError``, or the error of `receiving`, which ends the transfer. The transfer has ended when this method
-    ///   throws.
+    /// - Throws: ``CurlError``, or the error of `receiving` or of ``CurlRequest/upload``, which ends the transfer. The transfer has
+    ///   ended when this method throws.
     package func perform(
         _ request: CurlRequest, receiving: @Sendable (CurlPiece) async throws -> Void
     ) async throws -> CurlResponse {
+        var request = request
+        if let upload = request.upload, upload.length <= CurlUpload.bufferedBytesMax, request.body == nil {
+            request.body = try await upload.buffered()
+            request.upload = nil
+        }
         let submission = try shared.submit(request, isStreamed: true)
-        return try await withTaskCancellationHandler {
+        guard let upload = submission.upload else { return try await receive(submission, receiving) }
+        return try await withThrowingTaskGroup(of: Void.self) { group in
+            group.addTask { [shared] in if await !upload.feed() { shared.cancel(submission) } }
+            // A server can answer before it has read the whole body.
+            defer { group.cancelAll() }
+            do { return try await receive(submission, receiving) } catch { throw upload.failure ?? error }
+        }
+    }
+
+    private func receive(
+        _ submission: Shared.Submission, _ receiving: @Sendable (CurlPiece) async throws -> Void
+    ) async throws -> CurlResponse {
+        try await withTaskCancellationHandler {
             while true {
                 switch await submission.stream.next() {
                 case .end(let result): return try result.get()

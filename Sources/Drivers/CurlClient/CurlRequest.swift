@@ -1,3 +1,5 @@
+package import AddressPolicy
+
 /// An HTTP request with the limits for its response.
 package struct CurlRequest: Sendable {
     /// A token as in RFC 9110, sent unchanged (methods are case-sensitive). `CONNECT` is refused.
@@ -9,6 +11,12 @@ package struct CurlRequest: Sendable {
     package var headers: [(name: String, value: String)]
     /// Sent with its length. `nil` is like an empty body. Methods that normally have a body then send a length of 0.
     package var body: [UInt8]?
+    /// A body in place of `body`, for ``CurlMulti/perform(_:receiving:)``. That method follows no redirect with it, so follow them
+    /// with ``CurlHop``.
+    package var upload: CurlUpload?
+    /// The addresses of the URL's host, if the caller has looked them up. They are checked like any others. A redirect's host is
+    /// looked up by libcurl.
+    package var addresses: [IPAddress]?
     /// Time limit for the whole request: waiting, DNS, connecting, all redirects and the whole body.
     package var timeout: Duration
     /// Time limit for DNS, connecting and the TLS handshake of each hop. It never exceeds the remaining `timeout`.
@@ -27,6 +35,8 @@ package struct CurlRequest: Sendable {
     /// Decides whether a redirect is followed. If not, the request fails with ``CurlError/Kind/badURL``. It can run on the client's
     /// thread, so it must not block.
     package var allowsRedirect: (@Sendable (_ from: CurlURL, _ to: CurlURL) -> Bool)?
+    /// Decides whether a cookie that a redirect sets goes only to that origin, whatever its attributes say. It must not block either.
+    package var confinesCookie: (@Sendable (_ from: CurlURL, _ cookie: String) -> Bool)?
     /// Offers gzip and deflate, and decodes them. Other encodings are refused, since those with large windows need memory that no
     /// limit here covers.
     package var acceptEncoding: Bool

@@ -13,6 +13,8 @@ package struct CurlURL: Sendable, Equatable {
     package let port: UInt16
     /// Host and port, such as `host:443`.
     package var authority: String { String(origin.drop { $0 != "/" }.drop { $0 == "/" }) }
+    /// Without the query. It begins with a slash.
+    package let path: String
     package let isHTTPS: Bool
     /// Whether the host needs a DNS lookup. libcurl resolves IP addresses and `localhost` itself.
     package let needsLookup: Bool
@@ -70,6 +72,7 @@ package struct CurlURL: Sendable, Equatable {
 
         self.text = normal
         self.port = number
+        path = handle.part(CURLUPART_PATH) ?? "/"
         isHTTPS = scheme == "https"
         let lower = host.lowercased()
         origin = "\(scheme)://\(lower):\(number)"

@@ -31,9 +31,11 @@ final class Easy {
     private let errorText: UnsafeMutablePointer<CChar>
     private var headerList: UnsafeMutablePointer<curl_slist>?
     private var proxyHeaderList: UnsafeMutablePointer<curl_slist>?
+    private var addressList: UnsafeMutablePointer<curl_slist>?
     /// The body to send by callback, see `setBody`.
-    private var upload: [UInt8] = []
-    private var uploaded = 0
+    private var body: [UInt8] = []
+    private var bodyPosition = 0
+    private let upload: UploadStream?
     private var opened = 0
     private var socketFailure: SocketFailure?
     private var origin: String { hop.url.origin }
@@ -53,6 +55,7 @@ final class Easy {
         self.mode = mode
         self.transfer = transfer.id
         hop = transfer.hop
+        upload = transfer.upload
         self.configuration = configuration
         self.callbackEvents = callbackEvents
         let request = transfer.request
@@ -72,6 +75,7 @@ final class Easy {
         curl_easy_reset(handle.raw)
         curl_slist_free_all(headerList)
         curl_slist_free_all(proxyHeaderList)
+        curl_slist_free_all(addressList)
         errorText.deallocate()
     }
 
@@ -90,13 +94,24 @@ final class Easy {
         try setMethod(me)
         try setHeaders()
         switch mode {
-        case .direct: break
+        case .direct: try setAddresses()
         case .lookup:
             // On a pooled connection, libcurl would send the request.
             try handle.set(CURLOPT_FRESH_CONNECT, 1)
             try handle.set(CURLOPT_CONNECTTIMEOUT_MS, Int(OutboundProxy.lookupTimeout / .milliseconds(1)))
         case .proxy(let proxy): try setProxy(proxy)
         }
+    }
+
+    /// Puts the caller's addresses into libcurl's cache of names, in place of older ones.
+    private func setAddresses() throws(CurlError) {
+        guard let addresses = hop.request.addresses else { return }
+        guard !addresses.isEmpty else { return try handle.set(CURLOPT_DNS_CACHE_TIMEOUT, 0) }
+        let list = addresses.map { $0.isIPv6 ? "[\($0)]" : "\($0)" }.joined(separator: ",")
+        // Without the plus sign the entry would never expire, and the cache would grow with each host.
+        addressList = curl_slist_append(nil, "+\(hop.url.host):\(hop.url.port):\(list)")
+        guard addressList != nil else { throw CurlError(.system, "out of memory for addresses") }
+        try handle.check(CURLOPT_RESOLVE, ccurl_easy_set_list(handle.raw, CURLOPT_RESOLVE, addressList))
     }
 
     private func setProxy(_ proxy: OutboundProxy) throws(CurlError) {
@@ -143,7 +158,7 @@ final class Easy {
 
     private func setMethod(_ me: UnsafeMutableRawPointer) throws(CurlError) {
         let method = hop.request.method
-        let hasBody = !(hop.request.body ?? []).isEmpty || method == "POST" || method == "PUT" || method == "PATCH"
+        let hasBody = !(hop.request.body ?? []).isEmpty || upload != nil || ["POST", "PUT", "PATCH"].contains(method)
         if method == "HEAD" {
             try handle.set(CURLOPT_NOBODY, 1)
         } else if hasBody {
@@ -161,8 +176,13 @@ final class Easy {
     private func setBody(_ me: UnsafeMutableRawPointer) throws(CurlError) {
         let body = hop.request.body ?? []
         try handle.set(CURLOPT_POST, 1)
-        try handle.set(CURLOPT_POSTFIELDSIZE_LARGE, offset: body.count)
-        if hop.request.isRepeatable {
+        try handle.set(CURLOPT_POSTFIELDSIZE_LARGE, offset: upload.map { Int($0.length) } ?? body.count)
+        if upload != nil {
+            // If a pooled connection breaks before its first write, libcurl continues on another one without the bytes that it has
+            // already taken.
+            try handle.set(CURLOPT_FRESH_CONNECT, 1)
+            try setReading(me)
+        } else if hop.request.isRepeatable {
             try body.withUnsafeBufferPointer { bytes throws(CurlError) in
                 // libcurl copies the body, so headers and a small body fit into one packet. An empty array may have a nil
                 // pointer, which would mean "use the callback".
@@ -173,21 +193,25 @@ final class Easy {
             try handle.set(CURLOPT_COPYPOSTFIELDS, "")
             try handle.set(CURLOPT_FRESH_CONNECT, 1)
         } else {
-            upload = body
-            let onRead: curl_read_callback = { room, size, count, user in
-                owner(user)?.give(UnsafeMutableRawBufferPointer(start: room, count: size * count))
-                    ?? Int(CURL_READFUNC_ABORT)
-            }
-            let refuseRewind: curl_seek_callback = { _, _, _ in CURL_SEEKFUNC_FAIL }
-            try handle.set(CURLOPT_READDATA, pointer: me)
-            try handle.check(CURLOPT_READFUNCTION, ccurl_easy_set_read(handle.raw, onRead))
-            try handle.set(CURLOPT_SEEKDATA, pointer: me)
-            try handle.check(CURLOPT_SEEKFUNCTION, ccurl_easy_set_seek(handle.raw, refuseRewind))
+            self.body = body
+            try setReading(me)
         }
     }
 
+    private func setReading(_ me: UnsafeMutableRawPointer) throws(CurlError) {
+        let onRead: curl_read_callback = { room, size, count, user in
+            owner(user)?.give(UnsafeMutableRawBufferPointer(start: room, count: size * count))
+                ?? Int(CURL_READFUNC_ABORT)
+        }
+        let refuseRewind: curl_seek_callback = { _, _, _ in CURL_SEEKFUNC_FAIL }
+        try handle.set(CURLOPT_READDATA, pointer: me)
+        try handle.check(CURLOPT_READFUNCTION, ccurl_easy_set_read(handle.raw, onRead))
+        try handle.set(CURLOPT_SEEKDATA, pointer: me)
+        try handle.check(CURLOPT_SEEKFUNCTION, ccurl_easy_set_seek(handle.raw, refuseRewind))
+    }
+
     private func setHeaders() throws(CurlError) {
-        for header in hop.request.headers { try append(HeaderRules.line(header.name, header.value)) }
+        for header in hop.headers { try append(HeaderRules.line(header.name, header.value)) }
         // libcurl's own option would also decode the response; see ContentDecoder.
         if sink.limits.decodes { try append("Accept-Encoding: gzip, deflate") }
         // Do not wait for 100 Continue: it costs a round trip, or a second if the server never sends it.
@@ -269,6 +293,12 @@ final class Easy {
         return curl_easy_pause(handle.raw, CURLPAUSE_CONT) == CURLE_OK ? nil : withOrigin(sink.refusal)
     }
 
+    /// Continues an upload that has waited for its next piece. One call of libcurl sets the state of both directions.
+    func resumeSending(isReceivingPaused: Bool) {
+        // This fails for a transfer that has just ended, which is harmless.
+        _ = curl_easy_pause(handle.raw, isReceivingPaused || hasHeldBackData ? CURLPAUSE_RECV : CURLPAUSE_CONT)
+    }
+
     /// The error for a libcurl result; nil if the hop succeeded.
     func error(_ code: CURLcode) -> CurlError? {
         if let failure = failureOfProxy(code) {
@@ -325,6 +355,20 @@ final class Easy {
     /// The error if the response is incomplete although its connection was closed cleanly.
     var missing: CurlError? { withOrigin(sink.missing) }
 
+    /// The error if the server has accepted a request although it does not have the whole upload.
+    var unsent: CurlError? {
+        guard let progress = uploadProgress, sink.status < 300 || hop.becomesGet(after: sink.status) else { return nil }
+        return CurlError(
+            .badAnswer, "\(origin): the server answered \(sink.status) before it had the whole request (\(progress))")
+    }
+
+    /// Nil unless a part of the upload has not been sent.
+    private var uploadProgress: String? {
+        let sent = handle.offset(CURLINFO_SIZE_UPLOAD_T)
+        guard let length = upload?.length, sent < length else { return nil }
+        return "\(sent) of \(length) bytes sent"
+    }
+
     /// Adds the origin to the message.
     private func withOrigin(_ error: CurlError?) -> CurlError? {
         guard var error else { return nil }
@@ -335,6 +379,7 @@ final class Easy {
     /// The current phase, for the message of a timeout.
     var progress: String {
         if sink.status > 0 { return "while receiving the response (\(sink.bodyBytes) bytes of body so far)" }
+        if mayHaveBeenSent, let uploadProgress { return "while sending the request (\(uploadProgress))" }
         if mayHaveBeenSent { return "while waiting for the response" }
         if case .proxy(let proxy) = mode { return "while connecting to the proxy \(proxy)" }
         if handle.microseconds(CURLINFO_CONNECT_TIME_T) > .zero { return "during the TLS handshake" }
@@ -372,11 +417,12 @@ final class Easy {
     }
 
     private func give(_ room: UnsafeMutableRawBufferPointer) -> Int {
-        let count = min(room.count, upload.count - uploaded)
-        upload.withUnsafeBytes {
-            room.copyMemory(from: UnsafeRawBufferPointer(rebasing: $0[uploaded..<(uploaded + count)]))
+        if let upload { return upload.take(into: room) ?? Int(CURL_READFUNC_PAUSE) }
+        let count = min(room.count, body.count - bodyPosition)
+        body.withUnsafeBytes {
+            room.copyMemory(from: UnsafeRawBufferPointer(rebasing: $0[bodyPosition..<(bodyPosition + count)]))
         }
-        uploaded += count
+        bodyPosition += count
         return count
     }
 

@@ -95,7 +95,7 @@ package enum HeaderRules {
     }
 
     /// Visible characters, space, tab, and the bytes above ASCII that UTF-8 needs.
-    private static func isValueByte(_ byte: UInt8) -> Bool { (byte >= 0x20 && byte != 0x7f) || byte == 0x09 }
+    static func isValueByte(_ byte: UInt8) -> Bool { (byte >= 0x20 && byte != 0x7f) || byte == 0x09 }
 }
 
 /// Compares ASCII names and tokens, independent of the locale.

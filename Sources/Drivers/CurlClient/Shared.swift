@@ -11,12 +11,15 @@ final class Shared: Sendable {
         /// Whether the task reads the body piece by piece. Otherwise its stream has only an end.
         let isStreamed: Bool
         let stream: BodyStream
+        let upload: UploadStream?
     }
 
     enum Message: Sendable {
         case submit(Submission)
         /// The task of a paused transfer has caught up.
         case resume(UInt64)
+        /// A paused upload has its next piece.
+        case resumeUpload(UInt64)
         case cancel(UInt64)
         case close
     }
@@ -59,13 +62,18 @@ final class Shared: Sendable {
     /// Checks a request and passes it to the thread. Unless this throws, the stream of the submission will end.
     func submit(_ request: CurlRequest, isStreamed: Bool) throws(CurlError) -> Submission {
         let hop = try CurlHop(request)
+        guard request.upload == nil || (isStreamed && request.followRedirects == 0 && request.body == nil) else {
+            throw CurlError(.badRequest, "an upload needs perform(_:receiving:), no redirects and no other body")
+        }
         guard !Task.isCancelled else {
             throw CurlError(.cancelled, "\(hop.url.origin): the task was cancelled before the request")
         }
         if let refusal = admit() { throw refusal }
         let id = ids.wrappingAdd(1, ordering: .relaxed).newValue
         let stream = BodyStream(window: request.receiveWindow) { [inbox] in _ = inbox?.post(.resume(id)) }
-        let submission = Submission(id: id, hop: hop, acceptedAt: .now, isStreamed: isStreamed, stream: stream)
+        let upload = request.upload.map { UploadStream($0) { [inbox] in _ = inbox?.post(.resumeUpload(id)) } }
+        let submission = Submission(
+            id: id, hop: hop, acceptedAt: .now, isStreamed: isStreamed, stream: stream, upload: upload)
         if inbox?.post(.submit(submission)) != true { refuse(submission) }
         return submission
     }

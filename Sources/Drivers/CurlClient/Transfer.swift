@@ -7,6 +7,7 @@ final class Transfer {
     var request: CurlRequest { hop.request }
     let isStreamed: Bool
     let stream: BodyStream
+    let upload: UploadStream?
     /// When to check it next: at its timeout, or when it may have been idle for too long.
     private(set) var deadline: MonotonicInstant
     private let end: MonotonicInstant
@@ -26,6 +27,7 @@ final class Transfer {
         hop = submission.hop
         isStreamed = submission.isStreamed
         stream = submission.stream
+        upload = submission.upload
         acceptedAt = submission.acceptedAt
         let request = submission.hop.request
         end = submission.acceptedAt + min(request.timeout, CurlRequest.maxTimeout)
@@ -55,6 +57,8 @@ final class Transfer {
         lastActivityAt = now
         return easy.unpause()
     }
+
+    func resumeUpload() { easy?.resumeSending(isReceivingPaused: isPaused) }
 
     /// The reason if the transfer has timed out. Otherwise sets a later deadline and returns nil.
     func expired(_ now: MonotonicInstant) -> String? {

@@ -23,6 +23,7 @@ final class EventLoop {
 
     private let inbox: Inbox<Message>
     private let watch: Duration
+    private let runsParent: String?
     private let poller = Poller.required()
     private let root: Int32
     private let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: 64 << 10, alignment: 16)
@@ -40,9 +41,10 @@ final class EventLoop {
     /// How long to wait for the fork server to exit.
     private static let serverExitMilliseconds: Int32 = 10_000
 
-    init(_ inbox: Inbox<Message>, watch: Duration) {
+    init(_ inbox: Inbox<Message>, watch: Duration, runsParent: String?) {
         self.inbox = inbox
         self.watch = watch
+        self.runsParent = runsParent
         root = open("/", gaia_open_path | O_DIRECTORY | O_CLOEXEC)
         precondition(root >= 0, "cannot open / for the thread that runs processes; raise the limit of open files")
         add(inbox.wakeup.descriptor, Source.inbox)
@@ -210,7 +212,7 @@ final class EventLoop {
     private func startServer() -> ForkServer? {
         var socket: Int32 = -1
         var failure = gaia_spawn_failure()
-        let process = gaia_fork_server_start(&socket, &failure)
+        let process = gaia_fork_server_start(runsParent ?? "", &socket, &failure)
         guard process > 0 else {
             let error = ProcessError(
                 .notStarted(errno: failure.error),
@@ -237,7 +239,7 @@ final class EventLoop {
     private func stopServer() {
         guard let server else { return }
         self.server = nil
-        close(server.socket)
+        gaia_fork_server_stop(server.socket)
         waitForExit(server.process)
     }
 

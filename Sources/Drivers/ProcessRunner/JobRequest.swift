@@ -11,6 +11,7 @@ enum JobRequest {
         let texts =
             [command.executable.path] + command.arguments
             + command.environment.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
+            + [command.mountedUsers ?? ""]
         var request = gaia_job_request()
         let limits = command.limits
         request.limits = gaia_spawn_limits(

@@ -28,6 +28,8 @@ package struct ProcessCommand: Sendable {
     package var limits: ProcessLimits
     /// The user to run as; this process's own user if nil.
     package var account: Account?
+    /// A directory whose files `passwd` and `group` it sees in `/etc`. See ``UserNaming``.
+    var mountedUsers: String?
     /// Added to this process's niceness, 0 to 19.
     package var niceness: Int
     /// 0 to 1000: the higher, the sooner the kernel kills it when memory runs out.

@@ -20,12 +20,13 @@ package final class ProcessRunner: Sendable {
     private let ended = OneShot<Void>()
     private let tickets = Atomic<UInt64>(0)
 
-    /// - Parameter watch: the longest interval between checks of a run's memory and number of processes. Young runs are checked
-    ///   more often.
-    package init(watch: Duration = .milliseconds(100)) {
+    /// - Parameters:
+    ///   - watch: the longest interval between checks of a run's memory and number of processes. Young runs are checked more often.
+    ///   - runsParent: where each run has its ``RunDirectory``. If this process is killed, the fork server removes them.
+    package init(watch: Duration = .milliseconds(100), runsParent: String? = nil) {
         do {
             try SystemThread.start("gaia-processes") { [inbox, ended] in
-                EventLoop(inbox, watch: watch).run()
+                EventLoop(inbox, watch: watch, runsParent: runsParent).run()
                 ended.set(())
             }
         } catch {

@@ -72,6 +72,26 @@ package struct ProgramAccounts: Sendable {
     /// Whether programs run as this process's own user.
     package var areOwn: Bool { if case .none = source { true } else { false } }
 
+    /// The name of the programs' user in the machine's user database; nil if it has none.
+    package var name: String? {
+        switch source {
+        case .ids: nil
+        case .one(let account): account.name
+        case .none: Self.ownName
+        }
+    }
+
+    /// A container can run with any user id.
+    private static let ownName: String? = {
+        var (entry, found) = (passwd(), UnsafeMutablePointer<passwd>?.none)
+        return withUnsafeTemporaryAllocation(of: CChar.self, capacity: 16 << 10) { buffer in
+            guard let start = buffer.baseAddress, getpwuid_r(geteuid(), &entry, start, buffer.count, &found) == 0,
+                found != nil
+            else { return nil }
+            return String(cString: entry.pw_name)
+        }
+    }()
+
     /// The account for the next run; nil for this process's own user.
     ///
     /// - Parameter sharesFiles: whether a program with its own user id is also in the group `nogroup`. A directory can be opened

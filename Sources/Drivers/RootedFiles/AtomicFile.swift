@@ -36,6 +36,19 @@ package struct AtomicFile: ~Copyable, Sendable {
         case absent
         /// A file, which is replaced.
         case present
+
+        /// - Parameter kind: what is at the path now.
+        /// - Throws: if no file can be put there. Only a regular file can be replaced, never a link, a directory or a device.
+        package func check(_ kind: FileStatus.Kind?, _ subject: String) throws(FileError) {
+            switch (kind, self) {
+            case (.symlink, _): throw FileError(errno: ELOOP, subject)
+            case (nil, .present): throw FileError(errno: ENOENT, subject)
+            case (.some, .absent): throw FileError(errno: EEXIST, subject)
+            case (.directory, _): throw FileError(errno: EISDIR, subject)
+            case (.other, _): throw FileError(errno: ENXIO, subject)
+            case (nil, _), (.file, _): return
+            }
+        }
     }
 
     /// Who can use the file. By default it gets the permissions of the file that it replaces. A new file gets what the kernel
@@ -44,7 +57,9 @@ package struct AtomicFile: ~Copyable, Sendable {
         case usual
         /// The job has asked for this mode.
         case mode(UInt32)
-        /// It is a copy of a file with these permissions, and gets no more readers than that file.
+        /// As usual, but those who can read it can also execute it, or nobody can.
+        case executable(Bool)
+        /// It is a copy of a file with these permissions, and gets no more readers than that file. It stays executable.
         case copy(of: FilePermissions)
         /// It is moved from a file with these permissions, and keeps them. It gets no more readers than the file that it replaces.
         case moved(FilePermissions)
@@ -57,6 +72,8 @@ package struct AtomicFile: ~Copyable, Sendable {
             switch self {
             case .usual: break
             case .mode(let mode): usual.mode = mode
+            case .executable(let isExecutable):
+                usual.mode = usual.mode & 0o666 | (isExecutable ? (usual.mode & 0o444) >> 2 : 0)
             case .copy(let source):
                 // No mode keeps out the owner, who can change it.
                 if let owner = replaced?.user, !source.isSurelyReadable(by: owner) {
@@ -65,6 +82,7 @@ package struct AtomicFile: ~Copyable, Sendable {
                         "belongs to the user \(owner), who may be unable to read the source; "
                             + "to let that user read the copy, give the job a 'mode'")
                 }
+                if source.mode & 0o100 != 0 { usual.mode |= (usual.mode & 0o444) >> 2 }
                 return usual.narrowed(to: source)
             case .moved(let source): return source.narrowed(to: replaced)
             }
@@ -74,7 +92,7 @@ package struct AtomicFile: ~Copyable, Sendable {
         /// The mode of the temporary file, if no file is replaced. Otherwise that is private until the commit.
         fileprivate var firstMode: UInt32 {
             switch self {
-            case .usual: 0o640
+            case .usual, .executable: 0o640
             case .copy(let source): 0o600 | source.mode & 0o040
             case .mode, .moved: 0o600
             }
@@ -89,12 +107,13 @@ package struct AtomicFile: ~Copyable, Sendable {
     package private(set) var bytes: Int64 = 0
     private let directory: RootedDirectory
     private let name: String
-    private let temporary: RegularFile
+    private var temporary: RegularFile
     private let temporaryName: String
     private let access: Access
     /// The size that was reserved for the temporary file.
     private var reserved: Int64 = 0
     private var isPlaced = false
+    private var isKept = false
 
     private init(
         _ temporary: consuming RegularFile, _ temporaryName: String, for name: String,
@@ -132,15 +151,53 @@ package struct AtomicFile: ~Copyable, Sendable {
             try directory.remove(temporaryName)
             temporary = try create(temporaryName, in: directory, for: path, mode: 0o600)
         }
+        // It shows a later attempt that this one can still write: see `takeOver`. Without locks, that attempt makes a copy.
+        _ = try? temporary.tryLock()
         let file = AtomicFile(temporary, temporaryName, for: name, in: directory, access: access)
         // Now, so that a job fails before it has any effect.
         try file.temporary.setOwner(as: wanted)
         return file
     }
 
+    /// Goes on with the temporary file of an earlier attempt, which can then neither commit nor change what we commit.
+    ///
+    /// - Parameter bytes: how many of its bytes to keep.
+    /// - Returns: nil if that file is gone or has fewer bytes.
+    package static func takeOver(
+        _ earlier: String, bytes: Int64, for name: String, in directory: consuming RootedDirectory, writer: FileWriter,
+        access: Access
+    ) throws(FileError) -> AtomicFile? {
+        let path = directory.path.appending(name)
+        let temporaryName = temporaryName(for: path, writer: writer)
+        do { try directory.rename(earlier, to: directory, temporaryName, replacing: true) } catch
+            where error.reason == .notFound
+        {
+            return nil
+        }
+        var old = try directory.file(temporaryName, .writing, for: path)
+        guard try old.status().bytes >= bytes else {
+            try directory.remove(temporaryName)
+            return nil
+        }
+        if (try? old.tryLock()) == true {
+            try old.truncate(to: bytes)
+            var file = AtomicFile(old, temporaryName, for: name, in: directory, access: access)
+            file.bytes = bytes
+            return file
+        }
+        // The earlier attempt still has the file open, so we go on with a copy. This removes the name of the old file.
+        var file = try open(name, in: directory, writer: writer, access: access)
+        guard try file.append(from: old, at: 0, count: Int(bytes)) == bytes else { return nil }
+        try file.flush()
+        return file
+    }
+
+    /// Keeps the temporary file for a later attempt, unless it is committed or discarded.
+    package mutating func keepWhenReleased() { isKept = true }
+
     deinit {
-        // Errors are ignored; the job's next attempt deletes what is left.
-        if !isPlaced { unlinkat(directory.descriptor.number, temporaryName, 0) }
+        // Errors are ignored; the job's next attempt or the sweep deletes what is left.
+        if !isPlaced, !isKept { unlinkat(directory.descriptor.number, temporaryName, 0) }
     }
 
     /// Deletes the temporary file now, and not only when the last owner releases this value, which can be a moment after the
@@ -196,7 +253,18 @@ package struct AtomicFile: ~Copyable, Sendable {
     }
 
     /// Opens the temporary file again, to check its content before the commit.
-    package func openForReading() throws(FileError) -> RegularFile { try directory.file(temporaryName) }
+    package func openForReading() throws(FileError) -> RegularFile {
+        do { return try directory.file(temporaryName, for: path) } catch  where error.reason == .notFound {
+            throw overtaken
+        }
+    }
+
+    private var overtaken: FileError {
+        FileError(.busy, "\(path)", "was not written, because a later attempt of the job has started")
+    }
+
+    /// Writes the content to disk, and keeps the reserved space.
+    package func flush() throws(FileError) { try temporary.sync() }
 
     /// Marks the file with the job that wrote it; see ``FileMark``.
     @discardableResult
@@ -219,7 +287,7 @@ package struct AtomicFile: ~Copyable, Sendable {
         do {
             try directory.rename(temporaryName, to: directory, name, replacing: placement != .absent)
         } catch  where error.reason == .notFound {
-            throw FileError(.busy, "\(path)", "was not written, because a later attempt of the job has started")
+            throw overtaken
         }
         isPlaced = true
         try directory.sync()
@@ -232,19 +300,11 @@ package struct AtomicFile: ~Copyable, Sendable {
             of: path, replacing: try directory.permissions(name), created: try temporary.permissions())
     }
 
-    /// - Throws: if no file can be put there. Only a regular file can be replaced, never a link, a directory or a device.
+    /// - Throws: if no file can be put there.
     package static func checkTarget(
         _ name: String, in directory: borrowing RootedDirectory, _ placement: Placement
     ) throws(FileError) {
-        let subject = directory.subject(name)
-        switch (try directory.status(name)?.kind, placement) {
-        case (nil, .present): throw FileError(errno: ENOENT, subject)
-        case (.some, .absent): throw FileError(errno: EEXIST, subject)
-        case (.directory, _): throw FileError(errno: EISDIR, subject)
-        case (.symlink, _): throw FileError(errno: ELOOP, subject)
-        case (.other, _): throw FileError(errno: ENXIO, subject)
-        case (nil, _), (.file, _): return
-        }
+        try placement.check(try directory.status(name)?.kind, directory.subject(name))
     }
 
     private static func create(
@@ -254,6 +314,16 @@ package struct AtomicFile: ~Copyable, Sendable {
             openat(directory.descriptor.number, name, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, mode)
         }
         return RegularFile(Descriptor(number), path)
+    }
+
+    package static func temporaryName(for path: RootedPath, writer: FileWriter) -> String {
+        temporaryStem(writer.key, path) + "\(writer.token)"
+    }
+
+    package static func isTemporaryName(_ name: String) -> Bool {
+        let parts = name.dropFirst(RootedFiles.reservedPrefix.count).split(separator: "-")
+        return name.hasPrefix(RootedFiles.reservedPrefix) && parts.count == 2 && parts[0].count == 24
+            && parts.joined().allSatisfy(\.isHexDigit)
     }
 
     private static func temporaryStem(_ key: String, _ path: RootedPath) -> String {

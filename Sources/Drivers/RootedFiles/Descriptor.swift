@@ -24,6 +24,8 @@ package struct FileStatus: Sendable, Hashable {
     package let bytes: Int64
     /// Nanoseconds since 1970.
     package let modifiedNanoseconds: Int64
+    /// When anything about it last changed. Unlike the time above, no program can set it.
+    package let changedNanoseconds: Int64
     /// The permission bits, such as 0o640.
     package let mode: UInt32
     package let linkCount: UInt64
@@ -42,13 +44,19 @@ package struct FileStatus: Sendable, Hashable {
             default: .other
             }
         bytes = Int64(status.st_size)
-        modifiedNanoseconds = Int64(status.st_mtim.tv_sec) * 1_000_000_000 + Int64(status.st_mtim.tv_nsec)
+        modifiedNanoseconds = Self.nanoseconds(status.st_mtim)
+        changedNanoseconds = Self.nanoseconds(status.st_ctim)
         mode = status.st_mode & 0o7777
         linkCount = UInt64(status.st_nlink)
         inode = UInt64(status.st_ino)
         device = UInt64(status.st_dev)
         userID = status.st_uid
         groupID = status.st_gid
+    }
+
+    /// Anybody can give a file any time, but 64 bits hold only the years 1678 to 2262. Other times become the nearest of these.
+    private static func nanoseconds(_ time: timespec) -> Int64 {
+        Int64(clamping: Int128(time.tv_sec) * 1_000_000_000 + Int128(time.tv_nsec))
     }
 
     init(of descriptor: borrowing Descriptor, _ subject: String) throws(FileError) {

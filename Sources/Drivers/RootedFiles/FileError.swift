@@ -7,9 +7,11 @@ package struct FileError: Error, Sendable, Equatable, CustomStringConvertible {
         case invalidPath = "invalid-path"
         /// No root has this name.
         case unknownRoot = "unknown-root"
+        /// The worker has another directory or bucket under this name than the fleet.
+        case otherRoot = "other-root"
         /// The path leads out of its root.
         case outsideRoot = "outside-root"
-        /// The path contains a symbolic link.
+        /// The path contains a symbolic link that cannot be followed.
         case symlink = "symlink"
         /// The root is read-only.
         case readOnly = "read-only"
@@ -30,6 +32,10 @@ package struct FileError: Error, Sendable, Equatable, CustomStringConvertible {
         case otherFileSystem = "other-file-system"
         /// Another process is changing the file, or too many operations are queued.
         case busy = "busy"
+        /// The root is a bucket, which cannot do this.
+        case unsupported = "unsupported"
+        /// The store of a bucket does not answer, or does not accept the worker's settings.
+        case storeUnavailable = "store-unavailable"
         /// Any other error of the operating system, such as a broken disk.
         case system = "system"
     }
@@ -46,13 +52,20 @@ package struct FileError: Error, Sendable, Equatable, CustomStringConvertible {
         self.detail = detail
     }
 
+    package init(unknownRootOf path: RootedPath, among roots: [FileRoot]) {
+        let names = roots.map(\.name).sorted().joined(separator: ", ")
+        self.init(
+            .unknownRoot, "\(path)",
+            names.isEmpty ? "cannot be used: file.roots is empty" : "is in an unknown root; the roots are: \(names)")
+    }
+
     /// A stable error code, such as `file.not-found`.
     package var code: String { "file.\(reason.rawValue)" }
 
     /// Whether a retry may succeed.
     package var isTransient: Bool {
         switch reason {
-        case .busy, .noSpace, .system: true
+        case .busy, .noSpace, .otherRoot, .storeUnavailable, .system: true
         default: false
         }
     }
@@ -66,7 +79,8 @@ package struct FileError: Error, Sendable, Equatable, CustomStringConvertible {
             case ENOENT: (.notFound, "does not exist")
             case EEXIST: (.exists, "exists already")
             case EXDEV: (.outsideRoot, "leads out of its root")
-            case ELOOP: (.symlink, "contains a symbolic link, which is not followed; use the path of the file itself")
+            case ELOOP:
+                (.symlink, "contains a symbolic link where none can be followed; use the path of the file itself")
             case EISDIR: (.isDirectory, "is a directory")
             case ENOTDIR: (.notDirectory, "is not a directory, or its path contains something that is not one")
             case ENOTEMPTY: (.notEmpty, "is a directory that is not empty")

@@ -1,28 +1,35 @@
 import CFiles
 import Glibc
+import Synchronization
 
-/// The directories that jobs can use, each opened once.
+/// The directories that jobs can use.
 package final class FileRoots: Sendable {
     package enum Use: Sendable { case reading, writing }
 
     private final class OpenRoot: Sendable {
         let root: FileRoot
         let descriptor: Descriptor
+        /// The names in its absolute path, as it is set and without links.
+        let spellings: [[String]]
 
         init(_ root: FileRoot) throws(FileError) {
-            let number = Glibc.open(root.directory, gaia_open_path_only | O_DIRECTORY | O_CLOEXEC)
+            guard let directory = root.directory else { preconditionFailure("a bucket is not opened as a directory") }
+            let number = Glibc.open(directory, gaia_open_path_only | O_DIRECTORY | O_CLOEXEC)
             guard number >= 0 else {
                 throw FileError(
                     .unknownRoot, root.name,
-                    "cannot be opened at \(root.directory): \(String(cString: strerror(errno))); create the directory, "
+                    "cannot be opened at \(directory): \(String(cString: strerror(errno))); create the directory, "
                         + "or change file.roots")
             }
             self.root = root
+            let real = realpath(directory, nil)
+            defer { free(real) }
+            spellings = [directory, real.map { FileName.text($0) } ?? directory].map(FileRoots.names(in:))
             descriptor = Descriptor(number)
         }
     }
 
-    private let open: [String: OpenRoot]
+    private let open: Mutex<[String: OpenRoot]>
     /// In the order of the setting.
     package let roots: [FileRoot]
     /// How often to resolve a path again after a concurrent rename disturbed it.
@@ -37,8 +44,14 @@ package final class FileRoots: Sendable {
             }
             open[root.name] = try OpenRoot(root)
         }
-        self.open = open
+        self.open = Mutex(open)
         self.roots = roots
+    }
+
+    /// Opens the directory of a root again, because a volume can be mounted there while the process runs.
+    package func reopen(_ root: FileRoot) throws(FileError) {
+        let fresh = try OpenRoot(root)
+        open.withLock { $0[root.name] = fresh }
     }
 
     /// Opens a regular file for reading. It never blocks, as opening a FIFO would.
@@ -83,6 +96,62 @@ package final class FileRoots: Sendable {
         return directory
     }
 
+    /// Opens a directory of the fleet's own, and creates it if it is missing. All users who can write to its parent can write to it.
+    package func sharedDirectory(_ name: String, in path: RootedPath) throws(FileError) -> RootedDirectory {
+        do { return try directory(path.appending(name), for: .writing) } catch  where error.reason == .notFound {}
+        let parent = try directory(path, for: .writing)
+        let isMade = try parent.makeDirectory(name)
+        let made = try parent.directory(name)
+        guard isMade else { return made }
+        let (subject, above) = ("\(made.path)", try FileStatus(of: parent.descriptor, "\(path)"))
+        // Only root can give it away, and only then must it. Some file systems refuse both changes, and need neither.
+        if geteuid() == 0 { fchown(made.descriptor.number, above.userID, above.groupID) }
+        if try FileStatus(of: made.descriptor, subject).mode != above.mode {
+            fchmod(made.descriptor.number, above.mode)
+        }
+        return made
+    }
+
+    /// The path of the same entry without symbolic links. From the first name that does not exist, the rest stays as it is.
+    ///
+    /// - Parameter followingLast: whether to follow the entry itself, if it is a link.
+    /// - Throws: ``FileError/Reason/outsideRoot`` if a link leads out of the root, even if the path then returns to it.
+    package func withoutLinks(_ path: RootedPath, followingLast: Bool) throws(FileError) -> RootedPath {
+        let root = try root(of: path)
+        let outside = FileError(.outsideRoot, "\(path)", "contains a symbolic link that leads out of its root")
+        var (reached, left, links) = (RootedPath(root.root), path.components[...], 0)
+        while let name = left.popFirst() {
+            if name == ".." {
+                guard let parent = reached.parent else { throw outside }
+                reached = parent
+                continue
+            }
+            let entry = reached.appending(name)
+            guard followingLast || !left.isEmpty, try status(entry)?.kind == .symlink else {
+                reached = entry
+                continue
+            }
+            links += 1
+            // The kernel's limit.
+            guard links <= 40 else {
+                throw FileError(.symlink, "\(path)", "contains symbolic links that form a circle")
+            }
+            let target = try searchable(reached).target(ofLink: name)
+            var names = Self.names(in: target)[...]
+            if target.utf8.first == UInt8(ascii: "/") {
+                guard let top = root.spellings.first(where: { names.starts(with: $0) }) else { throw outside }
+                (reached, names) = (RootedPath(root.root), names.dropFirst(top.count))
+            }
+            left = names + left
+        }
+        // A link must not reach what a job cannot name, such as the fleet's own files.
+        return links == 0 ? path : try RootedPath("\(reached)")
+    }
+
+    private static func names(in path: String) -> [String] {
+        path.utf8.split(separator: UInt8(ascii: "/")).map { String(Substring($0)) }.filter { $0 != "." }
+    }
+
     /// The status of an entry, not following symbolic links. Nil if it does not exist.
     package func status(_ path: RootedPath) throws(FileError) -> FileStatus? {
         do {
@@ -97,9 +166,7 @@ package final class FileRoots: Sendable {
 
     /// - Throws: if the root does not exist or is read-only.
     package func checkWritable(_ path: RootedPath) throws(FileError) {
-        if try !root(of: path).root.isWritable {
-            throw FileError(.readOnly, "\(path)", "is in a read-only root; see file.roots")
-        }
+        try root(of: path).root.checkWritable(path)
     }
 
     /// The permissions of a file that is copied or moved to `target`. Those who may be unable to reach the file through its
@@ -134,11 +201,8 @@ package final class FileRoots: Sendable {
     }
 
     private func root(of path: RootedPath) throws(FileError) -> OpenRoot {
-        if let root = open[path.root] { return root }
-        let names = open.keys.sorted().joined(separator: ", ")
-        throw FileError(
-            .unknownRoot, "\(path)",
-            names.isEmpty ? "cannot be used: file.roots is empty" : "is in an unknown root; the roots are: \(names)")
+        if let root = open.withLock({ $0[path.root] }) { return root }
+        throw FileError(unknownRootOf: path, among: roots)
     }
 
     private func resolve(_ path: RootedPath, _ flags: Int32) throws(FileError) -> Descriptor {

@@ -96,40 +96,19 @@ package struct RegularFile: ~Copyable, Sendable {
     }
 }
 
-/// Reads a file from an offset to its end in pieces of ``RootedFiles/pieceBytes``, with one buffer.
-package struct FilePieces: ~Copyable, Sendable {
-    package let file: RegularFile
-    /// Where the next piece begins.
-    package private(set) var offset: Int64
-    private let buffer: Buffer
-
-    /// A buffer that is freed with its owner.
+extension RegularFile {
+    /// Creates a file in the directory for temporary files. It has no name, so it is gone when it is closed or the process ends.
     ///
-    /// Not private: optimised builds of other modules link to it if one of their types contains its owner.
-    struct Buffer: ~Copyable, @unchecked Sendable {
-        // Sendable: it has one owner, which lends its address only during a call.
-        let bytes = UnsafeMutableRawBufferPointer.allocate(byteCount: RootedFiles.pieceBytes, alignment: 4096)
-        deinit { bytes.deallocate() }
-    }
-
-    /// - Parameter offset: the first byte to read.
-    package init(_ file: consuming RegularFile, from offset: Int64 = 0) {
-        posix_fadvise(file.descriptor.number, off_t(offset), 0, POSIX_FADV_SEQUENTIAL)
-        self.file = file
-        self.offset = offset
-        buffer = Buffer()
-    }
-
-    /// Calls `body` with the next piece.
-    ///
-    /// - Returns: what `body` returned; nil at the end.
-    package mutating func next<Value>(
-        _ body: (UnsafeRawBufferPointer) throws -> Value
-    ) throws -> Value? {
-        let count = Int(min(Int64(RootedFiles.pieceBytes), Int64.max - offset))
-        let got = try file.read(at: offset, into: UnsafeMutableRawBufferPointer(rebasing: buffer.bytes[..<count]))
-        if got == 0 { return nil }
-        offset += Int64(got)
-        return try body(UnsafeRawBufferPointer(rebasing: buffer.bytes[..<got]))
+    /// - Parameter path: what the file is for; errors name it.
+    package static func withoutName(for path: RootedPath) throws(FileError) -> RegularFile {
+        var name = FileName.bytes("\(getenv("TMPDIR").map { String(cString: $0) } ?? "/tmp")/gaia-part-XXXXXX")
+        let number = gaia_create_unnamed(&name)
+        guard number >= 0 else {
+            throw FileError(
+                .system, "\(path)",
+                "needs a temporary file, which cannot be created: \(String(cString: strerror(errno))); "
+                    + "set TMPDIR to a writable directory")
+        }
+        return RegularFile(Descriptor(number), path)
     }
 }

@@ -24,6 +24,20 @@ package struct RootedDirectory: ~Copyable, Sendable {
         return FileStatus(status)
     }
 
+    /// What a symbolic link says.
+    func target(ofLink name: String) throws(FileError) -> String {
+        let entry = try bytes(of: name)
+        // With room for a closing NUL.
+        var target = [CChar](repeating: 0, count: Int(PATH_MAX) + 1)
+        do { try checked(subject(name)) { readlinkat(descriptor.number, entry, &target, Int(PATH_MAX)) } } catch
+            where error.reason == .invalidPath
+        {
+            // It is no longer a link.
+            throw FileError(errno: EAGAIN, subject(name))
+        }
+        return FileName.text(target)
+    }
+
     /// How to open a file.
     package enum Opening: Sendable {
         case reading
@@ -33,7 +47,11 @@ package struct RootedDirectory: ~Copyable, Sendable {
     }
 
     /// Opens a regular file. Symbolic links are not followed.
-    package func file(_ name: String, _ opening: Opening = .reading) throws(FileError) -> RegularFile {
+    ///
+    /// - Parameter target: for a temporary file, the path that errors name.
+    package func file(
+        _ name: String, _ opening: Opening = .reading, for target: RootedPath? = nil
+    ) throws(FileError) -> RegularFile {
         let entry = try bytes(of: name)
         let (flags, mode): (Int32, UInt32) =
             switch opening {
@@ -46,7 +64,7 @@ package struct RootedDirectory: ~Copyable, Sendable {
         }
         let file = Descriptor(number)
         try FileStatus(of: file, subject(name)).checkRegular(subject(name))
-        return RegularFile(file, path.appending(name))
+        return RegularFile(file, target ?? path.appending(name))
     }
 
     /// Opens a subdirectory. Symbolic links are not followed.

@@ -7,12 +7,14 @@
 ///  "data:lessons/1.json" ──RootedPath──▶ FileRoots ──openat2, under the root──▶ RootedDirectory ──*at calls──▶ entry
 ///                                                                                    │
 ///                     FileThreads: blocking steps off the cooperative pool           ├──▶ RegularFile (read in pieces)
-///                     ResultFiles ──▶ FileSink ──▶ FileReference                     └──▶ AtomicFile (temporary, rename)
+///                                                                                    └──▶ AtomicFile (temporary, rename)
 /// ```
 ///
 /// Security never depends on checking the text of a path; the text is only normalised. The kernel refuses to resolve a path that
 /// leaves the root, whatever other processes rename meanwhile (`RESOLVE_BENEATH`). The opened file is then checked by its
 /// descriptor: only directories, and regular files with a single hard link, are allowed.
+///
+/// Subsystems reach roots through the module `Roots`, which uses this one for those that are directories.
 ///
 /// All calls here block, except those marked `async`. Run them with ``FileThreads``.
 package enum RootedFiles {

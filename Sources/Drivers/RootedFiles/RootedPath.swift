@@ -50,6 +50,9 @@ package struct RootedPath: Sendable, Hashable, CustomStringConvertible {
         self.components = components
     }
 
+    /// The top of a root.
+    package init(_ root: FileRoot) { self.init(root: root.name, components: []) }
+
     private init(root: String, components: [String]) {
         self.root = root
         self.components = components
@@ -68,6 +71,13 @@ package struct RootedPath: Sendable, Hashable, CustomStringConvertible {
     /// The path of an entry in this directory. The name can be one that jobs cannot use, such as a reserved one.
     package func appending(_ name: String) -> RootedPath { RootedPath(root: root, components: components + [name]) }
 
+    package func appending(_ names: [String]) -> RootedPath { RootedPath(root: root, components: components + names) }
+
+    /// Whether this is `other`, or a path under it.
+    package func isAtOrUnder(_ other: RootedPath) -> Bool {
+        root == other.root && components.starts(with: other.components) { $0.utf8.elementsEqual($1.utf8) }
+    }
+
     /// The path for the kernel, relative to the root, with a closing NUL.
     var kernelPath: [CChar] { FileName.bytes(isRoot ? "." : components.joined(separator: "/")) }
 
@@ -79,53 +89,4 @@ package struct RootedPath: Sendable, Hashable, CustomStringConvertible {
     }
 
     package func hash(into hasher: inout Hasher) { for byte in description.utf8 { hasher.combine(byte) } }
-}
-
-/// A directory that jobs can use.
-package struct FileRoot: Sendable, Hashable {
-    /// 1 to 40 lower-case letters, digits and hyphens.
-    package let name: String
-    /// An absolute path on this machine.
-    package let directory: String
-    package let isWritable: Bool
-
-    package init(name: String, directory: String, isWritable: Bool = true) throws(FileError) {
-        guard Self.isName(name[...]) else {
-            throw FileError(
-                .invalidPath, name, "is not a valid name for a root; use 1 to 40 lower-case letters, digits and hyphens"
-            )
-        }
-        guard directory.hasPrefix("/") else { throw FileError(.invalidPath, name, "needs an absolute path") }
-        self.name = name
-        self.directory = directory
-        self.isWritable = isWritable
-    }
-
-    /// Parses the setting `file.roots`: `data=/srv/data,templates=/srv/templates:ro`.
-    package static func list(_ text: String) throws(FileError) -> [FileRoot] {
-        var roots: [FileRoot] = []
-        for item in text.split(separator: ",") {
-            let parts = item.split(separator: "=", maxSplits: 1)
-            guard parts.count == 2 else {
-                throw FileError(
-                    .invalidPath, String(item),
-                    "is not a root; write NAME=DIRECTORY, or NAME=DIRECTORY:ro for a read-only root")
-            }
-            let isReadOnly = parts[1].hasSuffix(":ro")
-            roots.append(
-                try FileRoot(
-                    name: trimmed(parts[0]), directory: trimmed(isReadOnly ? parts[1].dropLast(3) : parts[1]),
-                    isWritable: !isReadOnly))
-        }
-        return roots
-    }
-
-    private static func trimmed(_ text: Substring) -> String {
-        String(text.drop { $0 == " " }.reversed().drop { $0 == " " }.reversed())
-    }
-
-    static func isName(_ text: Substring) -> Bool {
-        (1...40).contains(text.utf8.count)
-            && text.allSatisfy { $0.isASCII && ($0.isLowercase || $0.isNumber || $0 == "-") }
-    }
 }

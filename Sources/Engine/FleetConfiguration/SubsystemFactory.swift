@@ -147,7 +147,7 @@ extension SubsystemFactory {
 }
 
 /// Lets both the worker and the code that has created a subsystem close it.
-private final class ClosedOnce: Subsystem {
+private final class ClosedOnce: Subsystem, RootOwner {
     private let subsystem: any Subsystem
     private let isClosed = Atomic(false)
 
@@ -157,6 +157,7 @@ private final class ClosedOnce: Subsystem {
     var slotLimit: Int? { subsystem.slotLimit }
     var notices: [String] { subsystem.notices }
     var resourceSummary: String? { subsystem.resourceSummary }
+    var workerRoots: (any WorkerRoots)? { (subsystem as? any RootOwner)?.workerRoots }
     func run() async { await subsystem.run() }
 
     func close() async {

@@ -1,8 +1,8 @@
 import FleetModel
 import FleetStore
 
-/// Refuses jobs that no worker would run although their type is known: the subsystem is turned off, or the payload does not fit the
-/// type. Every entrance asks it before it enqueues, so that such jobs do not fill `gaia.dead`.
+/// Refuses jobs that no worker would run although their type is known: the subsystem is turned off, the payload does not fit the
+/// type, or a root cannot do what the job needs. Every entrance asks it before it enqueues, so that such jobs do not fill `gaia.dead`.
 package struct JobCheck: Sendable {
     private let refusedSubsystems: [String: String]
     private var own: [JobType: (definition: JobDefinition, schema: String)] = [:]
@@ -32,12 +32,16 @@ package struct JobCheck: Sendable {
 
     /// For each job, why it is refused, or nil.
     ///
-    /// - Parameter schemas: reads the schemas that workers have for a type now; see ``FleetStore/schemas(of:)``. During a rolling
-    ///   deploy, a payload is valid if any release takes it.
+    /// - Parameters:
+    ///   - roots: reads the roots of the fleet.
+    ///   - schemas: reads the schemas that workers have for a type now; see ``FleetStore/schemas(of:)``. During a rolling
+    ///     deploy, a payload is valid if any release takes it.
     package func refusals(
-        of documents: [JobDocument], schemas: (JobType) async -> [String]
+        of documents: [JobDocument], roots: () async -> [RootRecord], schemas: (JobType) async -> [String]
     ) async -> [String?] {
         var releases: [JobType: [PayloadSchema]] = [:]
+        let needsRoots = documents.contains { own[$0.job.type]?.definition.hasRootParameters == true }
+        let limited = needsRoots ? await roots().filter { !$0.unsupported.isEmpty } : []
         var refusals: [String?] = []
         for document in documents {
             let (type, payload) = (document.job.type, RawJSON(unchecked: document.payload))
@@ -51,9 +55,21 @@ package struct JobCheck: Sendable {
                     refusal = "the payload is not valid for \(type): \(flaw)"
                 }
             }
-            refusals.append(refusal)
+            refusals.append(refusal ?? inability(of: limited, for: document))
         }
         return refusals
+    }
+
+    private func inability(of roots: [RootRecord], for document: JobDocument) -> String? {
+        guard !roots.isEmpty, let definition = own[document.job.type]?.definition, definition.hasRootParameters,
+            // `try?`: another release takes this payload, so its handler decides.
+            let parameters = (try? definition.prepare(document.job.payload))?.rootParameters
+        else { return nil }
+        for (path, ability) in parameters.abilities {
+            guard let root = roots.first(where: { $0.name == path.rootOfPath }) else { continue }
+            if root.unsupported.contains(ability.rawValue) { return ability.refusal(root: root.name) }
+        }
+        return nil
     }
 
     private func flaw(in document: JobDocument) -> String? {

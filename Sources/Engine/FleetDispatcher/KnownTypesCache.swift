@@ -8,6 +8,7 @@ final class KnownTypesCache: Sendable {
     private let state = Mutex<(types: KnownTypes, readAt: ContinuousClock.Instant)?>(nil)
     private let checking: Mutex<(check: JobCheck, readAt: ContinuousClock.Instant?)>
     private let marked = Mutex<[JobType: Marked]>([:])
+    private let knownRoots = Mutex<(roots: [RootRecord], until: ContinuousClock.Instant)>(([], .now))
 
     private struct Marked {
         let schemas: Set<ExactText>
@@ -19,7 +20,7 @@ final class KnownTypesCache: Sendable {
     static let lifetime: Duration = .seconds(10)
     /// The lifetime for jobs of a subsystem without known types, whose first worker can register them at any moment.
     private static let lifetimeWithoutTypes: Duration = .milliseconds(200)
-    /// How long after the start of a new release its marks can still be missed.
+    /// How long after the start of a new release its marks can still be missed, and the same for a change of a root.
     private static let lifetimeOfMarks: Duration = .seconds(1)
 
     init(ledger: any LedgerReader, check: JobCheck) {
@@ -31,7 +32,16 @@ final class KnownTypesCache: Sendable {
     func refusals(of documents: [JobDocument]) async -> [String?] {
         let check = checking.withLock { $0.check }
         // Without the database, any release may run by now, so the worker decides: the schema `true` allows everything.
-        return await check.refusals(of: documents) { (try? await ledger.schemas(of: $0)) ?? ["true"] }
+        return await check.refusals(of: documents, roots: roots) { (try? await ledger.schemas(of: $0)) ?? ["true"] }
+    }
+
+    private func roots() async -> [RootRecord] {
+        let kept = knownRoots.withLock { $0 }
+        if .now < kept.until { return kept.roots }
+        // Jobs can be sent without the database. We then keep the roots that we know, and do not make each request wait for it.
+        let read = try? await runDespiteCancellation(within: .seconds(2)) { try await self.ledger.roots() }
+        knownRoots.withLock { $0 = (read ?? $0.roots, .now + (read == nil ? Self.lifetime : Self.lifetimeOfMarks)) }
+        return read ?? kept.roots
     }
 
     func add(_ definitions: [JobDefinition]) { checking.withLock { $0.check.add(definitions) } }

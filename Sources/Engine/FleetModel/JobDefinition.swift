@@ -92,6 +92,11 @@ public struct JobContext: Sendable {
     var middleware: [any JobMiddleware] = []
     /// Used by ``log(_:level:)``, and for the output of programs.
     package let withLog: AttemptLog.Access
+    /// For names that turn up only while the job runs. Those in the payload were checked when the job was sent.
+    package let senderCheck: SenderCheck
+
+    /// Returns why the sender of a job cannot use the name that a grant of this kind would cover. Nil if it can.
+    package typealias SenderCheck = @Sendable (JobIdentity, _ kind: String, _ name: String) async throws -> String?
 
     private let report: @Sendable (JobProgress) -> Void
     private let confirm: @Sendable () async throws -> Void
@@ -139,6 +144,7 @@ public struct JobContext: Sendable {
     ///   - limits: the source of limits. The default works without a fleet and limits nothing.
     ///   - workflows: enqueues jobs and reads upstream results. Without it, both throw.
     ///   - steps: records steps. Without it, they throw.
+    ///   - senderCheck: the default is for a job that runs without a fleet, and so has no sender.
     ///   - confirm: called by ``confirmClaim()``.
     ///   - report: called by ``progress(_:_:)``.
     ///   - withLog: called by ``log(_:level:)``.
@@ -147,11 +153,13 @@ public struct JobContext: Sendable {
         run: String? = nil, revisions: RawJSON? = nil,
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
         workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
+        senderCheck: @escaping SenderCheck = { _, _, _ in nil },
         confirm: @escaping @Sendable () async throws -> Void = {},
         report: @escaping @Sendable (JobProgress) -> Void = { _ in },
         withLog: @escaping AttemptLog.Access = { _ in }
     ) {
         self.withLog = withLog
+        self.senderCheck = senderCheck
         self.limits = limits
         self.workflows = workflows
         self.steps = steps
@@ -228,6 +236,8 @@ public struct JobDefinition: Sendable {
     package struct Prepared: Sendable {
         /// Whether the job may run again after it was interrupted.
         package let isRepeatable: Bool
+        /// The parameters, if they are of this kind.
+        package let rootParameters: (any RootParameters)?
         fileprivate let run: @Sendable (JobContext) async throws -> String
 
         package func callAsFunction(_ context: JobContext) async throws -> String {
@@ -266,6 +276,8 @@ public struct JobDefinition: Sendable {
     public let isRepeatable: Bool
     /// One sentence that `gaia types` shows.
     public let summary: String
+    /// Whether its parameters are ``RootParameters``.
+    package let hasRootParameters: Bool
     private var decode: @Sendable ([UInt8]) throws(InvalidParameters) -> Prepared
 
     /// The default ``timeout``: five minutes.
@@ -317,6 +329,8 @@ public struct JobDefinition: Sendable {
         self.timeout = timeout
         self.isRepeatable = isRepeatable
         self.summary = summary
+        let hasRootParameters = Parameters.self is any RootParameters.Type
+        self.hasRootParameters = hasRootParameters
         let strictSchema = schema.limitsMembers ? schema : nil
         self.decode = { payload throws(InvalidParameters) in
             let parameters = try PayloadCoding.decode(Parameters.self, from: payload)
@@ -328,7 +342,8 @@ public struct JobDefinition: Sendable {
                 try strictSchema.checkMembers(of: json)
             }
             try parameters.validate()
-            return Prepared(isRepeatable: isRepeatable && parameters.isRepeatable) { context in
+            let roots = hasRootParameters ? parameters as? any RootParameters : nil
+            return Prepared(isRepeatable: isRepeatable && parameters.isRepeatable, rootParameters: roots) { context in
                 try await run(parameters, context)
             }
         }
@@ -347,7 +362,7 @@ public struct JobDefinition: Sendable {
         var definition = self
         definition.decode = { [decode] payload throws(InvalidParameters) in
             let job = try decode(payload)
-            return Prepared(isRepeatable: job.isRepeatable) { context in
+            return Prepared(isRepeatable: job.isRepeatable, rootParameters: job.rootParameters) { context in
                 var context = context
                 context.middleware += middleware
                 return try await JobContext.$current.withValue(context) { [context] in

@@ -167,8 +167,10 @@ extension JobDocument {
     /// The job as a line of a file.
     package var line: String { line(hasKey: true) }
 
-    /// - Parameter hasPriority: whether to write a priority of 0 too.
-    package func line(hasKey: Bool, hasPriority: Bool = false) -> String {
+    /// - Parameters:
+    ///   - hasPriority: whether to write a priority of 0 too.
+    ///   - hasSender: whether to write the producer. Only the ledger accepts that, for a child.
+    package func line(hasKey: Bool, hasPriority: Bool = false, hasSender: Bool = false) -> String {
         JSONWriter.object { text in
             text.member("type", job.type.name)
             if hasKey { text.member("key", job.key) }
@@ -193,6 +195,7 @@ extension JobDocument {
             if let correlationID = job.correlationID { text.member("correlation_id", correlationID) }
             if let subject = job.subject { text.member("subject", subject) }
             if let run = job.run { text.member("run", run) }
+            if hasSender, let producer = job.producer { text.member("sender", producer) }
             if let backoff = job.backoff { text.member("backoff", backoff.description) }
             if hasPriority || job.priority != 0 { text.member("priority", job.priority) }
             if let group = job.group {

@@ -10,6 +10,10 @@ extension JSONSchema {
         case credential = "gaia-credential"
         /// The name of a command. It needs the grant `command`.
         case command = "gaia-command"
+        /// The name of a browser's saved sign-in that the job uses. It needs the grant `credential` for `use-sign-in/NAME`.
+        case usedSignIn = "gaia-use-sign-in"
+        /// The name under which the job saves a browser's sign-in. It needs the grant `credential` for `save-sign-in/NAME`.
+        case savedSignIn = "gaia-save-sign-in"
     }
 
     /// A copy in which a member is marked, so that only clients with a grant for its value can send the job.

@@ -234,17 +234,47 @@ extension JobContext {
         RawJSON(unchecked: try await output(of: parameters, step: name, configure))
     }
 
+    /// Calls a job by the name of its type, such as a built-in job or one that is written in another language.
+    ///
+    /// ```swift
+    /// struct Hash: Decodable { var digest: String }
+    /// let hash = try await context.call("hash", "file.hash.v1", ["path": "data:\(name)"], as: Hash.self)
+    /// ```
+    ///
+    /// - Parameters:
+    ///   - name: the name of this step.
+    ///   - type: the child's type.
+    ///   - payload: the child's input. Only the worker that gets the child checks it.
+    ///   - output: has the members of the child's output that you need.
+    ///   - configure: sets the child's options, as in the other calls.
+    @discardableResult
+    public func call<Output: Decodable>(
+        _ name: String, _ type: JobType, _ payload: JSONLiteral, as output: Output.Type = RawJSON.self,
+        configure: (inout Job) -> Void = { _ in }
+    ) async throws -> Output {
+        let text = try await self.output(step: name, configure) { key in
+            Job(type: type, key: key, payload: Array(try PayloadCoding.encode(payload).utf8))
+        }
+        return try Self.decode(text, of: name)
+    }
+
     private func output(
         of parameters: some JobParameters, step name: String, _ configure: (inout Job) -> Void
+    ) async throws -> String {
+        try await output(step: name, configure) { key in
+            try parameters.validate()
+            return try Job(parameters, key: key)
+        }
+    }
+
+    private func output(
+        step name: String, _ configure: (inout Job) -> Void, makeChild: (_ key: String) throws -> Job
     ) async throws -> String {
         func invalid(_ reason: String) -> StepError { .invalid("the step '\(name)' cannot call its job: \(reason)") }
         let defaultKey = "call/\(identity)/\(name)"
         return try await steps(for: name).wait(name, kind: .call) { write in
             var child: Job
-            do {
-                try parameters.validate()
-                child = try Job(parameters, key: defaultKey)
-            } catch { throw invalid("the parameters are not valid: \(error)") }
+            do { child = try makeChild(defaultKey) } catch { throw invalid("the parameters are not valid: \(error)") }
             configure(&child)
             var answer = StepAnswer.waiting
             try await middleware[...].send([child], invalid: invalid) { jobs in

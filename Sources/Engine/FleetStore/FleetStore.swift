@@ -23,12 +23,13 @@ import PostgresClient
 /// |---|---|
 /// | `Jobs` | the states of a job; enqueueing, claims and results. Read this one first |
 /// | `Workers` | leases, the leader's term, and the known job types |
+/// | `Roots` | which directory or bucket each name means, and which workers have it |
 /// | `Control`, `Failures`, `Inspection` | what operators do, what they must look at, and what they can see |
 /// | `Backlog` | priorities, fair shares and groups |
 /// | `Steps`, `Workflows`, `Schedules` | parts of a job, jobs that wait for others, and cron |
 /// | `Locks`, `Limits` | what jobs share across the fleet |
 /// | `History`, `Retention`, `Recovery` | counts over time, deleting and erasing, and lost messages or commits |
-/// | `Roles` | who can call which function, and the grants of applications |
+/// | `Roles` | who can call which function, the grants of applications, and the senders of jobs |
 /// | `Database` | migrations, notifications and the outbox |
 ///
 /// Times are compared only with the database's clock.

@@ -43,11 +43,12 @@ package struct Schema: Sendable {
             Text.failures_tables_sql, Text.inspection_tables_sql, Text.backlog_tables_sql, Text.steps_tables_sql,
             Text.workflows_tables_sql, Text.schedules_tables_sql, Text.locks_tables_sql, Text.limits_tables_sql,
             Text.history_tables_sql, Text.retention_tables_sql, Text.recovery_tables_sql, Text.roles_tables_sql,
+            Text.roots_tables_sql,
         ]
         // A view, a trigger or a function in the language SQL must come after the functions that it calls.
         let functions = [
             Text.lookups_functions_sql, Text.values_functions_sql, Text.notifying_functions_sql,
-            Text.timeline_functions_sql,
+            Text.timeline_functions_sql, Text.roots_functions_sql,
             Text.leases_functions_sql, Text.types_functions_sql, Text.jobs_functions_sql, Text.states_functions_sql,
             Text.effects_functions_sql, Text.claims_functions_sql,
             Text.causes_functions_sql, Text.locks_functions_sql, Text.limits_functions_sql,
@@ -58,7 +59,8 @@ package struct Schema: Sendable {
             Text.demand_functions_sql, Text.enqueueing_functions_sql, Text.decisions_functions_sql,
             Text.retry_functions_sql, Text.plans_functions_sql, Text.inspection_functions_sql, Text.runs_functions_sql,
             Text.search_functions_sql, Text.bulk_functions_sql, Text.requests_functions_sql, Text.history_functions_sql,
-            Text.retention_functions_sql, Text.grants_functions_sql, Text.rights_functions_sql,
+            Text.retention_functions_sql, Text.grants_functions_sql, Text.senders_functions_sql,
+            Text.rights_functions_sql,
         ]
         return Schema(name: "engine", tables: tables.joined(separator: "\n"), functions: functions)
     }()

@@ -44,7 +44,7 @@ package final class Arrival: Sendable {
     let publishedAt: Int64?
     let delay: Duration?
     /// Whether this worker cannot run the job, and only stores it in the backlog.
-    let isForOtherRelease: Bool
+    let isForOtherWorker: Bool
 
     /// Parses a delivery. Nothing has been claimed yet, so an invalid message does not use up its key. You can send a corrected
     /// message with the same key.
@@ -53,9 +53,9 @@ package final class Arrival: Sendable {
     /// - Throws: why no handler can run the message.
     package init(
         _ delivery: AMQPDelivery, definitions: [String: JobDefinition], metrics: JobMetrics, payloadBytesMax: Int,
-        isForOtherRelease: Bool = false
+        isForOtherWorker: Bool = false
     ) throws(Rejection) {
-        self.isForOtherRelease = isForOtherRelease
+        self.isForOtherWorker = isForOtherWorker
         var handler: JobDefinition?
         var job = try Job(delivery, payloadBytesMax: payloadBytesMax) { name in
             handler = definitions[name]
@@ -103,7 +103,7 @@ package final class Arrival: Sendable {
         run = try Self.prepare(job, definition)
         payload = String(decoding: job.payload, as: UTF8.self)
         job.payload = []
-        (publishedAt, delay, queued, isForOtherRelease) = (nil, nil, taken.isNew ? taken.age : nil, false)
+        (publishedAt, delay, queued, isForOtherWorker) = (nil, nil, taken.isNew ? taken.age : nil, false)
         self.job = job
         identity = job.identity
         self.definition = definition

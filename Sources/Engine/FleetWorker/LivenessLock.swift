@@ -51,7 +51,7 @@ final class LivenessLock: Sendable {
             try await connection.listen(
                 to: [
                     FleetStore.controlChannel, FleetStore.limitChannel, FleetStore.reportChannel,
-                    FleetStore.backlogChannel, FleetStore.lockChannel(of: worker),
+                    FleetStore.backlogChannel, FleetStore.rootsChannel, FleetStore.lockChannel(of: worker),
                 ], on: session)
             // The server may need a while to notice that our old session is gone.
             while try await !FleetStore.holdLiveness(of: worker, on: session) {

@@ -29,7 +29,7 @@ extension Worker {
             // A message that has another flaw too, or is in the queue of another subsystem, is for no release.
             let arrival = try? Arrival(
                 delivery, definitions: [subsystem: .anyPayload(of: subsystem)], metrics: Self.unreported,
-                payloadBytesMax: configuration.payloadBytesMax, isForOtherRelease: true),
+                payloadBytesMax: configuration.payloadBytesMax, isForOtherWorker: true),
             try await parkingLimit(of: arrival.job.type, payload: delivery.body) != nil
         else { return .refused(try await refuse(refusal)) }
         counters.count(.parked)

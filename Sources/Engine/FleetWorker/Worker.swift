@@ -49,7 +49,10 @@ public final class Worker: Service {
     let locks: LockClient
     let limits: LimitClient
     let workflows: LedgerWorkflows
+    let senderCheck: JobContext.SenderCheck
     let steps: StepStore
+    /// Nil if none of its subsystems opens roots.
+    let roots: RootWatch?
     let brokerHints = BrokerHints()
 
     struct State {
@@ -173,8 +176,12 @@ public final class Worker: Service {
             ? LivenessLock(store: store, database: database, lease: configuration.lease, logger: logger) : nil
         locks = LockClient(store: store, logger: logger)
         workflows = LedgerWorkflows(store: store)
+        senderCheck = { [store] in try await store.senderRefusal(of: $0, kind: $1, name: $2) }
         steps = StepStore(store, shared: configuration.shared)
         limits = LimitClient(store: store, worker: configuration.name, logger: logger)
+        roots = owned.compactMap { ($0 as? any RootOwner)?.workerRoots }.first.map { [store] in
+            RootWatch($0, definitions: definitions, store: store, logger: logger)
+        }
     }
 
     // MARK: Starting and stopping
@@ -199,7 +206,8 @@ public final class Worker: Service {
                         limit: configuration.startWait, logger: logger)
                 }
                 try await limits.prepare()
-                try await register()
+                let worker = try await register()
+                try await retryingLocks { _ = try await roots?.compare(as: worker) }
                 try await retryingLocks { try await store.remember(reportedDefinitions) }
                 // The pauses come first, so that no paused job starts.
                 feed(.paused(try await currentPauses()))
@@ -233,7 +241,9 @@ public final class Worker: Service {
     }
 
     /// Registers the worker and takes its liveness lock, before it claims anything.
-    private func register() async throws {
+    ///
+    /// - Returns: its id.
+    private func register() async throws -> Int64 {
         let (asked, owner) = try await retryingLocks {
             (ContinuousClock.now, try await store.register(registration, lease: configuration.lease, hasLock: false))
         }
@@ -252,6 +262,7 @@ public final class Worker: Service {
         settings.retryAgeMax = configuration.retryAgeMax
         let core = WorkerCore(settings, owner: owner, askedAt: asked, now: .now, seed: .random(in: 0 ... .max))
         state.withLock { $0.core = core }
+        return owner.worker
     }
 
     private func serve() async throws {
@@ -261,7 +272,8 @@ public final class Worker: Service {
         // If a part throws, the others are cancelled, and the worker drains.
         try await runTogether([
             publisher.run, consumer.run, receive, followControlMessages, reportProgress, keepWritingLogs,
-            reportHandlersThatDoNotStop, compareWithLedger, history.run,
+            reportHandlersThatDoNotStop, compareWithLedger, history.run, followRoots,
+            { await self.roots?.keepSweeping() },
             { await self.liveness?.keep() },
             { await self.locks.run { self.feed(.fenced($0)) } },
             { await self.limits.run(owner: { self.owner }) { self.feed(.fenced($0)) } },
@@ -318,10 +330,7 @@ public final class Worker: Service {
             arrivals.reserveCapacity(batch.count)
             for delivery in batch {
                 do throws(Rejection) {
-                    arrivals.append(
-                        try Arrival(
-                            delivery, definitions: definitions, metrics: jobMetrics,
-                            payloadBytesMax: configuration.payloadBytesMax))
+                    arrivals.append(try parse(delivery))
                 } catch {
                     if let marker = QueueMarker(delivery) {
                         brokerHints.add(marker)
@@ -334,6 +343,14 @@ public final class Worker: Service {
             if !refusals.isEmpty { feed(.refused(refusals)) }
             if !arrivals.isEmpty { InlineExecutor.runTasks { feed(.arrived(arrivals)) } }
         }
+    }
+
+    private func parse(_ delivery: AMQPDelivery) throws(Rejection) -> Arrival {
+        let bytesMax = configuration.payloadBytesMax
+        let arrival = try Arrival(delivery, definitions: definitions, metrics: jobMetrics, payloadBytesMax: bytesMax)
+        if roots?.rootsIfLacking(for: arrival) == nil { return arrival }
+        return try Arrival(
+            delivery, definitions: definitions, metrics: jobMetrics, payloadBytesMax: bytesMax, isForOtherWorker: true)
     }
 }
 

@@ -130,6 +130,8 @@ extension Worker {
     private func execute(_ run: Run) async -> Outcome {
         let (arrival, ownership) = (run.arrival, run.ownership)
         configuration.fault?.reach(.running, CollectionOfOne(arrival.job.key))
+        // The worker can have lost a root while the job waited here for a slot.
+        if roots?.rootsIfLacking(for: arrival) != nil { return .handedBack }
         let trace = trace(run)
         let claimant = LockClaimant(job: arrival.identity, token: ownership.token, owner: run.owner)
         let context = JobContext(
@@ -137,14 +139,19 @@ extension Worker {
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent, run: ownership.run,
             revisions: ownership.revisions,
             locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: workflows,
-            steps: steps(of: run),
+            steps: steps(of: run), senderCheck: senderCheck,
             confirm: { try await self.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) },
             withLog: { change in run.handler.log.withLock { change(&$0) } })
         do {
             let output = try await AttemptTrace.within(trace, context) { try await arrival.run(context) }
             return Outcome(output: output, bytesMax: configuration.outputBytesMax)
         } catch {
-            return Outcome(error: error, of: arrival.run)
+            let outcome = Outcome(error: error, of: arrival.run)
+            guard case .failed(let failure) = outcome, [.permanent, .transient].contains(failure.kind),
+                arrival.run.isRepeatable,
+                await roots?.findsReplacedRoot(of: arrival) == true
+            else { return outcome }
+            return .handedBack
         }
     }
 

@@ -62,6 +62,7 @@ extension Worker {
                 health.worsen(.warn, notice)
             }
         }
+        for problem in roots?.problems(of: subsystem) ?? [] { health.worsen(.warn, problem) }
         health.facts["paused"] = .flag(isPaused(subsystem))
         return health
     }

@@ -59,7 +59,7 @@ extension Worker {
         case .store(let batch, let owner):
             // A worker without the handler does not know how many attempts a type has. With 0, the first claim decides.
             let requests = batch.map {
-                configuration.mode == .intake || $0.isForOtherRelease
+                configuration.mode == .intake || $0.isForOtherWorker
                     ? ClaimRequest(
                         job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0,
                         publishedAt: $0.publishedAt, delay: $0.delay) : $0.claim
@@ -114,20 +114,30 @@ extension Worker {
 
     private func settleAndPick(_ request: BacklogRequest) async throws -> WorkerCore.Response {
         try await store.settle(request.returned, isPublished: false)
-        guard let pick = request.pick else {
+        guard var pick = request.pick else {
             try await store.settle(request.acknowledged, isPublished: true)
             return .picked(request, [], refused: [], wait: nil)
         }
+        pick.lacks = roots?.lacking.sorted() ?? []
         let (jobs, wait) = try await store.pick(pick, settling: request.acknowledged, isRepeat: request.isRepeat)
         var (arrivals, refused): ([Arrival], [RejectedDelivery]) = ([], [])
+        var left: [(delivery: BacklogDelivery, roots: Set<String>)] = []
         for taken in jobs {
             do throws(Rejection) {
-                arrivals.append(try Arrival(taken, definitions: definitions, metrics: jobMetrics))
+                let arrival = try Arrival(taken, definitions: definitions, metrics: jobMetrics)
+                if let needed = roots?.rootsIfLacking(for: arrival) {
+                    left.append((taken.delivery, needed))
+                } else {
+                    arrivals.append(arrival)
+                }
             } catch {
                 refused.append(RejectedDelivery(taken, error))
             }
         }
-        return .picked(request, arrivals, refused: refused, wait: wait)
+        // If this fails, the pick is repeated, and gets the jobs that are still taken.
+        try await store.leave(left)
+        counters.count(.parked, left.count)
+        return .picked(request, arrivals, refused: refused, wait: left.isEmpty ? wait : .zero)
     }
 
     // MARK: Claims

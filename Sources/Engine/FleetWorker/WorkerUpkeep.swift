@@ -35,6 +35,7 @@ extension Worker {
                     case .message(FleetStore.backlogChannel, let subsystem):
                         if self.subsystems.contains(subsystem) { self.feed(.backlogChanged(subsystem)) }
                     case .message(FleetStore.reportChannel, _): self.feed(.reportRequested)
+                    case .message(FleetStore.rootsChannel, _): self.roots?.changed.notify()
                     case .message(lockChannel, _): self.locks.handle(notification)
                     case .message(_, let payload): wakeUp.notify(repeating: payload == FleetStore.morePayload)
                     // Notifications may have been missed.
@@ -64,6 +65,11 @@ extension Worker {
                 }
             }
         }
+    }
+
+    func followRoots() async {
+        guard let worker = liveness?.worker else { return }
+        await roots?.follow(as: worker) { for subsystem in subsystems { feed(.backlogChanged(subsystem)) } }
     }
 
     /// An intake is never paused, so that cancellations find their jobs in the ledger. The ledger keeps paused jobs from remote workers.

@@ -1,4 +1,5 @@
 import DashboardFeature
+import FilesFeature
 import FleetConfiguration
 import FleetHost
 import GAIAFleetSubsystems
@@ -20,6 +21,7 @@ extension Features {
             SessionsFeature(),
             GatewayFeature(),
             DashboardFeature(),
+            FilesFeature(),
             MemoryFeature(),
             UsabilityFeature(),
         ], subsystems: SubsystemFactory.builtIn, settings: SubsystemFactory.builtInSettings,

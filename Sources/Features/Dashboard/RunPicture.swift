@@ -106,10 +106,13 @@ struct RunPicture {
             """
     }
 
-    /// The keys of a run often begin with its name, which says nothing here.
+    /// The keys of a run often begin with its name, which says nothing here. The key of a called job ends with the name of its step.
     private func name(of node: [Int]) -> HTML {
         if node.count > 1 { return isChain(node) ? "\(node.count) in a row" : "\(node.count) jobs" }
         let key = jobs[node[0]].identity.key
+        if jobs[node[0]].isCalled, key.hasPrefix("call/"), let step = key.split(separator: "/").last {
+            return "\(String(step), max: 120)"
+        }
         return "\(key.hasPrefix(run + "/") && key != run + "/" ? String(key.dropFirst(run.count + 1)) : key, max: 120)"
     }
 

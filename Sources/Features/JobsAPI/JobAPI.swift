@@ -27,8 +27,6 @@ final class JobAPI: WebPart {
     private let backendTimeout: Duration
     private let logger: Logger
 
-    /// The producer that is stored with the jobs.
-    private static let producer = "gaia http"
     /// The maximum number of jobs in one request.
     private static let jobsMax = 1_000
 
@@ -76,6 +74,7 @@ final class JobAPI: WebPart {
             ListDevices.self, AddDevice.self, RemoveDevice.self,
             ListSubsystems.self, SetSubsystem.self, RemoveSubsystem.self, ListTypes.self, RemoveType.self,
             ListDeadLetters.self, ShowDead.self, RetryMessages.self, DropDead.self,
+            ListRoots.self, SetRoot.self, RemoveRoot.self,
             ListLocks.self, ReleaseLock.self, ShowJobTree.self, CheckDeployment.self, ShowTop.self,
         ]
     }
@@ -141,7 +140,7 @@ final class JobAPI: WebPart {
         let id = (try? call.headers.requestID()) ?? .untimed()
         let request = ChangeRequest(id, from: call.caller.principal, actor: "\(call.caller.name) (API)", content: "")
         let lines = await context.enqueuer.enqueue(
-            jobs, producer: Self.producer, traceparent: call.traceparent, newTo: queue, request: request)
+            jobs, producer: nil, traceparent: call.traceparent, newTo: queue, request: request)
         for case (.success(let document), let line) in zip(jobs, lines) {
             // A repeat with `reply_to` is published again.
             let isPublishedAgain = line.status == .duplicate && document.cron == nil && document.job.replyTo != nil

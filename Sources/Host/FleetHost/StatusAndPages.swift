@@ -5,6 +5,11 @@ import FleetPages
 import FleetStatus
 import FleetWeb
 
+/// A part of `gaia web` whose pages need its state. Other pages come from ``Feature/pages(_:settings:)``.
+package protocol WebPartWithPages: WebPart {
+    var pagePart: PagePart { get }
+}
+
 extension FleetConfiguration {
     /// The address of the broker's management plugin; nil if none is configured.
     package func management(fallback: AMQPConfiguration) throws -> ManagementAddress? {
@@ -21,10 +26,11 @@ extension FleetConfiguration {
     }
 
     /// The pages of all features that are on.
-    package func site(_ http: HTTPConfiguration) throws -> Site {
+    package func site(_ http: HTTPConfiguration, beside webParts: [any WebPart] = []) throws -> Site {
         let pages = try settings(PageSettings.self)
+        let added = webParts.compactMap { ($0 as? any WebPartWithPages)?.pagePart }
         return try Site(
-            http, pages, parts: features.on.compactMap { try $0.pages(http, settings: self) },
+            http, pages, parts: features.on.compactMap { try $0.pages(http, settings: self) } + added,
             privateTypes: features.all.flatMap(\.privateTypes), provider: OpenIDProvider(self, site: pages.url),
             logger: logger)
     }

@@ -189,7 +189,7 @@ struct DevelopCommand: AsyncParsableCommand {
                 }
                 start.access.port = try Ports(count: 1).numbers[0]
             }
-            try await loaded.runAll(saying: introduction, access: start.access) { token in
+            try await loaded.runAll(saying: introduction, access: start.access, replacesRoots: true) { token in
                 start.access.token = token
                 try save(start)
             }

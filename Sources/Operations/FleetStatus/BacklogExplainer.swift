@@ -92,7 +92,7 @@ extension JobExplainer {
     }
 
     private func ready(_ identity: JobIdentity, _ job: JobDiagnostics, _ place: BacklogPlace) async throws -> Verdict {
-        if let limit = place.limit, place.isServed { return try await limited(limit) }
+        if let limit = place.limit, place.hasRoots { return try await limited(limit) }
         if let verdict = try await verdictOfFeature(identity, job) { return verdict }
         guard place.isServed else {
             let isServed = try await store.workers().contains {
@@ -103,6 +103,7 @@ extension JobExplainer {
             }
             return ("no-taker", "It is ready in the backlog, but no live worker runs \(job.type). Start such a worker.")
         }
+        if !place.hasRoots { return try await lacking(place.roots, type: job.type) }
         if job.crashes >= 2 {
             return ("needs-idle-worker", "Two workers died with it, so it waits for a worker that has no other jobs.")
         }

@@ -28,7 +28,8 @@ extension Fault {
         .featureFlag, .consumerTimeoutShort, .memoryAlarm, .memoryHigh, .diskAlarm, .diskLow,
         .nodeDown, .clusterPartition, .queueSingleMember, .queueMembersFew, .brokerWithoutTLS, .managementWithoutTLS,
         .databaseWithoutTLS, .clockApart, .workerAbsent, .leaderAbsent, .consumerMissing, .claimsStalled,
-        .queueUnserved, .webAbsent, .deadMany, .unroutableMany, .scheduledOverdue, .programUserShared,
+        .queueUnserved, .rootDifferent, .rootUnreadable, .rootUnserved,
+        .webAbsent, .deadMany, .unroutableMany, .scheduledOverdue, .programUserShared,
         .programUnconfined, .programArgumentsFree, .schemaBehind,
         .schemaAhead, .databaseVersion, .databaseStandby, .databaseEncoding, .fsyncOff, .fullPageWritesOff,
         .synchronousCommitOff, .standbyAsynchronous, .autovacuumOff, .connectionsNearLimit, .transactionOld,
@@ -129,6 +130,15 @@ extension Fault {
         "claims-stalled", .error, "A worker has received jobs and has free slots, but claims none.", hasAlarm: true)
     package static let queueUnserved = Fault(
         "queue-unserved", .error, "A queue or a backlog has jobs, but no worker serves it.", hasAlarm: true)
+    package static let rootDifferent = Fault(
+        "root-different", .error,
+        "A worker's root is another directory or bucket than the fleet's, so it runs none of that root's jobs.",
+        hasAlarm: true)
+    package static let rootUnreadable = Fault(
+        "root-unreadable", .error, "A worker cannot read one of its roots, so it runs none of that root's jobs.",
+        hasAlarm: true)
+    package static let rootUnserved = Fault(
+        "root-unserved", .error, "Jobs wait for a root that no live worker for their type has.", hasAlarm: true)
     package static let webAbsent = Fault(
         "web-absent", .error, "A subsystem that gaia web serves has jobs in its queue, but no gaia web takes them.",
         hasAlarm: true)

@@ -10,6 +10,8 @@ package struct LedgerSnapshot: Sendable {
     /// All subsystems that ever had a worker.
     package var subsystems: Set<String>
     package var backlogs: [BacklogRecord] = []
+    package var roots: [RootRecord] = []
+    package var rootWorkers: [RootWorkers] = []
     package var failures = RecentFailures()
     /// What the attempts of each type have come to in the last ``Thresholds/retryMinutes``.
     package var attempts: [String: OutcomeCounts] = [:]
@@ -28,6 +30,8 @@ package struct LedgerSnapshot: Sendable {
             overview: try await store.overview(), workers: try await store.workers(), pauses: try await store.pauses(),
             subsystems: try await store.knownTypes().subsystems)
         backlogs = try await store.backlogs()
+        roots = try await store.roots()
+        if !roots.isEmpty { rootWorkers = try await store.rootWorkers() }
         failures = try await store.recentFailures()
         for total in try await store.historyTotals(lastMinutes: Thresholds.retryMinutes).types {
             attempts[total.type] = total.outcomes

@@ -33,6 +33,7 @@ package final class Rules {
             workers()
             consumers()
             backlogs()
+            roots()
             found += ledger?.reports.flatMap(\.alarms) ?? []
             remoteWorkers()
         }

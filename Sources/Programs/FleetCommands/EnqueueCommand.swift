@@ -136,9 +136,9 @@ struct EnqueueCommand: AsyncParsableCommand {
             guard let remedy = status.unserved[subsystem] else { return }
             Terminal.error("gaia: no worker serves \(subsystem): \(remedy)")
         } catch {
-            // A producer may have no access to the status. Then we can only say what every worker needs.
-            guard !Task.isCancelled, case let needs?? = settings.features.workerNeeds[subsystem] else { return }
-            Terminal.error("gaia: still waiting; only a worker that has \(needs) serves \(subsystem)")
+            // A producer may have no access to the status. The job can then just be slow, so we do not guess at a cause.
+            guard !Task.isCancelled, case _?? = settings.features.workerNeeds[subsystem] else { return }
+            Terminal.error("gaia: still waiting; 'gaia status' shows an operator whether a worker serves \(subsystem)")
         }
     }
 

@@ -43,6 +43,10 @@ private final class ProducerLedger: LedgerReader {
         (try? await configuration.askLedger("gaia enqueue") { try await $0.schemas(of: type) }) ?? []
     }
 
+    func roots() async throws -> [RootRecord] {
+        try await configuration.askLedger("gaia enqueue") { try await $0.roots() }
+    }
+
     func compareWithLedger(_ documents: [JobDocument]) async throws -> [ScheduleAnswer?] {
         try await configuration.askLedger("gaia enqueue") { try await $0.compareWithLedger(documents) }
     }

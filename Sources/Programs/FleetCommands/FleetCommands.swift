@@ -33,7 +33,10 @@ package enum FleetCommands {
         ("Control", [PauseCommand.self, ResumeCommand.self, BacklogCommand.self, LimitCommand.self, LockCommand.self]),
         ("Monitoring", [StatusCommand.self, TopCommand.self, DoctorCommand.self, ProfileCommand.self]),
         ("Access and privacy", [TokenCommand.self, ForgetCommand.self]),
-        ("Setup", [MigrateCommand.self, TopologyCommand.self, SubsystemCommand.self, SettingsCommand.self]),
+        (
+            "Setup",
+            [MigrateCommand.self, TopologyCommand.self, SubsystemCommand.self, RootCommand.self, SettingsCommand.self]
+        ),
     ]
 
     package static let exitStatuses = """

@@ -38,7 +38,7 @@ extension FleetConfiguration {
     ) throws -> HTTPService {
         try HTTPService(
             http, settings: self, logger: logger, metrics: registry,
-            parts: features.webParts + [{ try Mounted(site($0.configuration)) }], onReady: onReady)
+            parts: features.webParts + [{ try Mounted(site($0.configuration, beside: $0.parts)) }], onReady: onReady)
     }
 }
 

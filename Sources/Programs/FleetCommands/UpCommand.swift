@@ -46,10 +46,11 @@ extension FleetConfiguration {
     ///
     /// - Parameters:
     ///   - introduction: printed when all are ready.
+    ///   - replacesRoots: whether to forget the roots that no running worker has. A developer often deletes or changes the directory.
     ///   - keepToken: gets the secret of the admin token.
     package func runAll(
         saying introduction: [PrintableText] = [],
-        access: DevelopmentAccess = DevelopmentAccess(),
+        access: DevelopmentAccess = DevelopmentAccess(), replacesRoots: Bool = false,
         keepToken: (String) throws -> Void = { _ in }
     ) async throws {
         var server = try self.http(name: nil, listen: "127.0.0.1:\(access.port)")
@@ -58,6 +59,7 @@ extension FleetConfiguration {
         let configuration = try await dispatcher(name: server.address.isLoopback ? name : nil)
         let (steps, token) = try await withStore("gaia up", connections: 2, statementTimeout: .zero) { store in
             let steps = try await store.migrate(features.schemas, ifPresent: features.unusedSchemas)
+            if replacesRoots { try await store.removeUnusedRoots() }
             if let kept = access.token, try await store.token("gaia-up", hasSecret: kept) { return (steps, kept) }
             let token = AccessSecret.random()
             // A rotation keeps the principal, and so what the token has stored in earlier runs.

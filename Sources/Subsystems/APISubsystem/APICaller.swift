@@ -4,6 +4,7 @@ import FleetObservability
 import FoundationEssentials
 import Outbound
 import RootedFiles
+import Roots
 import SubsystemKit
 import Tracing
 
@@ -23,6 +24,10 @@ struct APICaller: Sendable {
     let settings: APISettings
     /// Where large bodies go. Nil if the worker has no writable root.
     let results: ResultFiles?
+    /// Where the files of requests are. Nil if the worker has no root.
+    let roots: Roots?
+    /// Nil if libcurl looks up the names.
+    let resolver: Resolver?
     let credentials: CredentialStore
     let metrics: APIMetrics
 
@@ -42,10 +47,14 @@ struct APICaller: Sendable {
         do {
             return try await credentials.withCredentials { credentials in
                 let call = Call(
-                    fileTarget: try fileTarget(parameters, context), parameters: parameters, key: key,
-                    credentials: credentials, context: context)
+                    fileTarget: try fileTarget(parameters, context),
+                    body: try await RequestBody(parameters, key: key, roots: roots, context), parameters: parameters,
+                    key: key, credentials: credentials, context: context)
                 return try await credentials.renewingTokens { try await answered(call) }
             }
+        } catch let error as FileError {
+            failure = JobFailure(error)
+            throw JobFailure(error)
         } catch {
             failure = error
             throw error
@@ -55,6 +64,7 @@ struct APICaller: Sendable {
     /// The values that all hops of a call share.
     private struct Call {
         let fileTarget: ResponseBody.FileTarget?
+        let body: RequestBody
         let parameters: RequestParameters
         let key: String
         let credentials: JobCredentials
@@ -70,7 +80,7 @@ struct APICaller: Sendable {
     /// Makes the call and follows its redirects. Each hop is a call to its own host, with that host's limits. Everything that a
     /// hop holds is released before the next one waits, so hosts that redirect to each other cannot cause a deadlock.
     private func answered(_ call: Call) async throws -> RequestOutput {
-        var request = request(call.parameters, key: call.key, call.context)
+        var request = request(call)
         try await call.credentials.authorize(&request, with: call.parameters.credentials, key: call.key)
         var hop: CurlHop
         do throws(CurlError) { hop = try CurlHop(request) } catch { throw JobFailure(error) }
@@ -185,6 +195,7 @@ struct APICaller: Sendable {
             var response: CurlResponse?
             let begin = ContinuousClock.now
             defer { spent += ContinuousClock.now - begin }
+            try await resolver?.addAddresses(to: &request, for: hop.url, hasProxy: settings.addresses.proxy != nil)
             do {
                 response = try await curl.perform(request) { piece in
                     switch piece {
@@ -203,6 +214,9 @@ struct APICaller: Sendable {
             if let next = await body.next {
                 await body.abandon()
                 end = .success
+                if let head, hop.hasMoved(to: next, status: head.status) {
+                    throw JobFailure(movedTo: next.url, status: head.status, without: secrets)
+                }
                 return .redirect(next)
             }
             if let head, await !body.isExpected {
@@ -218,10 +232,10 @@ struct APICaller: Sendable {
             }
             guard var response else { preconditionFailure("an expected response was cut short") }
             end = .success
-            let content = try await body.finish { try await call.context.confirmClaim() }
+            let content = try await body.finish()
             response.redirects = hop.redirects
             response.duration += spent
-            return .answer(try RequestOutput(response, content, without: secrets))
+            return .answer(try RequestOutput(response, content, for: call.parameters, without: secrets))
         } catch {
             await body.abandon()
             if let error = error as? CurlError { end = Self.verdict(error, request) }
@@ -259,34 +273,30 @@ struct APICaller: Sendable {
         if status < 400 { span.end() } else { span.fail("\(status)") }
     }
 
-    private func request(_ parameters: RequestParameters, key: String, _ context: JobContext) -> CurlRequest {
-        var fields = (parameters.headers ?? [:]).sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
-        func add(_ name: String, _ value: String) {
-            if !fields.contains(where: { $0.name.lowercased() == name.lowercased() }) { fields.append((name, value)) }
+    private func request(_ call: Call) -> CurlRequest {
+        let parameters = call.parameters
+        var fields = (parameters.headers?.pairs ?? []).filter { $0.name.lowercased() != "content-type" }
+        func add(_ name: String, _ value: String?) {
+            guard let value, !fields.contains(where: { $0.name.lowercased() == name.lowercased() }) else { return }
+            fields.append((name, value))
         }
         // The same for all attempts, so that a service that supports the header executes the call once.
-        add("Idempotency-Key", key)
-        if let traceparent = context.traceparent { add("traceparent", traceparent) }
-        var body = parameters.body.map { Array($0.utf8) }
-        if let json = parameters.json {
-            body = Array(json.text.utf8)
-            add("Content-Type", "application/json")
-        }
-        if let form = parameters.form {
-            body = Array(FormEncoding.text(of: form.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }).utf8)
-            add("Content-Type", FormEncoding.type)
-        }
-        return CurlRequest(
-            method: parameters.method ?? "GET", url: parameters.url, headers: fields, body: body,
-            timeout: .milliseconds(parameters.timeoutMilliseconds ?? RequestParameters.timeoutMillisecondsDefault),
+        add("Idempotency-Key", call.key)
+        add("traceparent", call.context.traceparent)
+        add("Content-Type", call.body.type)
+        var request = CurlRequest(
+            method: parameters.method ?? "GET", url: parameters.url, headers: fields,
             // ResponseBody enforces the limit, which depends on the status.
             maxResponseBytes: .max, receiveWindow: Self.receiveWindow,
             followRedirects: parameters.followRedirects ?? 0,
             caFile: settings.caFile)
+        call.body.add(to: &request)
+        request.timeout = parameters.timeout(uploading: request.upload?.length ?? 0)
+        return request
     }
 
     private func fileTarget(_ parameters: RequestParameters, _ context: JobContext) throws -> ResponseBody.FileTarget? {
-        let destination = parameters.response ?? .automatic
+        let destination = parameters.destination
         guard destination != .inline else { return nil }
         guard let results else {
             // Without a writable root, automatic means inline.
@@ -319,5 +329,15 @@ struct APICaller: Sendable {
         case let error as FileError: isAnswered ? JobFailure(answeredButNotSaved: error) : JobFailure(error)
         default: error
         }
+    }
+}
+
+extension CurlHop {
+    /// Whether a redirect turns a POST into a GET although it only says that the URL has moved. The server has then not executed the
+    /// POST, and the GET would usually succeed.
+    fileprivate func hasMoved(to next: CurlHop, status: Int) -> Bool {
+        guard hasEffect, !next.hasEffect else { return false }
+        let isUpgrade = !url.isHTTPS && next.url.isHTTPS && (url.host, url.path) == (next.url.host, next.url.path)
+        return status == 301 || (status == 302 && isUpgrade)
     }
 }

@@ -5,6 +5,7 @@ import FleetModel
 package struct APISettings: SettingGroup {
     package var connections = 1_000
     package var connectionsPerHost = 256
+    package var idleConnectionTimeout: Duration = .seconds(30)
     package var responseBytesMax = 256 << 10
     /// The largest response body in a file, after decompression.
     package var fileBytesMax = 1 << 30
@@ -23,6 +24,9 @@ package struct APISettings: SettingGroup {
         .number(
             "api.connections_per_host", \.connectionsPerHost, 1...10_000,
             "Maximum number of HTTP connections of a worker to one host."),
+        .duration(
+            "api.idle_connection_ms", \.idleConnectionTimeout, 1_000...3_600_000,
+            "A connection that was idle for longer is not used again. It is exact to a second."),
         .number(
             "api.response_bytes", \.responseBytesMax, 0...16_777_216,
             "The largest response body in a result, after decompression."),

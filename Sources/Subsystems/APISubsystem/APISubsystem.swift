@@ -4,6 +4,7 @@ import FleetModel
 import Metrics
 import Outbound
 import RootedFiles
+import Roots
 
 /// # APISubsystem
 ///
@@ -13,6 +14,8 @@ import RootedFiles
 ///                                 ┌─ HostGate       limits on concurrent calls, in total and per host
 ///  api.request.v1 ──▶ APICaller ──┼─ BreakerTable   circuit breakers: no calls to hosts that fail
 ///                      │          ├─ JobLimits      limits that the whole fleet shares
+///                      │          ├─ RequestBody    from the payload, or from files while it is sent
+///                      │          ├─ Resolver       the worker's cache of names
 ///                      │          ├─ CurlMulti      one thread, pooled connections, AddressPolicy at each connect
 ///                      │          └─ ResponseBody   into the result, or into a file
 ///                      └─ error or unexpected status ──▶ JobFailure, by kind
@@ -24,21 +27,25 @@ package struct APISubsystem: Subsystem {
 
     /// - Parameters:
     ///   - results: where to write bodies that are too large for a result. If nil, such calls fail.
+    ///   - roots: where the files of requests are. If nil, calls with files fail.
+    ///   - resolver: the worker's cache of names. If nil, libcurl looks them up.
     ///   - metrics: where the metrics go.
     package init(
-        _ settings: APISettings = APISettings(), results: ResultFiles? = nil,
+        _ settings: APISettings = APISettings(), results: ResultFiles? = nil, roots: Roots? = nil,
+        resolver: Resolver? = nil,
         credentials: CredentialStore = CredentialStore(), metrics factory: any MetricsFactory = MetricsSystem.factory
     ) {
         let metrics = APIMetrics(factory)
         var configuration = CurlConfiguration(
             maxConnections: settings.connections, maxConnectionsPerHost: settings.connectionsPerHost,
             maxInFlight: settings.connections)
+        configuration.idleConnectionTimeout = settings.idleConnectionTimeout
         configuration.follow(settings.addresses) { metrics.addressRefused($0) }
         caller = APICaller(
             curl: CurlMulti(configuration),
             gate: HostGate(calls: settings.connections, callsPerHost: settings.connectionsPerHost),
             breakers: BreakerTable(settings.breaker, hostsMax: settings.breakerHostsMax), settings: settings,
-            results: results, credentials: credentials, metrics: metrics)
+            results: results, roots: roots, resolver: resolver, credentials: credentials, metrics: metrics)
     }
 
     /// The job types of this subsystem.

@@ -1,5 +1,6 @@
 import CurlClient
 import FleetModel
+import Outbound
 import RootedFiles
 
 extension JobFailure {
@@ -37,6 +38,16 @@ extension JobFailure {
             .unsafe, code: error.code,
             message:
                 "the server executed the request, so it is not repeated, but the response could not be saved: \(error)")
+    }
+
+    /// The failure of a POST to a URL that has moved.
+    init(movedTo url: CurlURL, status: Int, without secrets: UsedSecrets) {
+        let place = secrets.redacting(url.origin + url.path).prefix(500)
+        self.init(
+            .permanent, code: "api.moved",
+            message:
+                "the server answered the POST with \(status), which says that the URL has moved to \(place). "
+                + "Following that would send a GET without the body; put the new URL into 'url'")
     }
 
     /// The failure for an unexpected status.

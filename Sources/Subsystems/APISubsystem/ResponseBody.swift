@@ -2,6 +2,7 @@ import CurlClient
 import FleetModel
 import Outbound
 import RootedFiles
+import Roots
 
 /// Receives a response piece by piece. It keeps small bodies in memory and writes large ones to a file. If the status is not
 /// expected, it only keeps the start of the body, for the error message.
@@ -75,7 +76,14 @@ actor ResponseBody {
     }
 
     /// The start of the body, if the status was not expected.
-    var excerpt: [UInt8] { secrets.redacting(kept, keeping: Self.excerptBytes) }
+    var excerpt: [UInt8] {
+        let bytes = secrets.redacting(kept, keeping: Self.excerptBytes)
+        // In another charset, a secret is not found before the cut, and its beginning would be readable after decoding.
+        guard secrets.isEmpty, let text = ResponseText(bytes, type: head?.header("Content-Type")).text else {
+            return bytes
+        }
+        return Array(text.utf8)
+    }
 
     /// If the body always goes to a file, creates it and reserves disk space. So a full disk or a missing permission is detected
     /// before the request is sent.
@@ -85,9 +93,15 @@ actor ResponseBody {
     }
 
     func begin(_ head: CurlResponse) async throws {
-        next = try hop.next(status: head.status, location: head.header("Location"))
+        next = try hop.next(status: head.status, location: head.header("Location"), headers: head.headers)
         isExpected = next == nil && expects(head.status)
         self.head = head
+        // The answer to a conditional request has no body. It must not replace the file that is still valid.
+        if head.status == 304 {
+            await abandon()
+            sink = nil
+            return
+        }
         // Fail early if the announced length is too large. A compressed body can be longer than announced.
         guard isExpected, hasBody, let announced = head.header("content-length").flatMap({ Int($0) }) else { return }
         if announced > bytesMax { throw TooLarge(bytesMax: bytesMax) }
@@ -113,11 +127,9 @@ actor ResponseBody {
     }
 
     /// Call this when the whole body has been received.
-    ///
-    /// - Parameter confirm: called right before the file is renamed to its final name.
-    nonisolated func finish(confirm: () async throws -> Void) async throws -> Content {
+    nonisolated func finish() async throws -> Content {
         guard let sink = await self.sink else { return .inline(await kept) }
-        return .file(try await sink.finish(confirm: confirm))
+        return .file(try await sink.finish())
     }
 
     /// Deletes the unfinished file, if there is one.

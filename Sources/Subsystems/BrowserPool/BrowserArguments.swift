@@ -10,7 +10,17 @@ enum BrowserArguments {
 
     static func list(_ settings: BrowserPoolSettings, executable: String, profile: String) -> [String] {
         var arguments = network + disabledFeatures + rendering
-        if !BrowserExecutable.isShell(executable) { arguments += ["--headless=new", "--no-startup-window"] }
+        if !BrowserExecutable.isShell(executable) {
+            // The headless shell keeps all frames of a page in one process. Otherwise a page's session would not reach those of other sites.
+            arguments += ["--headless=new", "--no-startup-window", "--disable-site-isolation-trials"]
+        }
+        if settings.extensions.isEmpty {
+            arguments.append("--disable-extensions")
+        } else {
+            // Extensions are loaded over the pipe. The second option allows no others.
+            let directories = settings.extensions.joined(separator: ",")
+            arguments += ["--enable-unsafe-extension-debugging", "--disable-extensions-except=\(directories)"]
+        }
         if settings.sandbox == .off { arguments.append("--no-sandbox") }
         if !hasSharedMemory { arguments.append("--disable-dev-shm-usage") }
         return arguments + [
@@ -39,8 +49,7 @@ enum BrowserArguments {
         "--no-first-run", "--no-default-browser-check", "--disable-default-apps", "--disable-breakpad",
         "--disable-crash-reporter", "--disable-gpu", "--mute-audio", "--noerrdialogs", "--disable-hang-monitor",
         "--disable-prompt-on-repost", "--password-store=basic", "--disable-search-engine-choice-screen",
-        "--disable-extensions", "--disable-component-extensions-with-background-pages", "--disable-logging",
-        "--log-level=3",
+        "--disable-component-extensions-with-background-pages", "--disable-logging", "--log-level=3",
         // Pages of one site share a process within a browser context: always, not only when memory is low. Pages of different
         // contexts never share one.
         "--process-per-site", "--renderer-process-limit=4",

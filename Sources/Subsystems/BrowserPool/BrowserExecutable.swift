@@ -3,7 +3,7 @@ import Glibc
 /// Finds the browser's program.
 package enum BrowserExecutable {
     /// The headless shell comes first. It opens pages with a fraction of the time and memory of the full browser, which creates
-    /// an invisible window for each.
+    /// an invisible window for each. But it cannot load extensions.
     package static let candidates = [
         "/usr/lib/chromium/chromium-headless-shell", "/usr/lib/chromium/chromium", "/opt/google/chrome/chrome",
     ]
@@ -17,9 +17,19 @@ package enum BrowserExecutable {
                 throw BrowserPoolError(
                     .launchFailed, "\(path) cannot be executed; set browser.executable to Chromium's program")
             }
+            guard settings.extensions.isEmpty || !isShell(path) else {
+                throw BrowserPoolError(
+                    .badSetting,
+                    "browser.extensions needs the full Chromium, but browser.executable is the headless shell")
+            }
             return path
         }
-        for path in candidates where access(path, X_OK) == 0 { return path }
+        let usable = candidates.filter { settings.extensions.isEmpty || !isShell($0) }
+        for path in usable where access(path, X_OK) == 0 { return path }
+        guard settings.extensions.isEmpty else {
+            throw BrowserPoolError(
+                .launchFailed, "browser.extensions needs the full Chromium; install Debian's package chromium")
+        }
         throw BrowserPoolError(
             .launchFailed,
             "no browser is installed; install Debian's package chromium-headless-shell, or set browser.executable to Chromium's program"

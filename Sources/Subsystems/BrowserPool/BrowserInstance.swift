@@ -10,6 +10,7 @@ final class BrowserInstance: Sendable {
     struct Environment: Sendable {
         var settings: BrowserPoolSettings
         var executable: String
+        var authorities: Authorities?
         var account: Account?
         var runner: ProcessRunner
         var shell: ExecutableFile
@@ -23,6 +24,7 @@ final class BrowserInstance: Sendable {
         var observers: [EventSubscription] = []
         var userAgent = ""
         var processID: Int32?
+        var refusal: BrowserPoolError?
     }
 
     private struct Version: DevToolsAnswer, Decodable { var userAgent: String }
@@ -60,7 +62,10 @@ final class BrowserInstance: Sendable {
             adopting: ends[0], limits: DevToolsLimits(commandTimeout: settings.commandTimeout))
         command = ProcessCommand(
             environment.shell,
-            ["-c", Self.launch, environment.executable]
+            [
+                "-c", (environment.authorities == nil ? "" : Authorities.command + " && ") + Self.launch,
+                environment.executable,
+            ]
                 + BrowserArguments.list(settings, executable: environment.executable, profile: profile),
             environment: BrowserArguments.environment(profile: profile), channel: channel,
             timeout: settings.instanceAgeMax * 2, grace: .zero, account: environment.account, memoryPressureScore: 500)
@@ -100,16 +105,44 @@ final class BrowserInstance: Sendable {
         let settings = environment.settings
         let version = try await browser.send("Browser.getVersion", as: Version.self, within: settings.startTimeout)
         let observers = [
-            browser.observe([Target.TargetCreated.method]) { [weak self] in self?.closePopup($0) }
+            browser.observe([Target.AttachedToTarget.method]) { [weak self] in self?.takeNewPage($0) },
+            browser.observe([Browser.DownloadWillBegin.method, Browser.DownloadProgress.method]) { [weak self] in
+                self?.takeDownload($0)
+            },
         ]
         state.withLock { state in
             state.userAgent = version.userAgent
             state.observers = observers
         }
-        try await browser.send("Target.setDiscoverTargets", ["discover": true])
+        // Each new page waits for us. So a job can give its options to a new tab before that sends a request.
+        try await browser.send(
+            "Target.setAutoAttach",
+            ["autoAttach": true, "waitForDebuggerOnStart": true, "flatten": true, "filter": [["type": "page"]]])
+        for path in settings.extensions { try await loadExtension(path) }
         let processes = try await browser.send("SystemInfo.getProcessInfo", as: Processes.self).processInfo
         state.withLock { $0.processID = processes.first { $0.type == "browser" }?.id }
     }
+
+    private func loadExtension(_ path: String) async throws {
+        do throws(DevToolsError) {
+            // The browser context of a tab counts as incognito.
+            try await connection.browser.send(
+                "Extensions.loadUnpacked", ["path": path, "enableInIncognito": true],
+                within: environment.settings.startTimeout)
+        } catch {
+            if case .refused(_, let message) = error.reason {
+                let advice = "check that it is valid, and that the browsers' user can read it"
+                state.withLock {
+                    $0.refusal = BrowserPoolError(
+                        .launchFailed, "browser.extensions: \(path) cannot be loaded (\(message)); \(advice)")
+                }
+            }
+            throw error
+        }
+    }
+
+    /// Why we have ended it during its start, if it has refused a setting.
+    var refusal: BrowserPoolError? { state.withLock { $0.refusal } }
 
     /// Checks that it responds.
     ///
@@ -147,10 +180,11 @@ final class BrowserInstance: Sendable {
                 "Target.createTarget", ["url": "about:blank", "browserContextId": contextID], as: CreatedTarget.self
             ).targetId
             let session = try await connection.attach(to: targetID)
-            let tab = BrowserTab(
-                number: number, session: session, targetID: targetID, contextID: contextID,
-                userAgent: state.withLock { $0.userAgent }, listener: listener, metrics: metrics)
-            try await tab.enableEvents(onCrash: onCrash)
+            let group = TabGroup(
+                browser, contextID: contextID, userAgent: state.withLock { $0.userAgent }, listener: listener,
+                metrics: metrics, onCrash: onCrash)
+            let tab = BrowserTab(number: number, session: session, targetID: targetID, group: group)
+            try await tab.enableEvents()
             _ = try await downloads
             state.withLock { $0.tabs[contextID] = tab }
             return tab
@@ -168,21 +202,33 @@ final class BrowserInstance: Sendable {
     ///
     /// - Throws: ``DevToolsError`` if the browser fails to.
     func close(_ tab: BrowserTab) async throws(DevToolsError) {
-        tab.detach()
+        tab.group.detach()
         _ = state.withLock { $0.tabs.removeValue(forKey: tab.contextID) }
         try await connection.browser.send("Target.disposeBrowserContext", ["browserContextId": tab.contextID])
     }
 
-    /// Closes pop-ups that a tab's page has opened.
-    private func closePopup(_ event: DevToolsEventMessage) {
-        guard let info = try? event.decode(Target.TargetCreated.self).targetInfo, info.type == "page",
-            let context = info.browserContextId
-        else { return }
-        // `try?`: if the event cannot be decoded, the pop-up stays open until the tab's context is deleted.
-        guard case .some(.some(let tab)) = state.withLock({ $0.tabs[context] }), tab.targetID != info.targetId else {
-            return
+    /// Passes a pop-up to its lease. Any other page is one of ours, and can run.
+    private func takeNewPage(_ message: DevToolsEventMessage) {
+        // `try?`: if the event cannot be decoded, the page waits until its context is deleted.
+        guard let event = try? message.decode(Target.AttachedToTarget.self), event.waitingForDebugger else { return }
+        let (session, info) = (connection.session(event.sessionId), event.targetInfo)
+        if case .some(.some(let tab)) = state.withLock({ $0.tabs[info.browserContextId ?? ""] }),
+            tab.targetID != info.targetId
+        {
+            let popup = BrowserTab(number: tab.number, session: session, targetID: info.targetId, group: tab.group)
+            return tab.group.notePopup(popup)
         }
-        tab.countPopup()
-        connection.browser.post("Target.closeTarget", ["targetId": info.targetId])
+        session.post("Runtime.runIfWaitingForDebugger")
+    }
+
+    private func takeDownload(_ message: DevToolsEventMessage) {
+        let groups = state.withLock { $0.tabs.values.compactMap { $0?.group } }
+        // `try?`: if the event cannot be decoded, a job that waits for the download times out.
+        if message.method == Browser.DownloadWillBegin.method {
+            guard let event = try? message.decode(Browser.DownloadWillBegin.self) else { return }
+            for group in groups { group.note(event) }
+        } else if let event = try? message.decode(Browser.DownloadProgress.self) {
+            for group in groups { group.note(event) }
+        }
     }
 }

@@ -38,7 +38,7 @@ package final class BrowserPool: Sendable {
     package init(_ settings: BrowserPoolSettings, metrics factory: any MetricsFactory = MetricsSystem.factory)
         throws(BrowserPoolError)
     {
-        let (account, executable) = try Self.check(settings)
+        let (account, executable, authorities) = try Self.check(settings)
         self.settings = settings
         self.account = account
         let shell: ExecutableFile
@@ -48,7 +48,7 @@ package final class BrowserPool: Sendable {
         let profiles = try ProfileDirectories(in: settings.profileParent)
         try profiles.removeLeftovers()
         let environment = BrowserInstance.Environment(
-            settings: settings, executable: executable, account: account,
+            settings: settings, executable: executable, authorities: authorities, account: account,
             // Check rarely: a browser has many processes, and the pool itself checks their memory.
             runner: ProcessRunner(watch: .seconds(30)), shell: shell,
             proxy: EgressProxy(user: account?.userID ?? geteuid()), metrics: BrowserMetrics(factory))
@@ -73,8 +73,20 @@ package final class BrowserPool: Sendable {
     ) async throws -> Value {
         let tab = try await core.lease(within: limit)
         defer { core.release(tab) }
-        tab.setAcceptsDialogs(acceptsDialogs)
+        tab.group.change { $0.acceptsDialogs = acceptsDialogs }
         return try await body(tab)
+    }
+
+    /// Creates a directory for the uploads and downloads of one job. Pass it to ``remove(_:)`` afterwards.
+    package func makeExchangeDirectory() async throws -> ExchangeDirectory {
+        try await core.threads.run { [parent = core.profiles.path, account, threads = core.threads] in
+            try ExchangeDirectory(in: parent, owner: account, threads: threads)
+        }
+    }
+
+    /// Runs on the caller's thread, because a cancelled task could not queue the work. What cannot be deleted now goes with the pool.
+    package func remove(_ exchange: ExchangeDirectory) {
+        do { try core.profiles.remove(exchange) } catch { core.environment.metrics.crashed(.removal) }
     }
 
     package var status: BrowserPoolStatus { core.status }
@@ -97,8 +109,10 @@ package final class BrowserPool: Sendable {
         return nil
     }
 
-    /// - Returns: the user that browsers run as, and their program.
-    private static func check(_ settings: BrowserPoolSettings) throws(BrowserPoolError) -> (Account?, String) {
+    /// - Returns: the user that browsers run as, their program, and the authorities that they trust too.
+    private static func check(_ settings: BrowserPoolSettings) throws(BrowserPoolError) -> (
+        Account?, String, Authorities?
+    ) {
         func require(_ condition: Bool, _ message: String) throws(BrowserPoolError) {
             if !condition { throw BrowserPoolError(.badSetting, message) }
         }
@@ -106,6 +120,13 @@ package final class BrowserPool: Sendable {
         try require((1...10_000).contains(settings.tabsMax), "browser.tabs must be 1 to 10,000")
         try require((0...settings.tabsMax).contains(settings.warmTabs), "browser.warm_tabs must be 0 to browser.tabs")
         try require(settings.profileParent.hasPrefix("/"), "browser.profile_parent must be an absolute path")
+        for path in settings.extensions {
+            try require(
+                path.hasPrefix("/") && !path.contains(","), "browser.extensions must have absolute paths without commas"
+            )
+            try require(
+                access("\(path)/manifest.json", R_OK) == 0, "browser.extensions: \(path) has no readable manifest.json")
+        }
         let account: Account?
         do { account = try ProgramAccounts(settings.user).next() } catch {
             throw BrowserPoolError(.badSetting, "browser.user: \(error)")
@@ -114,6 +135,7 @@ package final class BrowserPool: Sendable {
         if settings.sandbox == .required, let problem = SandboxCheck.problem(isRoot: geteuid() == 0 && account == nil) {
             throw BrowserPoolError(.notSandboxed, problem)
         }
-        return (account, executable)
+        guard let caFile = settings.caFile else { return (account, executable, nil) }
+        return (account, executable, try Authorities(file: caFile))
     }
 }

@@ -39,6 +39,10 @@ package struct BrowserPoolSettings: Sendable {
     package var checkTimeout: Duration = .seconds(10)
     /// Maximum number of jobs that can wait for a tab. More get an error.
     package var waitingMax = 1_000
+    /// The absolute paths of unpacked extensions. They need the full Chromium.
+    package var extensions: [String] = []
+    /// A PEM file of certificate authorities that browsers trust in addition to their own.
+    package var caFile: String?
     package var sandbox: Sandbox = .required
     /// The user that browsers run as, if this process is root. All browsers of a pool have the same user. Chromium's sandbox does
     /// not work for root.

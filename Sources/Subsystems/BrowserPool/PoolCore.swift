@@ -20,7 +20,7 @@ final class PoolCore: Sendable {
 
     let environment: BrowserInstance.Environment
     let profiles: ProfileDirectories
-    private let threads: FileThreads
+    let threads: FileThreads
     private let inner: Mutex<Inner>
     private let waiterIDs = Atomic<UInt64>(0)
     /// Actions to perform, in order. There are never more than tabs and browsers, because each has only one at a time.
@@ -197,7 +197,7 @@ final class PoolCore: Sendable {
             return (tab, inner.state.tabs[number].map { $0.instance }.flatMap { inner.instances[$0] })
         }
         guard let tab else { return }
-        tab.detach()
+        tab.group.detach()
         if let instance {
             do { try await instance.close(tab) } catch {
                 // The browser may still have the job's data, so it gets no more leases.
@@ -222,14 +222,15 @@ final class PoolCore: Sendable {
         let started = OneShot<Void>()
         do {
             let owner = environment.account.map { ($0.userID, $0.groupID) }
-            let profile = try await threads.run { [profiles] in try profiles.make(number, owner: owner) }
+            let files = environment.authorities?.files ?? [:]
+            let profile = try await threads.run { [profiles] in try profiles.make(number, with: files, owner: owner) }
             let instance = try BrowserInstance(number, profile: profile, environment)
             inner.withLock { $0.instances[number] = instance }
             if inner.withLock({ !$0.state.isWanted(number) }) { instance.connection.close("the pool was closed") }
             await withTaskGroup(of: Void.self) { group in
                 group.addTask { [self] in
                     let error = await instance.run()
-                    if started.value == nil { inner.withLock { $0.launchError = error } }
+                    if started.value == nil { inner.withLock { $0.launchError = instance.refusal ?? error } }
                 }
                 group.addTask { _ = await instance.connection.waitUntilClosed() }
                 group.addTask { [self] in
@@ -268,7 +269,7 @@ final class PoolCore: Sendable {
             // The tabs are closed below. A job that still uses one notices when its commands fail.
             return (numbers.compactMap { inner.tabs.removeValue(forKey: $0) }, inner.state.isWanted(number))
         }
-        for tab in tabs { tab.detach() }
+        for tab in tabs { tab.group.detach() }
         if wasWanted && hadStarted {
             metrics.crashed(.instance)
             inner.withLock { $0.counts.instanceCrashes += 1 }

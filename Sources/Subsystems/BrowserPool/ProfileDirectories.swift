@@ -6,6 +6,7 @@ import Glibc
 /// <parent>/gaia-browser-Ab3dEf/   0711, owned by the worker's user
 ///                     ├── lock    locked (flock) while its pool exists
 ///                     ├── 1/      0700, a browser's profile, owned by the browser's user
+///                     ├── files-…/   an ``ExchangeDirectory``
 /// ```
 ///
 /// The kernel releases a lock when its process ends, for whatever reason. So if we get a directory's lock, nobody uses the
@@ -67,11 +68,24 @@ package final class ProfileDirectories: Sendable {
 
     /// Creates the directory of one profile.
     ///
-    /// - Parameter owner: the user and group that the browser runs as; nil for ours.
-    func make(_ number: Int, owner: (user: UInt32, group: UInt32)?) throws(BrowserPoolError) -> String {
+    /// - Parameters:
+    ///   - files: texts to put into it, by name.
+    ///   - owner: the user and group that the browser runs as; nil for ours.
+    func make(_ number: Int, with files: [String: String] = [:], owner: (user: UInt32, group: UInt32)?)
+        throws(BrowserPoolError) -> String
+    {
         let name = String(number)
         guard mkdirat(directory, name, 0o700) == 0 else {
             throw Self.failure("cannot create a browser profile in \(path)")
+        }
+        for (file, text) in files {
+            let descriptor = openat(directory, "\(name)/\(file)", O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o444)
+            defer { if descriptor >= 0 { close(descriptor) } }
+            guard descriptor >= 0, fchmod(descriptor, 0o444) == 0,
+                write(descriptor, text, text.utf8.count) == text.utf8.count
+            else {
+                throw Self.failure("cannot write to a browser profile in \(path)")
+            }
         }
         if let owner, fchownat(directory, name, owner.user, owner.group, AT_SYMLINK_NOFOLLOW) != 0 {
             throw Self.failure("cannot change the owner of a browser profile in \(path)")
@@ -81,6 +95,10 @@ package final class ProfileDirectories: Sendable {
 
     /// Deletes one profile, whose browser has ended.
     func remove(_ number: Int) throws(BrowserPoolError) { try Self.removeTree(String(number), in: directory) }
+
+    func remove(_ exchange: ExchangeDirectory) throws(BrowserPoolError) {
+        try Self.removeTree(String(exchange.path.dropFirst(path.count + 1)), in: directory)
+    }
 
     /// Deletes everything; the lock file last.
     func removeAll() throws(BrowserPoolError) { try Self.removeTree(name, in: parent) }

@@ -4,6 +4,7 @@ import EgressProxy
 import FleetModel
 import Outbound
 import RootedFiles
+import Roots
 import SubsystemKit
 
 /// What a job needs from its tab.
@@ -12,19 +13,23 @@ struct TabRequirements: Sendable {
     /// The URLs that the job opens. Only their origins get the job's headers.
     let urls: [String]
     let countsConsoleErrors: Bool
-    /// Whether to follow the page's requests, for `network_idle` or for its Retry-After header.
+    /// Whether to follow the page's requests, for `network_idle`, for its Retry-After header, or for the effects of actions.
     let watchesRequests: Bool
     /// The time limit for everything in the tab.
     let limit: Duration
     /// Nil if the job types no password.
     var signIn: SignIn?
+    /// That of `page.sign_in`.
+    var savedSignIn: SavedSignIn?
 }
 
 /// Gives a job a new page with its options, and reports what the page did.
 struct BrowserAccess: Sendable {
     let pool: BrowserPool
     let settings: BrowserSettings
+    let roots: Roots?
     let results: ResultFiles?
+    let signIns: (any SignInStore)?
     let credentials: CredentialStore
     let metrics: BrowserMetrics
 
@@ -50,17 +55,21 @@ struct BrowserAccess: Sendable {
     /// - Returns: the value of `body`, and a report of what else the page did.
     func withPage<Value: Sendable>(
         _ use: TabRequirements, _ credentials: JobCredentials,
-        _ body: (OpenPage) async throws -> Value
+        _ body: (JobTabs) async throws -> Value
     ) async throws -> (Value, PageReport) {
         var use = use
         let own = use.options.headers ?? [:]
         let added = try await credentials.pageHeaders(
             use.options.credentials, for: Set(use.urls.compactMap(PageURL.origin)), beside: Array(own.keys))
         use.options.headers = own.merging(added) { $1 }
+        if let name = use.options.signIn {
+            use.savedSignIn = try await signIn(named: name, for: use.urls)
+            for secret in use.savedSignIn?.secrets ?? [] { credentials.protect(secret) }
+        }
         do {
             let accepts = use.options.dialogs == .accept
             return try await pool.withTab(acceptsDialogs: accepts, within: settings.leaseWait) { tab in
-                try await self.use(tab, use, credentials.used, body)
+                try await self.use(tab, use, credentials, body)
             }
         } catch {
             throw JobFailure.explaining(error)
@@ -68,49 +77,32 @@ struct BrowserAccess: Sendable {
     }
 
     private func use<Value: Sendable>(
-        _ tab: BrowserTab, _ use: TabRequirements, _ secrets: UsedSecrets,
-        _ body: (OpenPage) async throws -> Value
+        _ tab: BrowserTab, _ use: TabRequirements, _ credentials: JobCredentials,
+        _ body: (JobTabs) async throws -> Value
     ) async throws -> (Value, PageReport) {
-        let page = OpenPage(tab, use, secrets: secrets)
-        defer { page.watch.end() }
+        let tabs = JobTabs(tab, use, credentials)
+        defer { tabs.end() }
         do {
-            let headers = try await page.setUp()
-            defer { headers?.cancel() }
-            let value = try await body(page)
-            return (value, report(page))
+            try await tabs.setUp()
+            let value = try await body(tabs)
+            return (value, tabs.report)
         } catch {
-            let failure = JobFailure.explaining(error)
+            let (failure, dialogs) = (JobFailure.explaining(error), tab.activity.dialogCount)
             guard let failure = failure as? JobFailure, failure.code == "browser.timeout",
-                tab.dialogCount > Self.dialogsToMention
+                dialogs > Self.dialogsToMention
             else { throw failure }
             throw JobFailure(
-                failure.kind, code: failure.code,
-                message: "\(failure.message); the page opened \(tab.dialogCount) dialogs")
+                failure.kind, code: failure.code, message: "\(failure.message); the page opened \(dialogs) dialogs")
         }
     }
 
-    private func report(_ page: OpenPage) -> PageReport {
-        let (tab, options) = (page.tab, page.use.options)
-        var report = PageReport()
-        report.dialogs = tab.dialogs.prefix(PageReport.dialogsMax).map { dialog in
-            PageReport.Dialog(
-                type: dialog.type, message: page.secrets.prefix(PageReport.textCharactersMax, of: dialog.message),
-                accepted: dialog.type == "beforeunload" || options.dialogs == .accept)
-        }
-        report.dialogsTotal = tab.dialogCount
-        report.popups = tab.popupCount
-        for failure in tab.egress.failures where report.refusedHosts.count < PageReport.refusedHostsMax {
-            switch failure.reason {
-            case .refused: break
-            case .proxy(let failure) where failure.kind == .refused: break
-            default: continue
-            }
-            let host = String(failure.host.prefix(PageReport.textCharactersMax))
-            if !report.refusedHosts.contains(host) { report.refusedHosts.append(host) }
-        }
-        let errors = page.watch.page.consoleErrors
-        report.consoleErrors = errors?.first
-        report.consoleErrorsTotal = errors?.total
-        return report
+    /// Runs `body` with a directory for uploads and downloads, if the job needs one, and deletes it afterwards.
+    func withExchange<Value>(if isNeeded: Bool, _ body: (ExchangeDirectory?) async throws -> Value) async throws
+        -> Value
+    {
+        guard isNeeded else { return try await body(nil) }
+        let exchange = try await pool.makeExchangeDirectory()
+        defer { pool.remove(exchange) }
+        return try await body(exchange)
     }
 }

@@ -13,10 +13,21 @@ enum BrowserFailure {
         .permanent, code: "browser.no-file-root",
         message: "this worker cannot write files; add a writable directory to file.roots")
 
+    static let trafficLimit = JobFailure(
+        .permanent, code: "browser.egress-limit",
+        message: "the page exceeded the limit on connections, or browser.traffic_bytes")
+
     static func tooLarge(_ what: String, _ bytesMax: Int) -> JobFailure {
         JobFailure(
             .permanent, code: "browser.too-large",
             message: "\(what) is larger than \(bytesMax) bytes; return less")
+    }
+
+    /// - Parameter retried: the job's `retry_status`.
+    static func status(_ status: Int, of page: OpenPage, retried: [Int]?) -> JobFailure {
+        JobFailure(
+            StatusRules.kind(of: status, retryAfter: page.watch.page.retryAfter, retried: retried),
+            code: "browser.status-\(status)", message: "the server answered \(status)")
     }
 
     /// The failure of a script or expression that threw an exception.
@@ -52,7 +63,10 @@ enum BrowserFailure {
         switch name {
         case "ERR_NAME_NOT_RESOLVED", "ERR_NAME_RESOLUTION_FAILED", "ERR_DNS_TIMED_OUT", "ERR_DNS_SERVER_FAILED":
             return failure(.transient, "dns", "the name cannot be resolved")
-        case "ERR_CERT_AUTHORITY_INVALID", "ERR_CERT_COMMON_NAME_INVALID", "ERR_CERT_DATE_INVALID",
+        case "ERR_CERT_AUTHORITY_INVALID":
+            return failure(
+                .permanent, "tls", "the server's certificate is not trusted; if its CA is yours, set browser.ca_file")
+        case "ERR_CERT_COMMON_NAME_INVALID", "ERR_CERT_DATE_INVALID",
             "ERR_CERT_REVOKED", "ERR_CERT_INVALID", "ERR_CERT_WEAK_SIGNATURE_ALGORITHM", "ERR_CERT_WEAK_KEY":
             return failure(.permanent, "tls", "the server's certificate is not valid")
         case let name where name.hasPrefix("ERR_SSL_"):
@@ -92,7 +106,8 @@ enum BrowserFailure {
             case .refused: failure(.permanent, "proxy-refused", "\(host): \(proxy.message)")
             case .unreachable: failure(.transient, "connection", "\(host): \(proxy.message)")
             }
-        case .limit: failure(.permanent, "egress-limit", "the page exceeded the limit on connections or on bytes")
+        case .limit: trafficLimit
+        case .blocked: SavedSignIn.notBound(to: "\(host):\(failed.port)")
         }
     }
 }
@@ -125,7 +140,7 @@ extension JobFailure {
     }
 
     init(_ error: DevToolsError) {
-        switch error.reason {
+        switch error.isPageClosed ? .detached : error.reason {
         case .cancelled: self.init(CancellationError())
         case .timeout: self.init(.transient, code: "browser.timeout", message: error.message)
         case .crashed, .closed:

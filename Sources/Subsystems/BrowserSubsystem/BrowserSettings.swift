@@ -12,8 +12,13 @@ package struct BrowserSettings: SettingGroup {
     package var leaseWait: Duration = .seconds(30)
     /// The longest text, HTML or value in a result. Longer texts go into files.
     package let inlineBytesMax = 128 << 10
-    /// The largest screenshot, PDF or text in a file.
-    package var fileBytesMax = 256 << 20
+    /// The largest download, screenshot, PDF or text in a file, and the most that one job can upload.
+    package var fileBytesMax = 512 << 20
+    /// The most bytes that one job can send and receive.
+    var trafficBytesMax: Int {
+        get { pool.egress.bytesMax ?? .max }
+        set { pool.egress.bytesMax = newValue }
+    }
 
     package init() {}
 
@@ -37,7 +42,11 @@ package struct BrowserSettings: SettingGroup {
         ),
         .number(
             "browser.instances", \.pool.instancesMax, 1...100,
-            "Maximum number of browsers of a worker. Each has at most 32 tabs."),
+            "Maximum number of browsers of a worker."),
+        .number(
+            "browser.tabs_per_instance", \.pool.tabsPerInstanceMax, 1...1_000,
+            "Maximum number of tabs of one browser. Fewer use more memory, but a browser's crash then fails fewer jobs."
+        ),
         .number(
             "browser.tabs", \.pool.tabsMax, 1...10_000,
             "Maximum number of tabs of a worker, including those kept ready."),
@@ -45,7 +54,21 @@ package struct BrowserSettings: SettingGroup {
         .number(
             "browser.instance_bytes", \.pool.instanceMemoryBytesMax, 67_108_864...1_099_511_627_776,
             "A browser that uses more memory gets no more jobs. At twice as much it is killed."),
-        .text("browser.profile_parent", \.pool.profileParent, "Where browsers keep their profiles while they run."),
+        .number(
+            "browser.file_bytes", \.fileBytesMax, 1_024...1_099_511_627_776,
+            "The largest download or other file that a job can write, and the most that it can upload."),
+        .number(
+            "browser.traffic_bytes", \.trafficBytesMax, 1_048_576...1_099_511_627_776,
+            "The most that the pages of one job can send and receive, including uploads and downloads."),
+        .list(
+            "browser.extensions", \.pool.extensions, example: "[/opt/extensions/one]",
+            "Directories of unpacked extensions to load. They need the package chromium."),
+        .file(
+            "browser.ca_file", \.pool.caFile, example: "/etc/gaia/cas.pem",
+            "A PEM file of CAs to trust in addition to Chromium's own. It needs the package libnss3-tools."),
+        .text(
+            "browser.profile_parent", \.pool.profileParent,
+            "Where browsers keep their profiles, and the uploads and downloads of running jobs."),
         .value(
             "browser.allow", \.pool.addresses, .list, example: "[10.20.0.0/16, intranet.example]",
             "Addresses, ranges and host names that pages can reach although they are not public."

@@ -4,6 +4,7 @@ import Metrics
 import Outbound
 import ProcessRunner
 import RootedFiles
+import Roots
 
 /// # BrowserSubsystem
 ///
@@ -14,6 +15,8 @@ import RootedFiles
 ///  browser.visit.v1  ──▶ VisitRun ──┐                   ┌─ BrowserPool    a new tab with its own cookies and proxy
 ///  browser.script.v1 ──▶ ScriptRun ─┴─▶ BrowserAccess ──┼─ PageWatch      tracks the state of the page by its events
 ///                          │                            ├─ OpenPage       opens, reads, clicks, types (Page.js)
+///                          │                            ├─ JobTabs        compares what an action caused with what was asked
+///                          │                            ├─ SavedSignIn    cookies and storage, kept by a SignInStore
 ///                          │                            └─ ResultWriter   writes large results to files under a root
 ///                          └─ failed ──▶ JobFailure `browser.…`; unsafe after an effect that must not be repeated
 /// ```
@@ -25,16 +28,20 @@ package struct BrowserSubsystem: Subsystem {
     private let settings: BrowserSettings
 
     /// - Parameters:
-    ///   - results: where to write screenshots, PDFs and long texts. If nil, jobs with such results fail.
+    ///   - roots: where to read uploads.
+    ///   - signIns: keeps saved sign-ins. If nil, jobs that save or use one fail.
+    ///   - results: where to write downloads, screenshots, PDFs and long texts. If nil, jobs with such results fail.
     ///   - factory: where the metrics go.
     /// - Throws: `BrowserPoolError` for an invalid setting, or if the machine has no browser or no sandbox.
     package init(
-        _ settings: BrowserSettings = BrowserSettings(), results: ResultFiles?,
+        _ settings: BrowserSettings = BrowserSettings(), roots: Roots? = nil, results: ResultFiles?,
+        signIns: (any SignInStore)? = nil,
         credentials: CredentialStore = CredentialStore(), metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws(BrowserPoolError) {
         self.settings = settings
         access = BrowserAccess(
-            pool: try BrowserPool(settings.pool, metrics: factory), settings: settings, results: results,
+            pool: try BrowserPool(settings.pool, metrics: factory), settings: settings, roots: roots, results: results,
+            signIns: signIns,
             credentials: credentials, metrics: BrowserMetrics(factory))
     }
 
@@ -51,7 +58,9 @@ package struct BrowserSubsystem: Subsystem {
     package var status: BrowserPoolStatus { access?.pool.status ?? BrowserPoolStatus() }
 
     /// The number of tabs, because each job needs one.
-    package var slotLimit: Int? { settings.pool.tabsMax }
+    package var slotLimit: Int? {
+        min(settings.pool.tabsMax, settings.pool.instancesMax * settings.pool.tabsPerInstanceMax)
+    }
 
     /// Warns if a page that breaks out of Chromium's sandbox could read the worker's memory. It could if browsers and worker run
     /// as the same user and the kernel has no Landlock.

@@ -2,6 +2,7 @@ import DevTools
 import FleetModel
 import Outbound
 import RootedFiles
+import Roots
 
 /// Reading the content of a page.
 extension OpenPage {
@@ -50,16 +51,19 @@ extension OpenPage {
     /// How many UTF-16 units to fetch at a time if a text goes to a file.
     private static let sliceUnits = 1 << 20
 
-    /// Writes a text that the page keeps to a file, in pieces, so that only one piece is in memory.
-    func write(_ name: String, units: Int, to sink: FileSink) async throws {
+    /// Passes a text of ``collect(_:inlineUnits:)`` to `receive` in pieces, so that only one piece is in memory.
+    ///
+    /// - Parameter name: the name under which the page keeps it, if it is long.
+    func read(_ content: Snapshot.Text, named name: String, _ receive: ([UInt8]) async throws -> Void) async throws {
+        if let text = content.text { return try await receive(Array(text.utf8)) }
         var at = 0
-        while at < units {
+        while at < content.units ?? 0 {
             let slice = try await call(
                 "slice", [.string(name), .number(Double(at)), .number(Double(Self.sliceUnits))], in: top,
                 as: Slice.self,
                 isRepeatable: false)
             guard slice.end > at else { break }
-            try await sink.write(Array(slice.text.utf8))
+            try await receive(Array(slice.text.utf8))
             at = slice.end
         }
     }

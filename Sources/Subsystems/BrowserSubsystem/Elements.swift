@@ -57,9 +57,17 @@ extension OpenPage {
         if let why = answer.why { throw failure(selector, why, answer.by) }
     }
 
-    func wait(forText text: String, in frame: Frame) async throws {
-        let answer = try await waiting("shows", [.string(text)], in: frame)
-        if answer.why != nil { throw deadline.timeout("the page does not show '\(text.prefix(80))'") }
+    func wait(for condition: ScriptStep.Wait, in frame: Frame) async throws {
+        switch condition {
+        case .selector(let selector, let state): try await wait(for: selector, state, in: frame)
+        case .text(let text):
+            let answer = try await waiting("shows", [.string(text)], in: frame)
+            if answer.why != nil { throw deadline.timeout("the page does not show '\(text.prefix(80))'") }
+        case .milliseconds(let milliseconds):
+            try await watch.wait(
+                until: deadline, for: "the step waits for \(milliseconds) ms",
+                PageWatch.pause(until: .now + .milliseconds(milliseconds)))
+        }
     }
 
     /// Scrolls an element into view, waits until it can be used, and returns its middle.
@@ -154,23 +162,6 @@ extension OpenPage {
             ["type": event.rawValue, "x": point.x, "y": point.y, "button": button, "clickCount": count])
     }
 
-    /// Clears a field by selecting everything and pressing Delete.
-    func clear(_ selector: String, in frame: Frame) async throws {
-        let hasContent = try await call("selectAll", [.string(selector)], in: frame, as: Bool.self, isRepeatable: false)
-        if hasContent, let stroke = KeyStroke("Delete") { try await press(stroke) }
-    }
-
-    /// Types into the focused element, key by key.
-    func type(_ text: String) async throws {
-        for character in text {
-            if let stroke = KeyStroke(typing: character) {
-                try await press(stroke)
-            } else {
-                try await send("Input.insertText", ["text": String(character)])
-            }
-        }
-    }
-
     func press(_ stroke: KeyStroke) async throws {
         try await key(
             stroke.text == nil ? "rawKeyDown" : "keyDown", stroke, text: stroke.text, commands: stroke.commands)
@@ -191,27 +182,6 @@ extension OpenPage {
             throw JobFailure(
                 .permanent, code: "browser.no-focus", message: "'\(selector.prefix(80))' cannot be focused")
         }
-    }
-
-    private struct Choice: Decodable {
-        var values: [String]?
-        var why: String?
-        var missing: String?
-    }
-
-    /// - Returns: the values of the selected options.
-    func choose(_ values: [String], in selector: String, in frame: Frame) async throws -> [String] {
-        let choice = try await call(
-            "choose", [.string(selector), .array(values.map { .string($0) })], in: frame, as: Choice.self,
-            isRepeatable: false)
-        if let values = choice.values { return values }
-        let words =
-            switch choice.why {
-            case "no-select": "is not a <select>"
-            case "not-multiple": "needs exactly one option"
-            default: "has no option '\(choice.missing?.prefix(80) ?? "")', or it is disabled"
-            }
-        throw JobFailure(.permanent, code: "browser.no-option", message: "'\(selector.prefix(80))' \(words)")
     }
 
 }

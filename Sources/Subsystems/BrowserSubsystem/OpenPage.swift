@@ -16,8 +16,7 @@ struct OpenPage: Sendable {
     let tab: BrowserTab
     let use: TabRequirements
     let watch: PageWatch
-    /// Those of this job. A text of the page is not cut inside one of them.
-    let secrets: UsedSecrets
+    let credentials: JobCredentials
     /// When all commands and waits must have ended.
     private(set) var deadline: Deadline
     private let worlds = Worlds()
@@ -29,16 +28,19 @@ struct OpenPage: Sendable {
         var selector: String?
     }
 
-    /// The job's time limit starts now.
-    init(_ tab: BrowserTab, _ use: TabRequirements, secrets: UsedSecrets) {
-        self.tab = tab
-        self.use = use
-        self.secrets = secrets
-        deadline = Deadline(in: use.limit)
-        watch = PageWatch(
-            tab.session,
-            PageState(mainFrame: tab.targetID, countsConsoleErrors: use.countsConsoleErrors, secrets: secrets))
+    /// - Parameter changed: notified at each event of the page.
+    init(
+        _ tab: BrowserTab, _ use: TabRequirements, _ credentials: JobCredentials, until deadline: Deadline,
+        changed: AsyncSignal
+    ) {
+        (self.tab, self.use, self.credentials, self.deadline) = (tab, use, credentials, deadline)
+        let state = PageState(
+            mainFrame: tab.targetID, countsConsoleErrors: use.countsConsoleErrors, secrets: credentials.used)
+        watch = PageWatch(tab.session, state, changed: changed)
     }
+
+    /// Those of this job. A text of the page is not cut inside one of them.
+    var secrets: UsedSecrets { credentials.used }
 
     /// The same page with another deadline.
     func until(_ deadline: Deadline) -> OpenPage {
@@ -78,8 +80,11 @@ struct OpenPage: Sendable {
     // MARK: Navigation
 
     /// Opens a page, and returns when it counts as loaded.
-    func open(_ url: String, until condition: VisitParameters.WaitCondition, selector: String?) async throws {
-        let before = (documents: watch.page.documents, failures: tab.egress.failureCount)
+    ///
+    /// - Returns: false if the URL is a download that the job has allowed. The tab then keeps its document.
+    @discardableResult
+    func open(_ url: String, until condition: VisitParameters.WaitCondition, selector: String?) async throws -> Bool {
+        let before = (documents: watch.page.documents, failures: tab.egress.failureCount, activity: tab.activity)
         let answer: Page.Navigation
         do {
             answer = try await tab.navigate(to: url, within: try deadline.remaining())
@@ -87,6 +92,10 @@ struct OpenPage: Sendable {
             throw deadline.timeout("\(PageURL.host(url) ?? url) has not responded")
         }
         if let error = answer.errorText {
+            if error == "net::ERR_ABORTED" {
+                try await waitForDownload(since: before.activity)
+                if tab.activity.download != nil { return false }
+            }
             throw BrowserFailure.navigation(error, to: url, failures(since: before.failures))
         }
         // Without a loader id, the navigation stayed within the current document.
@@ -95,6 +104,7 @@ struct OpenPage: Sendable {
         if condition == .selector, let selector {
             try await wait(for: selector, .visible, in: top)
         }
+        return true
     }
 
     /// Waits until the document meets the condition.
@@ -112,26 +122,60 @@ struct OpenPage: Sendable {
         }
     }
 
-    /// Runs an action that can open another page. If it does, waits until that page is loaded.
+    /// What `Actions.js` has noticed during an action.
+    struct Effects: Decodable, Sendable {
+        /// The browser reports the download of a link only when the server has answered.
+        var startsDownload = false
+        /// Set if the browser has refused to send a form.
+        var invalidField: String?
+        var invalidReason: String?
+    }
+
+    /// Runs an action in a frame. If it opens another page, waits until that page is loaded.
     ///
     /// - Throws: what `body` throws; `browser.…` if the next page cannot be opened.
-    func waitingForNavigation(_ body: () async throws -> Void) async throws {
-        let before = (documents: watch.page.documents, failures: tab.egress.failureCount)
+    func waitingForNavigation(in frame: Frame, _ body: () async throws -> Void) async throws -> Effects {
+        let (before, failureCount, activity) = (watch.page, tab.egress.failureCount, tab.activity)
+        _ = try await call("watchAction", [], in: frame, as: Bool.self)
         try await body()
         // Afterwards the page has done its immediate work, such as sending a form.
         do {
             _ = try await evaluate("new Promise(resolve => setTimeout(resolve))", in: top)
         } catch let error as DevToolsError where error.isStale {
         }
+        let isSameDocument = watch.page.documents == before.documents
+        let effects = isSameDocument ? try await callOnce("endAction", [], in: frame, as: Effects.self) : nil
         let page = watch.page
-        guard page.isNavigating || page.documents > before.documents else { return }
+        if page.isNavigating || page.documents > before.documents {
+            try await waitForPage(after: before.documents, failureCount: failureCount)
+        }
+        if watch.page.documents == before.documents {
+            // A link or a form can have a frame as its target. But an advertisement can load for ever, so this is no error.
+            try await watch.wait(atMost: .seconds(5), within: deadline) { page in
+                page.loadingFrames.isSubset(of: before.loadingFrames) ? .reached : .notYet
+            }
+            if watch.page.emptyNavigations > before.emptyNavigations { try await waitForDownload(since: activity) }
+        }
+        return effects ?? Effects()
+    }
+
+    /// Waits until the navigation that a step has caused has ended.
+    func waitForPage(after documents: Int, failureCount: Int) async throws {
         try await watch.wait(until: deadline, for: "the page that this step opened has not loaded") { page in
             if page.isNavigating { return .notYet }
             // A navigation that ends without a new document, such as a download, keeps the current one.
-            return page.documents == before.documents || page.has(.load, at: .now) ? .reached : .notYet
+            return page.documents == documents || page.has(.load, at: .now) ? .reached : .notYet
         }
         if let url = watch.page.unreachable {
-            throw BrowserFailure.navigation("the page that this step opened", to: url, failures(since: before.failures))
+            throw BrowserFailure.navigation("the page that this step opened", to: url, failures(since: failureCount))
+        }
+    }
+
+    /// Call it after a navigation without a document. If that was a download, the browser says so a moment later.
+    func waitForDownload(since before: TabActivity) async throws {
+        try await watch.wait(atMost: .seconds(1), within: deadline) { _ in
+            let now = tab.activity
+            return now.download != nil || now.deniedDownloads.count > before.deniedDownloads.count ? .reached : .notYet
         }
     }
 
@@ -278,6 +322,12 @@ private final class Worlds: Sendable {
 }
 
 extension DevToolsError {
+    /// Whether the page was closed, during the command or before it.
+    var isPageClosed: Bool {
+        guard case .refused(_, let message) = reason else { return reason == .detached }
+        return message.contains("Session with given id not found")
+    }
+
     /// Whether the document or frame no longer exists.
     var isStale: Bool {
         guard case .refused(_, let message) = reason else { return false }

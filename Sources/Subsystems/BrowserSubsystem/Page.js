@@ -236,30 +236,12 @@
         return element === this.get(this.call(element, 'getRootNode'), 'activeElement');
     },
 
-    // Selects the whole content of a field, so that typing replaces it.
-    selectAll(selector) {
-        let element = this.find(selector);
-        // A host can pass the focus on to a field in its shadow root.
-        while (this.get(element, 'shadowRoot')?.activeElement) element = element.shadowRoot.activeElement;
+    // Selects the whole content of the focused field, so that typing replaces it.
+    selectAll() {
+        const element = this.focused();
         if (typeof this.get(element, 'select') === 'function') element.select();
         else getSelection().selectAllChildren(element);
         return Boolean(this.get(element, 'value') ?? this.get(element, 'textContent'));
-    },
-
-    // Selects options by value or by text. Returns {values}, or {why, missing}.
-    choose(selector, wanted) {
-        const element = this.find(selector);
-        if (!(element instanceof HTMLSelectElement)) return { why: 'no-select' };
-        if (!element.multiple && wanted.length !== 1) return { why: 'not-multiple' };
-        const options = wanted.map(text => [...element.options].find(
-            option => !option.disabled && (option.value === text || option.label.trim() === text.trim())));
-        const missing = options.findIndex(option => !option);
-        if (missing >= 0) return { why: 'no-option', missing: wanted[missing] };
-        element.focus();
-        for (const option of element.options) option.selected = options.includes(option);
-        element.dispatchEvent(new Event('input', { bubbles: true, composed: true }));
-        element.dispatchEvent(new Event('change', { bubbles: true }));
-        return { values: [...element.selectedOptions].map(option => option.value) };
     },
 
     // The position of an iframe's content in this frame's viewport. how.scrolls: scroll the iframe into view first.

@@ -19,10 +19,16 @@ package struct PageOptions: Codable, Sendable, Hashable {
     package var credentials: [String]?
     package var cookies: [Cookie]?
     /// The answer to `alert`, `confirm` and `prompt`; `dismiss` when absent. "Leave this page?" is always accepted.
+    /// When absent, an action that opens `confirm` or `prompt` fails too.
     package var dialogs: DialogAnswer?
+    /// The name of a saved sign-in, with whose cookies and storage the page starts.
+    package var signIn: String?
+    /// What a page can do without failing the job, although the job has not asked for it.
+    package var ignore: [Surprise]?
 
     enum CodingKeys: String, CodingKey {
-        case viewport, locale, timezone, headers, credentials, cookies, dialogs
+        case viewport, locale, timezone, headers, credentials, cookies, dialogs, ignore
+        case signIn = "sign_in"
         case userAgent = "user_agent"
     }
 
@@ -65,6 +71,13 @@ package struct PageOptions: Codable, Sendable, Hashable {
 
     package enum DialogAnswer: String, Codable, Sendable, CaseIterable { case accept, dismiss }
 
+    package enum Surprise: String, Codable, Sendable, CaseIterable {
+        case downloads
+        case newTabs = "new_tabs"
+        case fileChoosers = "file_choosers"
+        case invalidForms = "invalid_forms"
+    }
+
     static let headersMax = 100
     static let cookiesMax = 300
     static let textBytesMax = 8 << 10
@@ -94,8 +107,15 @@ package struct PageOptions: Codable, Sendable, Hashable {
                         "same_site": .string(values: Cookie.SameSite.allCases.map(\.rawValue)),
                     ], required: ["name", "value"], additional: false), description: "set before the first request"),
             "dialogs": .string(
-                description: "the answer to alert, confirm and prompt; dismiss when absent",
+                description:
+                    "the answer to alert, confirm and prompt; when absent they are dismissed, and an action that asks a question fails",
                 values: DialogAnswer.allCases.map(\.rawValue)),
+            "sign_in": .string(
+                description: "start with the cookies and storage that a script has saved under this name",
+                format: "gaia-use-sign-in", lengthMax: 200),
+            "ignore": .array(
+                of: .string(values: Surprise.allCases.map(\.rawValue)),
+                description: "what does not fail the job, although it has not asked for it"),
         ], additional: false, description: "how to request and show the page")
 
     func validate() throws(InvalidParameters) {
@@ -118,6 +138,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
             throw InvalidParameters(
                 "'page.timezone' must be a name such as Europe/Berlin or UTC, but is '\(timezone.prefix(60))'")
         }
+        try SignInOptions.check(name: signIn, "page.sign_in")
         try validateHeaders()
         try validateCookies()
     }

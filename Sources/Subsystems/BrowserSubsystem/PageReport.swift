@@ -12,8 +12,11 @@ package struct PageReport: Codable, Sendable, Hashable {
     /// The first ``dialogsMax`` dialogs, in order, and the total number.
     package internal(set) var dialogs: [Dialog] = []
     package internal(set) var dialogsTotal = 0
-    /// The number of windows that the page opened. Each was closed at once.
+    /// The number of new tabs that no step has asked for. Each was closed at once.
     package internal(set) var popups = 0
+    /// The numbers of downloads and file choosers that no step has asked for.
+    package internal(set) var deniedDownloads = 0
+    package internal(set) var ignoredFileChoosers = 0
     /// Hosts to which the page's connections were refused.
     package internal(set) var refusedHosts: [String] = []
     /// The first ``consoleErrorsMax`` console errors, and the total number; absent if not requested.
@@ -23,6 +26,8 @@ package struct PageReport: Codable, Sendable, Hashable {
     enum CodingKeys: String, CodingKey {
         case dialogs, popups
         case dialogsTotal = "dialogs_total"
+        case deniedDownloads = "denied_downloads"
+        case ignoredFileChoosers = "ignored_file_choosers"
         case refusedHosts = "refused_hosts"
         case consoleErrors = "console_errors"
         case consoleErrorsTotal = "console_errors_total"

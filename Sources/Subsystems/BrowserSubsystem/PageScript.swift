@@ -1,9 +1,9 @@
 import FleetModel
 
-/// The scripts that run in pages: `Page.js`, and the expressions of jobs.
+/// The scripts that run in pages: `Page.js` with `Actions.js`, and the expressions of jobs.
 enum PageScript {
     /// Evaluates to an object with functions that read the page and wait for its elements.
-    static let source = EmbeddedText.Page_js
+    static let source = "Object.assign(\n\(EmbeddedText.Page_js),\n\(EmbeddedText.Actions_js))"
     /// The name of the isolated world in which it runs.
     static let world = "gaia"
 

@@ -4,23 +4,26 @@ import FleetModel
 
 /// Applies the job's options to a page, before it opens a URL.
 extension OpenPage {
-    /// - Returns: a subscription that adds the job's headers and guards its passwords until it is cancelled; nil if it has neither.
-    func setUp() async throws -> EventSubscription? {
+    /// Each tab of the job needs this.
+    func setUp() async throws {
         // The browser runs commands in order, so there is no need to wait for these.
         session.post("Page.setLifecycleEventsEnabled", ["enabled": true])
         if use.watchesRequests {
             // The browser need not keep response bodies for later commands.
-            session.post("Network.enable", ["maxTotalBufferSize": 0, "maxResourceBufferSize": 0])
+            session.post("Network.enable", ["maxTotalBufferSize": 0, "maxResourceBufferSize": 0, "maxPostDataSize": 1])
         }
         if use.countsConsoleErrors {
             session.post("Runtime.enable")
             session.post("Log.enable")
         }
         try await applyLook()
-        try await applyCookies()
+    }
+
+    /// - Returns: a subscription that adds the job's headers and guards its passwords until it is cancelled; nil if it has neither.
+    func interceptRequests(_ trusted: TrustedRequests) async throws -> EventSubscription? {
         let headers = use.options.headers ?? [:]
         if headers.isEmpty, use.signIn == nil { return nil }
-        return try await HeaderInjector.open(tab, headers, urls: use.urls, signIn: use.signIn, deadline)
+        return try await HeaderInjector.open(tab, headers, trusted, signIn: use.signIn, deadline)
     }
 
     private func applyLook() async throws {
@@ -47,7 +50,8 @@ extension OpenPage {
         }
     }
 
-    private func applyCookies() async throws {
+    /// The tabs of a job share their cookies, so only the first needs this.
+    func applyCookies() async throws {
         guard let cookies = use.options.cookies, !cookies.isEmpty else { return }
         let all = cookies.map { cookie -> DevToolsParameters in
             [
@@ -64,6 +68,8 @@ extension OpenPage {
     {
         do { try await send(method, parameters) } catch let error as DevToolsError {
             guard case .refused(_, let message) = error.reason else { throw error }
+            // A new tab can share its process with the first one, and then has its locale and time zone already.
+            if message.contains("already in effect") { return }
             throw JobFailure(
                 .permanent, code: "browser.bad-option", message: "'\(name)': the browser refused \(value): \(message)")
         }
@@ -84,10 +90,10 @@ enum HeaderInjector {
     ///
     /// - Parameter signIn: can block requests.
     static func open(
-        _ tab: BrowserTab, _ headers: [String: String], urls: [String], signIn: SignIn?, _ deadline: Deadline
+        _ tab: BrowserTab, _ headers: [String: String], _ trusted: TrustedRequests, signIn: SignIn?,
+        _ deadline: Deadline
     ) async throws -> EventSubscription {
         let session = try await tab.session.connection.attach(to: tab.targetID, within: try deadline.remaining())
-        let trusted = TrustedRequests(urls: urls)
         let subscription = session.observe([RequestStopped.method]) { message in
             // Without its id, the request cannot be continued. It ends with the page.
             guard let stopped = try? message.decode(RequestStopped.self) else { return }

@@ -33,6 +33,16 @@ struct PageState: Sendable {
     /// The script contexts of frames. Only known if `Runtime` events are enabled.
     private(set) var worlds: [String: Int] = [:]
     private var requests: Set<String> = []
+    /// The running requests of the page's scripts, and when the last one has ended. Only known if `Network` events are enabled.
+    private(set) var scriptRequests: [String: ScriptRequest] = [:]
+    private(set) var lastScriptResponse: ContinuousClock.Instant?
+    /// The inner frames that are loading a document.
+    private(set) var loadingFrames: Set<String> = []
+    /// The navigations of any frame that have ended without a document. A download is one.
+    private(set) var emptyNavigations = 0
+    private var framesWithoutDocument: Set<String> = []
+
+    enum ScriptRequest: Sendable, Hashable { case reading, sending }
 
     /// A page with more concurrent requests than this never counts as idle.
     static let requestsMax = 10_000
@@ -47,9 +57,17 @@ struct PageState: Sendable {
 
     mutating func apply(_ event: PageEvent, at now: ContinuousClock.Instant) {
         switch event {
-        case .navigationStarted(let frame): if frame == mainFrame { isNavigating = true }
-        case .navigationEnded(let frame): if frame == mainFrame { isNavigating = false }
+        case .navigationStarted(let frame):
+            if frame == mainFrame { isNavigating = true }
+            guard loadingFrames.count < Self.framesMax else { return }
+            if frame != mainFrame { loadingFrames.insert(frame) }
+            framesWithoutDocument.insert(frame)
+        case .navigationEnded(let frame):
+            if frame == mainFrame { isNavigating = false }
+            loadingFrames.remove(frame)
+            if framesWithoutDocument.remove(frame) != nil { emptyNavigations += 1 }
         case .navigated(let frame, let loader, let unreachable):
+            framesWithoutDocument.remove(frame)
             guard frame == mainFrame else { return }
             self.loader = loader
             self.unreachable = unreachable
@@ -59,14 +77,19 @@ struct PageState: Sendable {
             isNavigating = false
             // The browser sends no more events for requests of the previous document.
             requests.removeAll()
+            (scriptRequests, loadingFrames, framesWithoutDocument) = ([:], [], [])
             quietSince = now
         case .lifecycle(let frame, let loader, let step):
             if frame == mainFrame, loader == self.loader { progress.insert(step) }
         case .answered(let frame, let pause): if frame == mainFrame { retryAfter = pause }
-        case .requestStarted(let id):
-            if requests.count < Self.requestsMax { requests.insert(id) }
+        case .requestStarted(let id, let ofScript):
+            if requests.count < Self.requestsMax {
+                requests.insert(id)
+                scriptRequests[id] = ofScript
+            }
             quietSince = nil
         case .requestEnded(let id):
+            if scriptRequests.removeValue(forKey: id) != nil { lastScriptResponse = now }
             if requests.remove(id) != nil, requests.isEmpty { quietSince = now }
         case .world(let frame, let id): if worlds.count < Self.framesMax || worlds[frame] != nil { worlds[frame] = id }
         case .consoleError(let text): consoleErrors?.add(text)
@@ -95,7 +118,7 @@ enum PageEvent: Sendable, Hashable {
     case lifecycle(frame: String, loader: String, PageState.Progress)
     /// The response headers of a document have arrived.
     case answered(frame: String, retryAfter: Duration?)
-    case requestStarted(id: String)
+    case requestStarted(id: String, ofScript: PageState.ScriptRequest? = nil)
     case requestEnded(id: String)
     /// The script context of a frame was created.
     case world(frame: String, id: Int)

@@ -59,6 +59,12 @@ enum PageURL {
         return String(rest.prefix { $0 != ":" })
     }
 
+    /// The port, also if it is the default of the scheme.
+    static func port(_ text: String) -> Int? {
+        guard let origin = origin(text) else { return nil }
+        return origin.split(separator: ":").last.flatMap { Int($0) } ?? (origin.hasPrefix("https:") ? 443 : 80)
+    }
+
     /// Browsers treat a backslash as a slash.
     private static func authority(_ text: String) -> String? {
         guard let start = text.firstRange(of: "://")?.upperBound else { return nil }

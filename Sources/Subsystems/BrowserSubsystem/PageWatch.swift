@@ -8,8 +8,8 @@ import Synchronization
 final class PageWatch: Sendable {
     private let session: DevToolsSession
     private let state: Mutex<PageState>
-    /// Notified at each event.
-    private let changed = AsyncSignal()
+    /// Notified at each event. All pages of a job share it.
+    private let changed: AsyncSignal
     private let subscription = Mutex<EventSubscription?>(nil)
 
     private static let methods = [
@@ -21,8 +21,9 @@ final class PageWatch: Sendable {
     ]
 
     /// Starts to observe events. Enable the DevTools domains afterwards.
-    init(_ session: DevToolsSession, _ page: PageState) {
+    init(_ session: DevToolsSession, _ page: PageState, changed: AsyncSignal) {
         self.session = session
+        self.changed = changed
         state = Mutex(page)
         // Weak, because the connection keeps this closure until the subscription is cancelled.
         let subscription = session.observe(Self.methods) { [weak self] message in self?.take(message) }
@@ -54,11 +55,11 @@ final class PageWatch: Sendable {
     /// - Parameter words: what is missing, for the error message.
     /// - Throws: `browser.timeout`; `DevToolsError` if the page is lost; `CancellationError`.
     func wait(
-        until deadline: Deadline, for words: @autoclosure () -> String, _ judge: (PageState) -> Verdict
+        until deadline: Deadline, for words: @autoclosure () -> String, _ judge: (PageState) throws -> Verdict
     ) async throws {
         while true {
             let instant: ContinuousClock.Instant
-            switch judge(page) {
+            switch try judge(page) {
             case .reached: return
             case .notYet: instant = deadline.instant
             case .notBefore(let wanted): instant = min(wanted, deadline.instant)
@@ -68,6 +69,25 @@ final class PageWatch: Sendable {
             try Task.checkCancellation()
             if let loss { throw loss }
         }
+    }
+
+    /// Waits until `judge` returns `.reached`, but only until `limit`, and only while the deadline is not near.
+    ///
+    /// - Returns: whether it was reached.
+    @discardableResult
+    func wait(atMost limit: Duration, within deadline: Deadline, _ judge: (PageState) -> Verdict) async throws -> Bool {
+        let end = min(.now + limit, deadline.instant - .milliseconds(100))
+        var isReached = false
+        try await wait(until: deadline, for: "the page is busy") { page in
+            var next = end
+            switch judge(page) {
+            case .reached: isReached = true
+            case .notYet: break
+            case .notBefore(let wanted): next = min(wanted, end)
+            }
+            return isReached || end <= .now ? .reached : .notBefore(next)
+        }
+        return isReached
     }
 
     /// A condition for ``wait(until:for:_:)`` that is met at an instant, no matter what happens in the page.
@@ -122,7 +142,8 @@ extension PageEvent {
             let event = try message.decode(Network.RequestWillBeSent.self)
             // These can stay open until the page is closed.
             guard event.type != "EventSource", event.type != "WebSocket" else { return nil }
-            self = .requestStarted(id: event.requestId)
+            let kind: PageState.ScriptRequest = event.request?.method == "GET" ? .reading : .sending
+            self = .requestStarted(id: event.requestId, ofScript: ["XHR", "Fetch"].contains(event.type) ? kind : nil)
         case Network.ResponseReceived.method:
             let event = try message.decode(Network.ResponseReceived.self)
             guard event.type == "Document", let frame = event.frameId else { return nil }

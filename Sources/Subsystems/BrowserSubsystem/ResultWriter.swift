@@ -1,6 +1,7 @@
 import FleetModel
 import Outbound
 import RootedFiles
+import Roots
 import SubsystemKit
 
 /// Writes results that are too large for the job's output to files under a root.
@@ -24,7 +25,7 @@ struct ResultWriter: Sendable {
         let sink = try await results.sink(for: context, suffix: suffix, at: path)
         do {
             try await write(sink)
-            let file = try await sink.finish { try await context.confirmClaim() }
+            let file = try await sink.finish()
             metrics.wroteFile(file.bytes)
             return file
         } catch {
@@ -58,7 +59,7 @@ struct ResultWriter: Sendable {
         try await self.capture(page, suffix, at: capture.file) { try await page.pdf(capture, to: $0) }
     }
 
-    private struct ShowsSecret: Error {}
+    struct ShowsSecret: Error {}
 
     /// A page notices when it is printed. So it is captured whatever it shows, or it could use that to test guesses of a secret.
     private func capture(_ page: OpenPage, _ suffix: String, at path: String?, _ write: (FileSink) async throws -> Void)

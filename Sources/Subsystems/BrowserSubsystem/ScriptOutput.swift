@@ -1,26 +1,30 @@
 import FleetModel
 import Outbound
 import RootedFiles
+import Roots
 
 /// The result of a step.
 struct StepOutcome: Codable, Sendable {
     let kind: ScriptStep.Kind
     var milliseconds: Int64 = 0
-    /// For `goto`: the page's URL after all redirects, and its status.
+    /// If the step has opened a page: its URL after all redirects, and its status.
     var url: String?
     var status: Int?
     /// For `select`: the values of the selected options.
     var values: [String]?
     var picture: PagePicture?
     var pdf: FileReference?
-    /// For `evaluate`: the value of the expression.
+    /// For `evaluate`: the value of the expression. For `read`: the text.
     var value: RawJSON?
+    var download: PageDownload?
+    /// For `upload`.
+    var files: [PageUpload]?
 
     enum CodingKeys: String, CodingKey {
         case kind = "do"
         case milliseconds = "ms"
         case picture = "screenshot"
-        case url, status, values, pdf, value
+        case url, status, values, pdf, value, download, files
     }
 }
 
@@ -31,11 +35,13 @@ struct ScriptOutput: Codable, Sendable {
     var report = PageReport()
     var durationMilliseconds: Int64 = 0
     var steps: [StepOutcome]
+    var signIn: SignInReceipt?
     /// The members that are missing because they had a secret of this job, such as `title` or `steps.2.value`.
     var withheld: [String]?
 
     enum CodingKeys: String, CodingKey {
         case title, report, steps, withheld
+        case signIn = "sign_in"
         case finalURL = "final_url"
         case durationMilliseconds = "duration_ms"
     }
@@ -50,6 +56,9 @@ struct ScriptOutput: Codable, Sendable {
             try secrets.remove(&steps[index].url, as: "steps.\(index).url", in: &withheld)
             try secrets.remove(&steps[index].values, as: "steps.\(index).values", in: &withheld)
             try secrets.remove(&steps[index].value, as: "steps.\(index).value", in: &withheld)
+            if try secrets.withhold(step.download?.name, as: "steps.\(index).download.name", in: &withheld) {
+                steps[index].download?.name = nil
+            }
         }
         try report.remove(secrets, noting: &withheld)
     }

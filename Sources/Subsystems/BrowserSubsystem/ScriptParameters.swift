@@ -22,9 +22,14 @@ package struct ScriptParameters: JobParameters {
     /// For each step without its own `timeout_ms`; 10,000 when absent.
     package var stepTimeoutMilliseconds: Int?
     package var page: PageOptions?
+    /// Whether a step fails if it opens a page with a status of 400 or higher; false when absent.
+    package var failOnStatus: Bool?
+    package var saveSignIn: SignInOptions?
 
     enum CodingKeys: String, CodingKey {
         case steps, retry, page
+        case failOnStatus = "fail_on_status"
+        case saveSignIn = "save_sign_in"
         case timeoutMilliseconds = "timeout_ms"
         case stepTimeoutMilliseconds = "step_timeout_ms"
     }
@@ -49,6 +54,9 @@ package struct ScriptParameters: JobParameters {
                 description: "for each step without its own timeout_ms; \(stepTimeoutMillisecondsDefault) when absent",
                 min: 1, max: timeoutMillisecondsMax),
             "page": PageOptions.schema,
+            "fail_on_status": .boolean(
+                description: "whether a step fails if it opens a page with a status of 400 or higher"),
+            "save_sign_in": SignInOptions.schema,
         ], required: ["steps"], additional: false)
 
     package func validate() throws(InvalidParameters) {
@@ -59,15 +67,26 @@ package struct ScriptParameters: JobParameters {
             throw InvalidParameters("'steps.0' must be a goto, because a script starts with an empty page")
         }
         var files: Set<ExactText> = []
+        var tabs = 1
         for (index, step) in steps.enumerated() {
             try step.validate("steps.\(index)")
-            if let file = step.action.file, !files.insert(ExactText(file)).inserted {
-                throw InvalidParameters("'steps.\(index).file' is already used by an earlier step; give another one")
+            if let file = step.action.file ?? step.download?.file, !files.insert(ExactText(file)).inserted {
+                throw InvalidParameters(
+                    "the 'file' of 'steps.\(index)' is already used by an earlier step; give another one")
+            }
+            tabs += step.followsNewTab ? 1 : step.action == .closeTab ? -1 : 0
+            if tabs == 0 {
+                throw InvalidParameters("'steps.\(index)' has no tab to close; an earlier step needs 'new_tab'")
+            }
+            if tabs > JobTabs.countMax {
+                throw InvalidParameters(
+                    "'steps.\(index)' would open more than \(JobTabs.countMax) tabs at once; close one first")
             }
         }
         try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.timeoutMillisecondsMax)
         try ParameterCheck.range(stepTimeoutMilliseconds, "step_timeout_ms", 1...Self.timeoutMillisecondsMax)
         try validatePasswords()
+        try validateSignIns()
         try page?.validate()
     }
 

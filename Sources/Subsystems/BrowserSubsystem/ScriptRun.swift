@@ -1,6 +1,9 @@
+import BrowserPool
+import DevTools
 import FleetModel
 import Outbound
 import RootedFiles
+import Roots
 
 /// Runs a `browser.script.v1` job.
 ///
@@ -17,10 +20,18 @@ final class ScriptRun {
     private let credentials: JobCredentials
     /// The passwords of the script, by the index of the step that types each.
     private var passwords: [Int: JobCredentials.Password] = [:]
-    /// The size of the values of `evaluate` so far.
+    /// Nil if the script has no upload and no download.
+    private var exchange: ExchangeDirectory?
+    /// By the index of their step.
+    private var uploads: [Int: [StagedUpload]] = [:]
+    /// The values of cookies that count as secrets; nil if the script neither saves nor uses a sign-in.
+    private var protectedCookies: Set<String>?
+    /// The size of the values of `evaluate` and `read` so far.
     private var valueBytes = 0
     /// Whether a step that can have an effect has started.
-    private var hasActed = false
+    private var hasActed: Bool { actingStep != nil }
+    /// The index of the last such step.
+    private var actingStep: Int?
 
     private var context: JobContext { writer.context }
 
@@ -35,37 +46,44 @@ final class ScriptRun {
     }
 
     func run() async throws -> ScriptOutput {
-        let captures = parameters.steps.map(\.action).filter { $0.kind == .screenshot || $0.kind == .pdf }
-        // Check this before the first step, which could have an effect.
-        for file in Set(captures.map(\.file)) { try await writer.prepare(file) }
-        for (index, step) in parameters.steps.enumerated() {
+        let steps = parameters.steps
+        // Check all this before the first step, which could have an effect.
+        let captures = steps.map(\.action).filter { $0.kind == .screenshot || $0.kind == .pdf }
+        for file in Set(captures.map(\.file) + steps.compactMap(\.download).map(\.file)) {
+            try await writer.prepare(file)
+        }
+        for (index, step) in steps.enumerated() {
             if case .typePassword(_, let name) = step.action { passwords[index] = try await credentials.password(name) }
         }
+        if parameters.saveSignIn != nil { _ = try access.signInStore }
+        if parameters.saveSignIn != nil || parameters.page?.signIn != nil { protectedCookies = [] }
+        return try await access.withExchange(if: steps.contains { $0.download != nil || $0.action.kind == .upload }) {
+            exchange in
+            self.exchange = exchange
+            if let exchange { uploads = try await access.stageUploads(of: steps, in: exchange, context) }
+            return try await runInTab()
+        }
+    }
+
+    private func runInTab() async throws -> ScriptOutput {
         let begin = ContinuousClock.now
         let urls = parameters.steps.compactMap { step -> String? in
             if case .goto(let url, _, _) = step.action { url } else { nil }
         }
         let use = TabRequirements(
             options: parameters.page ?? PageOptions(), urls: urls, countsConsoleErrors: true,
-            watchesRequests: parameters.steps.contains { step in
-                if case .goto(_, .networkIdle, _) = step.action { true } else { false }
-            },
+            watchesRequests: parameters.failOnStatus == true
+                || parameters.steps.contains { step in
+                    if case .goto(_, .networkIdle, _) = step.action { true } else { step.action.mayHaveEffect }
+                },
             limit: .milliseconds(parameters.timeoutMilliseconds ?? ScriptParameters.timeoutMillisecondsDefault),
             signIn: passwords.isEmpty ? nil : SignIn())
         do {
-            var (output, report) = try await access.withPage(use, credentials) { page in
-                var outcomes: [StepOutcome] = []
-                for (index, step) in parameters.steps.enumerated() {
-                    outcomes.append(try await take(step, index, page))
-                }
-                context.progress(1, "all steps have finished")
-                let end = try await page.collect([], inlineUnits: 0)
-                return ScriptOutput(finalURL: end.url, title: end.title, steps: outcomes)
-            }
+            var (output, report) = try await access.withPage(use, credentials) { try await takeSteps($0) }
             output.report = report
             output.durationMilliseconds = (ContinuousClock.now - begin).milliseconds
-            // The browser shortens the URLs in its own errors, and a part of a password would not be found.
-            if !passwords.isEmpty, report.consoleErrors?.isEmpty == false {
+            // The browser shortens the URLs in its own errors, and a part of a secret would not be found.
+            if !passwords.isEmpty || protectedCookies != nil, report.consoleErrors?.isEmpty == false {
                 (output.report.consoleErrors, output.withheld) = (nil, ["report.console_errors"])
             }
             try output.remove(credentials.used)
@@ -79,36 +97,67 @@ final class ScriptRun {
         }
     }
 
-    private func take(
-        _ step: ScriptStep, _ index: Int, _ page: OpenPage
-    ) async throws -> StepOutcome {
-        let words = "step \(index + 1) of \(parameters.steps.count): \(step.action.words)"
-        context.progress(Double(index) / Double(parameters.steps.count), words)
-        let begin = ContinuousClock.now
-        do {
-            var outcome = try await perform(step, index, page.until(page.deadline.capped(time(of: step))))
-            if let refusal = page.use.signIn?.refusal { throw refusal }
+    private func takeSteps(_ tabs: JobTabs) async throws -> ScriptOutput {
+        var outcomes: [StepOutcome] = []
+        for (index, step) in parameters.steps.enumerated() {
+            let words = "step \(index + 1) of \(parameters.steps.count): \(step.action.words)"
+            context.progress(Double(index) / Double(parameters.steps.count), words)
+            let begin = ContinuousClock.now
+            var outcome = try await checking(words, tabs) { try await take(step, index, tabs) }
             outcome.milliseconds = (ContinuousClock.now - begin).milliseconds
-            return outcome
+            outcomes.append(outcome)
+        }
+        let page = tabs.page
+        try await checking("after the last step", tabs) {
+            try await tabs.finishActions(
+                in: page.until(page.deadline.capped(time(of: parameters.steps[actingStep ?? 0]))))
+        }
+        context.progress(1, "all steps have finished")
+        let end = try await page.collect([], inlineUnits: 0)
+        var output = ScriptOutput(finalURL: end.url, title: end.title, steps: outcomes)
+        if let options = parameters.saveSignIn {
+            output.signIn = try await access.saveSignIn(options, of: page, at: end.url, context)
+        }
+        return output
+    }
+
+    /// Runs a step, and fails if the page has done something else meanwhile. That is also the likely cause of any other error.
+    private func checking<Value>(_ words: String, _ tabs: JobTabs, _ body: () async throws -> Value) async throws
+        -> Value
+    {
+        do {
+            let value = try await body()
+            try await protectCookies(tabs.page)
+            if let failure = tabs.page.use.signIn?.refusal ?? tabs.surprise { throw failure }
+            return value
         } catch let error where !(error is JobCredentials.StaleToken) {
-            let failure = page.use.signIn?.refusal ?? JobFailure(browser: error)
-            let picture = await pictureOfFailure(failure, page)
+            let own = JobFailure(browser: error)
+            let failure = own.code == "cancelled" ? own : tabs.page.use.signIn?.refusal ?? tabs.surprise ?? own
+            let picture = await pictureOfFailure(failure, tabs.page)
             throw JobFailure(
                 failure.kind, code: failure.code,
                 message: "\(words): \(failure.message)" + (picture.map { "; screenshot: \($0.path)" } ?? ""))
         }
     }
 
-    /// The time limit of a step. By default, a `wait` with `ms` gets at least that time, and a `goto` as much as a visit.
+    private func protectCookies(_ page: OpenPage) async throws {
+        guard var known = protectedCookies else { return }
+        try await page.protectCookies(beside: &known)
+        protectedCookies = known
+    }
+
+    /// The time limit of a step. By default, a `wait` with `ms` gets at least that time, and a step that opens a URL, a tab or a
+    /// download as much as a visit.
     private func time(of step: ScriptStep) -> Duration {
         if let own = step.timeoutMilliseconds { return .milliseconds(own) }
         let common = Duration.milliseconds(
             parameters.stepTimeoutMilliseconds ?? ScriptParameters.stepTimeoutMillisecondsDefault)
         switch step.action {
         case .wait(.milliseconds(let milliseconds)): return max(common, .milliseconds(milliseconds) + .seconds(1))
-        case .goto where parameters.stepTimeoutMilliseconds == nil:
-            return .milliseconds(VisitParameters.timeoutMillisecondsDefault)
-        default: return common
+        default:
+            let isSlow = step.action.kind == .goto || step.download != nil || step.followsNewTab
+            return isSlow && parameters.stepTimeoutMilliseconds == nil
+                ? .milliseconds(VisitParameters.timeoutMillisecondsDefault) : common
         }
     }
 
@@ -119,6 +168,7 @@ final class ScriptRun {
         }
         let extended = page.until(Deadline(in: Self.failureScreenshotTime))
         do {
+            try await protectCookies(extended)
             try await extended.removePasswords()
             return try await writer.screenshot(ScreenshotOptions(), of: extended, "-failed.png")?.file
         } catch {
@@ -126,85 +176,169 @@ final class ScriptRun {
         }
     }
 
-    /// Call this right before an action that can have an effect.
-    private func act() async throws {
-        try await context.confirmClaim()
-        hasActed = true
+    /// Performs a step, waits for the download or the tab that it asks for, and notes the page that it has opened.
+    private func take(_ step: ScriptStep, _ index: Int, _ tabs: JobTabs) async throws -> StepOutcome {
+        let whole = tabs.page.deadline
+        let page = tabs.page.until(whole.capped(time(of: step)))
+        var outcome = StepOutcome(kind: step.action.kind)
+        if step.action == .closeTab {
+            do { try await tabs.finishActions(in: page) } catch let error as DevToolsError where error.isPageClosed {}
+            tabs.closeTab()
+            return outcome
+        }
+        let documents = page.watch.page.documents
+        // A large file can take longer than a step usually does.
+        let plan = step.download.flatMap { _ in exchange }.map {
+            JobTabs.DownloadPlan(
+                directory: $0, bytesMax: access.settings.fileBytesMax,
+                deadline: step.timeoutMilliseconds == nil ? whole : page.deadline)
+        }
+        do {
+            let download = try await tabs.expecting(download: plan, newTab: step.followsNewTab, in: page) {
+                try await perform(step, index, page, tabs, &outcome)
+                if page.watch.page.documents > documents || step.action.kind == .goto && step.download == nil {
+                    try await note(
+                        page, in: &outcome, isFailing: parameters.failOnStatus == true || step.download != nil)
+                }
+            }
+            if let download, let plan, let options = step.download {
+                outcome.download = try await writer.commit(
+                    download, from: plan.directory, options, "-\(index + 1).download", secrets: page.secrets)
+            }
+        } catch let error as DevToolsError where error.isPageClosed && canCloseItsTab(step, index) {
+            tabs.noteWait()
+            return outcome
+        }
+        if step.followsNewTab { try await note(tabs.page, in: &outcome, isFailing: parameters.failOnStatus == true) }
+        return outcome
+    }
+
+    /// A window for signing in closes itself when it is done. The script has said that it expects this, if it closes the tab next.
+    private func canCloseItsTab(_ step: ScriptStep, _ index: Int) -> Bool {
+        guard parameters.steps.dropFirst(index + 1).first?.action == .closeTab, step.download == nil,
+            !step.followsNewTab
+        else {
+            return false
+        }
+        return switch step.action {
+        case .click, .press: actingStep == index
+        case .wait(.milliseconds), .wait(.selector(_, .hidden)): true
+        default: false
+        }
+    }
+
+    /// - Parameter isFailing: whether a status of 400 or higher is an error.
+    private func note(_ page: OpenPage, in outcome: inout StepOutcome, isFailing: Bool) async throws {
+        let snapshot = try await page.collect([], inlineUnits: 0)
+        if !hasActed { try credentials.checkTokens(status: snapshot.status, from: snapshot.url) }
+        (outcome.url, outcome.status) = (snapshot.url, snapshot.status == 0 ? nil : snapshot.status)
+        if isFailing, snapshot.status >= 400 { throw BrowserFailure.status(snapshot.status, of: page, retried: nil) }
     }
 
     private func perform(
-        _ step: ScriptStep, _ index: Int, _ page: OpenPage
-    ) async throws -> StepOutcome {
-        var outcome = StepOutcome(kind: step.action.kind)
+        _ step: ScriptStep, _ index: Int, _ page: OpenPage, _ tabs: JobTabs, _ outcome: inout StepOutcome
+    ) async throws {
         let sendsPassword = passwords[index - 1] != nil
         if !sendsPassword { try await page.removePasswords() }
         let frame = try await page.frame(step.frame)
         switch step.action {
         case .goto(let url, let condition, let selector):
-            try await access.metrics.timing(.navigate) {
-                try await page.open(url, until: condition, selector: selector)
-            }
-            let snapshot = try await page.collect([], inlineUnits: 0)
-            if !hasActed { try credentials.checkTokens(status: snapshot.status, from: snapshot.url) }
-            outcome.url = snapshot.url
-            outcome.status = snapshot.status == 0 ? nil : snapshot.status
-        case .click(let selector, let count):
-            let point = try await page.ready(selector, .click, in: frame)
-            try await act()
-            try await page.waitingForNavigation {
-                try await page.click(selector, at: point, count: count, in: frame)
-            }
-        case .type(let selector, let text, let clear):
-            let point = try await page.ready(selector, .click, in: frame)
-            try await act()
-            try await page.waitingForNavigation {
-                try await page.click(selector, at: point, in: frame)
-                if clear { try await page.clear(selector, in: frame) }
-                try await page.type(text)
+            try await tabs.finishActions(in: page)
+            _ = try await access.metrics.timing(.navigate) {
+                try await tabs.open(url, until: condition, selector: selector, in: page)
             }
         case .typePassword(let selector, _):
             guard let password = passwords[index] else { preconditionFailure("all passwords are read at the start") }
             try await page.prepare(
                 password, for: selector, button: parameters.steps[index + 1].action.selectors.first, in: frame)
-            try await act()
+            try await beginEffects(of: index)
             try await page.fill(password, in: frame)
-        case .press(let key, let selector):
-            // Always valid here, because the parameters were checked.
-            guard let stroke = KeyStroke(key) else { break }
-            if let selector { _ = try await page.ready(selector, .input, in: frame) }
-            try await act()
-            if let selector { try await page.focus(selector, in: frame) }
-            try await page.waitingForNavigation { try await page.press(stroke) }
-        case .select(let selector, let values):
-            _ = try await page.ready(selector, .input, in: frame)
-            try await act()
-            try await page.waitingForNavigation {
-                outcome.values = try await page.choose(values, in: selector, in: frame)
-            }
+        case .click, .type, .press, .select, .check, .upload, .evaluate:
+            try await act(step, index, page, frame, tabs, &outcome)
         case .scroll(let selector): _ = try await page.ready(selector, .view, in: frame)
-        case .wait(.selector(let selector, let state)):
-            try await page.wait(for: selector, state, in: frame)
-        case .wait(.text(let text)): try await page.wait(forText: text, in: frame)
-        case .wait(.milliseconds(let milliseconds)):
-            try await page.watch.wait(
-                until: page.deadline, for: "the step waits for \(milliseconds) ms",
-                PageWatch.pause(until: .now + .milliseconds(milliseconds)))
-        case .evaluate(let expression):
-            try await act()
-            var value = "null"
-            try await page.waitingForNavigation {
-                value = try await page.evaluate(expression, in: frame)
-            }
-            let bytesMax = access.settings.inlineBytesMax
-            valueBytes += value.utf8.count
-            if valueBytes > bytesMax { throw BrowserFailure.tooLarge("the total of this script's values", bytesMax) }
-            outcome.value = RawJSON(unchecked: value)
+        case .wait(let condition):
+            try await page.wait(for: condition, in: frame)
+            tabs.noteWait()
+        case .read(let selector):
+            outcome.value = try counted(JSONValue.string(try await page.read(selector, in: frame)).text())
         case .screenshot(let capture):
             outcome.picture = try await writer.screenshot(capture, of: page, "-\(index + 1).png")
         case .pdf(let capture):
             outcome.pdf = try await writer.pdf(capture, of: page, "-\(index + 1).pdf")
+        case .closeTab: break
         }
         if sendsPassword { try await page.waitUntilPasswordIsTaken(in: frame) }
-        return outcome
+    }
+
+    /// Call this right before an action that can have an effect.
+    private func beginEffects(of index: Int) async throws {
+        try await context.confirmClaim()
+        actingStep = index
+    }
+
+    /// Performs a step that can have an effect. It first checks all that it can, because after that a failure needs an operator.
+    private func act(
+        _ step: ScriptStep, _ index: Int, _ page: OpenPage, _ frame: OpenPage.Frame, _ tabs: JobTabs,
+        _ outcome: inout StepOutcome
+    ) async throws {
+        func acting(_ body: () async throws -> Void) async throws {
+            try await beginEffects(of: index)
+            try await tabs.act(in: frame, of: page, expectsDownload: step.download != nil, body)
+        }
+        switch step.action {
+        case .click(let selector, let count):
+            let point = try await page.ready(selector, .click, in: frame)
+            try await acting { try await page.click(selector, at: point, count: count, in: frame) }
+        case .type(let selector, let text, let clear):
+            let typing = OpenPage.Typing(
+                selector: selector, text: text, clears: clear, expected: step.expected, isVerified: step.isVerified)
+            let point = try await page.ready(selector, .click, in: frame)
+            let takesValue = try await page.prepare(typing, in: frame)
+            try await acting { try await page.enter(typing, at: takesValue ? nil : point, in: frame) }
+        case .press(let key, let selector):
+            guard let stroke = KeyStroke(key) else { preconditionFailure("the parameters were checked") }
+            if let selector { _ = try await page.ready(selector, .input, in: frame) }
+            try await acting {
+                if let selector { try await page.focus(selector, in: frame) }
+                try await page.press(stroke)
+            }
+        case .select(let selector, let values):
+            _ = try await page.ready(selector, .input, in: frame)
+            try await acting {
+                outcome.values = try await page.choose(values, in: selector, in: frame)
+                if step.isVerified { try await page.verifyChoice(in: selector, in: frame) }
+            }
+        case .check(let selector, let isChecked):
+            guard try await page.needsClick(selector, toBeChecked: isChecked, in: frame) else { return }
+            let point = try await page.ready(selector, .click, in: frame)
+            try await acting {
+                try await page.click(selector, at: point, in: frame)
+                if step.isVerified { try await page.verifyChoice(in: selector, in: frame) }
+            }
+        case .upload(let selector, _):
+            let files = uploads[index] ?? []
+            outcome.files = files.map(\.file)
+            if let input = try await page.fileInput(selector, in: frame) {
+                try await page.check(input, takes: files.count)
+                return try await acting { try await page.setFiles(files, of: input) }
+            }
+            let point = try await page.ready(selector, .click, in: frame)
+            try await acting {
+                let input = try await page.openFileChooser(selector, at: point, in: frame) { tabs.noteUsedChooser() }
+                try await page.check(input, takes: files.count)
+                try await page.setFiles(files, of: input)
+            }
+        case .evaluate(let expression):
+            try await acting { outcome.value = try counted(try await page.evaluate(expression, in: frame)) }
+        default: preconditionFailure("\(step.action.kind) is no action")
+        }
+    }
+
+    /// Adds a value to the size of the output.
+    private func counted(_ json: String) throws -> RawJSON {
+        let bytesMax = access.settings.inlineBytesMax
+        valueBytes += json.utf8.count
+        if valueBytes > bytesMax { throw BrowserFailure.tooLarge("the total of this script's values", bytesMax) }
+        return RawJSON(unchecked: json)
     }
 }

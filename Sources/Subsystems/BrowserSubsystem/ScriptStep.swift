@@ -17,6 +17,14 @@ package struct ScriptStep: Codable, Sendable, Hashable {
         case press(key: String, selector: String?)
         /// Selects options of a `<select>`, by value or by text.
         case select(selector: String, values: [String])
+        /// Gives a checkbox or a radio button this state, with a click if it needs one.
+        case check(selector: String, isChecked: Bool)
+        /// Gives files under a root to a file input, or to the file chooser that a click on the element opens.
+        case upload(selector: String, files: [String])
+        /// Returns the text of an element, or the value of a field.
+        case read(selector: String)
+        /// Closes a tab that an earlier step has followed, and returns to the tab before it.
+        case closeTab
         /// Scrolls the element into view.
         case scroll(selector: String)
         case wait(Wait)
@@ -48,15 +56,29 @@ package struct ScriptStep: Codable, Sendable, Hashable {
     package var frame: String?
     /// `step_timeout_ms` of the script when absent.
     package var timeoutMilliseconds: Int?
+    /// Set if the step must start a download.
+    package var download: DownloadOptions?
+    /// Whether the step must open a new tab, in which the script goes on.
+    package var followsNewTab = false
+    /// For `type`: what the field must have afterwards, if the page reformats the text.
+    package var expected: String?
+    /// For `type`, `select` and `check`: whether to check that the field keeps its new content.
+    package var isVerified = true
 
     static let textBytesMax = 10_000
     static let valuesMax = 1_000
+    static let uploadsMax = 100
     static let waitMillisecondsMax = 600_000
 
     func validate(_ name: String) throws(InvalidParameters) {
         try PageScript.check(selector: frame, "\(name).frame")
         try ParameterCheck.range(timeoutMilliseconds, "\(name).timeout_ms", 1...ScriptParameters.timeoutMillisecondsMax)
         for selector in action.selectors { try PageScript.check(selector: selector, "\(name).selector") }
+        try ParameterCheck.path(download?.file, "\(name).download.file")
+        try ParameterCheck.size(expected?.utf8.count, "bytes", "\(name).expect", atMost: Self.textBytesMax)
+        if expected != nil, !isVerified {
+            throw InvalidParameters("'\(name).expect' has no effect if 'verify' is false; remove one of them")
+        }
         switch action {
         case .goto(let url, let until, let selector):
             try PageURL.check(url, "\(name).url")
@@ -76,7 +98,12 @@ package struct ScriptStep: Codable, Sendable, Hashable {
             }
         case .select(_, let values):
             try ParameterCheck.size(values.count, "members", "\(name).values", atMost: Self.valuesMax)
-        case .scroll, .wait(.selector): break
+        case .upload(_, let files):
+            guard (1...Self.uploadsMax).contains(files.count) else {
+                throw InvalidParameters("'\(name).files' must have 1 to \(Self.uploadsMax) members")
+            }
+            for file in files { try ParameterCheck.path(file, "\(name).files") }
+        case .check, .read, .closeTab, .scroll, .wait(.selector): break
         case .wait(.text(let text)):
             if text.isEmpty || text.utf8.count > Self.textBytesMax {
                 throw InvalidParameters("'\(name).text' must have 1 to \(Self.textBytesMax) bytes")
@@ -93,8 +120,8 @@ extension ScriptStep.Action {
     /// Whether the step can change something outside of the browser. Opening a page does not count, as in a visit.
     var mayHaveEffect: Bool {
         switch self {
-        case .click, .type, .typePassword, .press, .select, .evaluate: true
-        case .goto, .scroll, .wait, .screenshot, .pdf: false
+        case .click, .type, .typePassword, .press, .select, .check, .upload, .evaluate: true
+        case .goto, .read, .closeTab, .scroll, .wait, .screenshot, .pdf: false
         }
     }
 
@@ -102,10 +129,10 @@ extension ScriptStep.Action {
         switch self {
         case .goto(_, _, let selector), .press(_, let selector): selector.map { [$0] } ?? []
         case .click(let selector, _), .type(let selector, _, _), .typePassword(let selector, _),
-            .select(let selector, _),
+            .select(let selector, _), .check(let selector, _), .upload(let selector, _), .read(let selector),
             .scroll(let selector), .wait(.selector(let selector, _)):
             [selector]
-        case .wait, .evaluate, .screenshot, .pdf: []
+        case .wait, .closeTab, .evaluate, .screenshot, .pdf: []
         }
     }
 

@@ -4,17 +4,39 @@ import Outbound
 /// Steps as JSON. The member `do` names the action, and the other members depend on it.
 extension ScriptStep {
     enum Kind: String, Codable, CaseIterable {
-        case goto, click, type, press, select, scroll, wait, evaluate, screenshot, pdf
+        case goto, click, type, press, select, check, upload, scroll, wait, read, evaluate, screenshot, pdf
+        case closeTab = "close_tab"
     }
 
     private enum CodingKeys: String, CodingKey {
         case kind = "do"
         case url, selector, count, text, clear, key, values, state, expression, file, paper, landscape
-        case background, frame, credential
+        case background, frame, credential, checked, files, download, expect, verify
+        case newTab = "new_tab"
         case milliseconds = "ms"
         case waitUntil = "wait_until"
         case fullPage = "full_page"
         case timeoutMilliseconds = "timeout_ms"
+    }
+
+    /// The members that an action has besides `do` and `timeout_ms`.
+    private static func keys(of kind: Kind) -> [CodingKeys] {
+        let ofActions: [CodingKeys] = [.frame, .download, .newTab]
+        return switch kind {
+        case .goto: [.url, .waitUntil, .selector, .download]
+        case .click: [.selector, .count] + ofActions
+        case .type: [.selector, .text, .credential, .clear, .expect, .verify] + ofActions
+        case .press: [.key, .selector] + ofActions
+        case .select: [.selector, .values, .verify] + ofActions
+        case .check: [.selector, .checked, .verify, .frame]
+        case .upload: [.selector, .files] + ofActions
+        case .scroll, .read: [.selector, .frame]
+        case .wait: [.selector, .state, .text, .milliseconds, .frame]
+        case .evaluate: [.expression] + ofActions
+        case .screenshot: [.fullPage, .file, .frame]
+        case .pdf: [.paper, .landscape, .background, .file]
+        case .closeTab: []
+        }
     }
 
     static let schema = JSONSchema.object(
@@ -44,6 +66,17 @@ extension ScriptStep {
         "credential": CredentialStore.schema(
             ofOne: "type: in place of text, a password in worker.credentials; the next step must send the form"),
         "clear": .boolean(description: "type: clear the field first"),
+        "expect": .string(
+            description: "type: what the field must have afterwards, if the page reformats the text",
+            lengthMax: textBytesMax),
+        "verify": .boolean(
+            description: "type, select, check: whether the field must keep its new content; true when absent"),
+        "checked": .boolean(description: "check: the state that the box must have; true when absent"),
+        "files": .array(
+            of: .string(format: JSONSchema.Mark.readPath.rawValue), description: "upload: the files, each as root:path"),
+        "download": DownloadOptions.schema("the step must start a download, which is saved"),
+        "new_tab": .boolean(
+            description: "the step must open a new tab, in which the script goes on until a step close_tab"),
         "key": .string(description: "press: a character, or a name such as Enter, ArrowDown or Control+A"),
         "values": .array(of: .string(), description: "select: values or texts of the options"),
         "state": .string(
@@ -64,12 +97,21 @@ extension ScriptStep {
         frame = try maybe(.frame)
         timeoutMilliseconds = try number(.timeoutMilliseconds)
         let kind = try container.decode(Kind.self, forKey: .kind)
+        for key in container.allKeys where !(Self.keys(of: kind) + [.kind, .timeoutMilliseconds]).contains(key) {
+            if try container.decodeNil(forKey: key) { continue }
+            throw InvalidParameters("'steps': '\(key.rawValue)' has no effect on a step '\(kind.rawValue)'; remove it")
+        }
+        download = try container.decodeIfPresent(DownloadOptions.self, forKey: .download)
+        followsNewTab = try container.decodeIfPresent(Bool.self, forKey: .newTab) ?? false
+        expected = try maybe(.expect)
+        isVerified = try container.decodeIfPresent(Bool.self, forKey: .verify) ?? true
         if let credential = try maybe(.credential) {
-            guard kind == .type, try maybe(.text) == nil,
+            guard try maybe(.text) == nil, expected == nil, isVerified, download == nil, !followsNewTab,
                 try container.decodeIfPresent(Bool.self, forKey: .clear) ?? true
             else {
                 throw InvalidParameters(
-                    "'steps': 'credential' needs a step 'type' without 'text', and always clears its field")
+                    "'steps': a step with 'credential' always clears its field, and has no 'text', 'expect', 'verify', 'download' or 'new_tab'"
+                )
             }
             action = .typePassword(selector: try text(.selector), credential: credential)
             return
@@ -89,6 +131,14 @@ extension ScriptStep {
         case .select:
             action = .select(
                 selector: try text(.selector), values: try container.decode([String].self, forKey: .values))
+        case .check:
+            action = .check(
+                selector: try text(.selector),
+                isChecked: try container.decodeIfPresent(Bool.self, forKey: .checked) ?? true)
+        case .upload:
+            action = .upload(selector: try text(.selector), files: try container.decode([String].self, forKey: .files))
+        case .read: action = .read(selector: try text(.selector))
+        case .closeTab: action = .closeTab
         case .scroll: action = .scroll(selector: try text(.selector))
         case .wait:
             action = .wait(
@@ -120,6 +170,10 @@ extension ScriptStep {
         try container.encode(action.kind, forKey: .kind)
         try container.encodeIfPresent(frame, forKey: .frame)
         try container.encodeIfPresent(timeoutMilliseconds, forKey: .timeoutMilliseconds)
+        try container.encodeIfPresent(download, forKey: .download)
+        try container.encodeIfPresent(expected, forKey: .expect)
+        if followsNewTab { try container.encode(true, forKey: .newTab) }
+        if !isVerified { try container.encode(false, forKey: .verify) }
         let members: KeyValuePairs<CodingKeys, (any Encodable)?>
         switch action {
         case .goto(let url, let until, let selector): members = [.url: url, .waitUntil: until, .selector: selector]
@@ -128,7 +182,10 @@ extension ScriptStep {
         case .typePassword(let selector, let credential): members = [.selector: selector, .credential: credential]
         case .press(let key, let selector): members = [.key: key, .selector: selector]
         case .select(let selector, let values): members = [.selector: selector, .values: values]
-        case .scroll(let selector): members = [.selector: selector]
+        case .check(let selector, let isChecked): members = [.selector: selector, .checked: isChecked]
+        case .upload(let selector, let files): members = [.selector: selector, .files: files]
+        case .closeTab: members = [:]
+        case .scroll(let selector), .read(let selector): members = [.selector: selector]
         case .wait(.selector(let selector, let state)): members = [.selector: selector, .state: state]
         case .wait(.text(let text)): members = [.text: text]
         case .wait(.milliseconds(let milliseconds)): members = [.milliseconds: milliseconds]
@@ -150,6 +207,10 @@ extension ScriptStep.Action {
         case .type, .typePassword: .type
         case .press: .press
         case .select: .select
+        case .check: .check
+        case .upload: .upload
+        case .read: .read
+        case .closeTab: .closeTab
         case .scroll: .scroll
         case .wait: .wait
         case .evaluate: .evaluate

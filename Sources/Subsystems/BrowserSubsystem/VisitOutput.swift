@@ -1,6 +1,7 @@
 import FleetModel
 import Outbound
 import RootedFiles
+import Roots
 
 /// Text from a page. It is in `text`, or in a file if it is too long.
 package struct PageText: Codable, Sendable, Hashable {
@@ -34,6 +35,7 @@ package struct VisitOutput: Codable, Sendable {
     package var linksTotal: Int?
     package var screenshot: PagePicture?
     package var pdf: FileReference?
+    package var download: PageDownload?
     /// The value of the expression.
     package var value: RawJSON?
     package var report = PageReport()
@@ -42,7 +44,7 @@ package struct VisitOutput: Codable, Sendable {
     package var withheld: [String]?
 
     enum CodingKeys: String, CodingKey {
-        case status, title, text, html, links, screenshot, pdf, value, report, withheld
+        case status, title, text, html, links, screenshot, pdf, download, value, report, withheld
         case finalURL = "final_url"
         case linksTotal = "links_total"
         case durationMilliseconds = "duration_ms"
@@ -55,6 +57,7 @@ package struct VisitOutput: Codable, Sendable {
         try secrets.remove(&html, as: "html", in: &withheld)
         try secrets.remove(&links, as: "links", in: &withheld)
         try secrets.remove(&value, as: "value", in: &withheld)
+        if try secrets.withhold(download?.name, as: "download.name", in: &withheld) { download?.name = nil }
         try report.remove(secrets, noting: &withheld)
     }
 }

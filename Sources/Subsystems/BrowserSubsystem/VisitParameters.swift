@@ -50,9 +50,11 @@ package struct VisitParameters: JobParameters {
     /// Statuses after which the job is retried, also without `fail_on_status`.
     package var retryStatus: [Int]?
     package var page: PageOptions?
+    /// Set if the URL, its page or `evaluate` must start a download.
+    package var download: DownloadOptions?
 
     enum CodingKeys: String, CodingKey {
-        case url, selector, want, evaluate, screenshot, pdf, page
+        case url, selector, want, evaluate, screenshot, pdf, page, download
         case waitUntil = "wait_until"
         case timeoutMilliseconds = "timeout_ms"
         case failOnStatus = "fail_on_status"
@@ -83,6 +85,7 @@ package struct VisitParameters: JobParameters {
             "screenshot": .object(
                 ScreenshotOptions.members, additional: false, description: "take a screenshot, as a PNG file"),
             "pdf": .object(PDFOptions.members, additional: false, description: "print the page to a PDF file"),
+            "download": DownloadOptions.schema("the URL, its page or evaluate must start a download, which is saved"),
             "fail_on_status": .boolean(description: "whether a status of 400 or higher fails the job"),
             "retry_status": StatusRules.schema,
             "page": PageOptions.schema,
@@ -102,9 +105,12 @@ package struct VisitParameters: JobParameters {
         try PageScript.check(expression: evaluate, "evaluate")
         try ParameterCheck.path(screenshot?.file, "screenshot.file")
         try ParameterCheck.path(pdf?.file, "pdf.file")
-        if let one = screenshot?.file, one == pdf?.file {
-            throw InvalidParameters("'screenshot.file' and 'pdf.file' are the same file; give two different ones")
+        try ParameterCheck.path(download?.file, "download.file")
+        let files = [screenshot?.file, pdf?.file, download?.file].compactMap(\.self)
+        if Set(files.map { ExactText($0) }).count < files.count {
+            throw InvalidParameters("'screenshot.file', 'pdf.file' and 'download.file' must be different files")
         }
+        if page?.signIn != nil, evaluate != nil { throw SignInOptions.cannotEvaluate("evaluate") }
         try StatusRules.check(retried: retryStatus)
         try page?.validate()
     }

@@ -1,3 +1,4 @@
+import BrowserPool
 import FleetModel
 import Outbound
 import RootedFiles
@@ -5,7 +6,7 @@ import RootedFiles
 /// Runs a `browser.visit.v1` job.
 ///
 /// ```
-///  tab ──▶ open, wait ──▶ evaluate ──▶ read title, text, … ──▶ check the status ──▶ screenshot, PDF ──▶ output
+///  tab ──▶ open, wait ──▶ evaluate ──▶ download ──▶ read title, text, … ──▶ check the status ──▶ screenshot, PDF ──▶ output
 /// ```
 struct VisitRun: Sendable {
     let parameters: VisitParameters
@@ -19,6 +20,7 @@ struct VisitRun: Sendable {
         // Check this before opening the page, because opening it can have effects.
         if let capture = parameters.screenshot { try await writer.prepare(capture.file) }
         if let capture = parameters.pdf { try await writer.prepare(capture.file) }
+        if let download = parameters.download { try await writer.prepare(download.file) }
         let begin = ContinuousClock.now
         let use = TabRequirements(
             options: parameters.page ?? PageOptions(), urls: [parameters.url],
@@ -26,50 +28,96 @@ struct VisitRun: Sendable {
             watchesRequests: parameters.condition == .networkIdle || parameters.failOnStatus == true
                 || parameters.retryStatus != nil,
             limit: .milliseconds(parameters.timeoutMilliseconds ?? VisitParameters.timeoutMillisecondsDefault))
-        var (output, report) = try await access.withPage(use, credentials) { page in
-            context.progress(0, "opening \(PageURL.host(parameters.url) ?? "the page")")
-            try await access.metrics.timing(.navigate) {
-                try await page.open(parameters.url, until: parameters.condition, selector: parameters.selector)
+        var (output, report) = try await access.withExchange(if: parameters.download != nil) { exchange in
+            try await access.withPage(use, credentials) { tabs in
+                let output: VisitOutput
+                do { output = try await visit(tabs, exchange) } catch {
+                    throw Task.isCancelled ? error : tabs.surprise ?? error
+                }
+                if let surprise = tabs.surprise { throw surprise }
+                return output
             }
-            context.progress(0.5, "the page has loaded")
-            return try await results(page)
         }
         output.report = report
         output.durationMilliseconds = (ContinuousClock.now - begin).milliseconds
+        // The browser shortens the URLs in its own errors, and a part of a secret would not be found.
+        if parameters.page?.signIn != nil, report.consoleErrors?.isEmpty == false {
+            (output.report.consoleErrors, output.withheld) = (nil, (output.withheld ?? []) + ["report.console_errors"])
+        }
         try output.remove(credentials.used)
         return output
     }
 
-    private func results(_ page: OpenPage) async throws -> VisitOutput {
-        let inlineMax = access.settings.inlineBytesMax
-        // Evaluate first, because the expression can change the page.
-        var value: String?
-        if let expression = parameters.evaluate {
-            value = try await page.evaluate(expression, in: page.top)
-            if value?.utf8.count ?? 0 > inlineMax {
-                throw BrowserFailure.tooLarge("the value of 'evaluate'", inlineMax)
+    private func visit(_ tabs: JobTabs, _ exchange: ExchangeDirectory?) async throws -> VisitOutput {
+        let page = tabs.page
+        let plan = exchange.map {
+            JobTabs.DownloadPlan(directory: $0, bytesMax: access.settings.fileBytesMax, deadline: page.deadline)
+        }
+        var (isPage, value) = (true, String?.none)
+        let download = try await tabs.expecting(download: plan, newTab: false, in: page) {
+            context.progress(0, "opening \(PageURL.host(parameters.url) ?? "the page")")
+            isPage = try await access.metrics.timing(.navigate) {
+                try await tabs.open(
+                    parameters.url, until: parameters.condition, selector: parameters.selector, in: page)
+            }
+            guard isPage else { return try requireNoPage() }
+            context.progress(0.5, "the page has loaded")
+            if plan != nil { try checkStatus(try await page.collect([], inlineUnits: 0), page) }
+            // Evaluate first, because the expression can change the page.
+            guard let expression = parameters.evaluate else { return }
+            try await tabs.act(in: page.top, of: page, expectsDownload: plan != nil) {
+                value = try await page.evaluate(expression, in: page.top)
             }
         }
+        if parameters.page?.signIn != nil {
+            var known: Set<String> = []
+            try await page.protectCookies(beside: &known)
+        }
+        var output = isPage ? try await results(page, value) : VisitOutput()
+        if let download, let exchange, let options = parameters.download {
+            output.download = try await writer.commit(
+                download, from: exchange, options, ".download", secrets: page.secrets)
+        }
+        return output
+    }
+
+    private func requireNoPage() throws(JobFailure) {
+        let readsPage = parameters.want?.isEmpty == false || parameters.evaluate != nil || parameters.selector != nil
+        guard readsPage || parameters.screenshot != nil || parameters.pdf != nil else { return }
+        throw JobFailure(
+            .permanent, code: "browser.no-page",
+            message:
+                "the URL is a download, so there is no page for 'want', 'evaluate', 'selector', 'screenshot' or 'pdf'")
+    }
+
+    private func checkStatus(_ snapshot: OpenPage.Snapshot, _ page: OpenPage) throws {
+        try credentials.checkTokens(status: snapshot.status, from: snapshot.url)
+        let (status, retried) = (snapshot.status, parameters.retryStatus)
+        // An error page starts no download.
+        let isFailing = parameters.failOnStatus == true || parameters.download != nil
+        if isFailing && status >= 400 || retried?.contains(status) == true {
+            throw BrowserFailure.status(status, of: page, retried: retried)
+        }
+    }
+
+    /// - Parameter value: that of `evaluate`.
+    private func results(_ page: OpenPage, _ value: String?) async throws -> VisitOutput {
+        let inlineMax = access.settings.inlineBytesMax
+        if value?.utf8.count ?? 0 > inlineMax { throw BrowserFailure.tooLarge("the value of 'evaluate'", inlineMax) }
         let snapshot = try await access.metrics.timing(.collect) {
             try await page.collect(Set(parameters.want ?? []), inlineUnits: inlineMax)
         }
-        try credentials.checkTokens(status: snapshot.status, from: snapshot.url)
-        let (status, retried) = (snapshot.status, parameters.retryStatus)
-        if parameters.failOnStatus == true && status >= 400 || retried?.contains(status) == true {
-            throw JobFailure(
-                StatusRules.kind(of: status, retryAfter: page.watch.page.retryAfter, retried: retried),
-                code: "browser.status-\(status)", message: "the server answered \(status)")
-        }
+        try checkStatus(snapshot, page)
         var output = VisitOutput(
             finalURL: snapshot.url, status: snapshot.status == 0 ? nil : snapshot.status, title: snapshot.title)
         output.value = value.map { RawJSON(unchecked: $0) }
         output.links = snapshot.links?.list
         output.linksTotal = snapshot.links?.total
-        output.text = try await text(snapshot.text, "text", ".txt", page)
-        output.html = try await text(snapshot.html, "html", ".html", page)
+        output.text = try await text(snapshot.text, "text", ".txt", page, &output.withheld)
+        output.html = try await text(snapshot.html, "html", ".html", page, &output.withheld)
         if let capture = parameters.screenshot {
             output.screenshot = try await writer.screenshot(capture, of: page, ".png")
-            if output.screenshot == nil { output.withheld = ["screenshot"] }
+            if output.screenshot == nil { output.withheld = (output.withheld ?? []) + ["screenshot"] }
         }
         if let capture = parameters.pdf {
             output.pdf = try await writer.pdf(capture, of: page, ".pdf")
@@ -79,17 +127,29 @@ struct VisitRun: Sendable {
     }
 
     private func text(
-        _ content: OpenPage.Snapshot.Text?, _ name: String, _ suffix: String, _ page: OpenPage
+        _ content: OpenPage.Snapshot.Text?, _ name: String, _ suffix: String, _ page: OpenPage,
+        _ withheld: inout [String]?
     ) async throws -> PageText? {
         guard let content else { return nil }
         if let text = content.text, text.utf8.count <= access.settings.inlineBytesMax { return PageText(text) }
-        return PageText(
-            try await writer.file(suffix, at: nil) { sink in
-                if let text = content.text {
-                    try await sink.write(Array(text.utf8))
-                } else {
-                    try await page.write(name, units: content.units ?? 0, to: sink)
+        // Files are usually not searched. But an application often writes its own token into a large page.
+        let secrets = parameters.page?.signIn == nil ? UsedSecrets() : page.secrets
+        do {
+            let file = try await writer.file(suffix, at: nil) { sink in
+                var end: [UInt8] = []
+                try await page.read(content, named: name) { piece in
+                    if !secrets.isEmpty {
+                        let searched = end + piece
+                        if secrets.occur(in: searched) { throw ResultWriter.ShowsSecret() }
+                        end = searched.suffix(secrets.bytesMax)
+                    }
+                    try await sink.write(piece)
                 }
-            })
+            }
+            return PageText(file)
+        } catch is ResultWriter.ShowsSecret {
+            withheld = (withheld ?? []) + [name]
+            return nil
+        }
     }
 }

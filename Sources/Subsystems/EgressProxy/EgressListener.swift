@@ -8,6 +8,7 @@ package final class EgressListener: Sendable {
         var report = EgressReport()
         /// Connections of clients, whether or not they have reached their server.
         var connections = 0
+        var isBlocked: (@Sendable (String, UInt16) -> Bool)?
     }
 
     /// The port for clients.
@@ -34,10 +35,17 @@ package final class EgressListener: Sendable {
 
     package var report: EgressReport { state.withLock { $0.report } }
 
+    /// Refuses further connections to some hosts and ports, although the policy allows them.
+    package func block(where isBlocked: @escaping @Sendable (_ host: String, _ port: UInt16) -> Bool) {
+        state.withLock { $0.isBlocked = isBlocked }
+    }
+
     /// Closes its connections and frees its port, shortly after this returns.
     package func close() { loop.eventLoop.execute { self.loop.close(self) } }
 
     // MARK: Called on the proxy's event loop
+
+    func isBlocked(_ host: String, _ port: UInt16) -> Bool { state.withLock { $0.isBlocked }?(host, port) ?? false }
 
     /// Counts a new connection; false if the limit is reached.
     func addConnection() -> Bool {

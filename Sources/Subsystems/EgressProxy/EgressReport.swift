@@ -5,6 +5,8 @@ package struct EgressFailure: Sendable, Hashable {
     package enum Reason: Sendable, Hashable {
         /// The policy does not allow its address.
         case refused(AddressKind)
+        /// The listener's user has blocked its host and port; see ``EgressListener/block(where:)``.
+        case blocked
         /// The name has no address.
         case noName
         /// The connection failed; the system's error message.
@@ -22,7 +24,7 @@ package struct EgressFailure: Sendable, Hashable {
             case .noName: .proxy(ProxyFailure(unusable: proxy, "its name cannot be resolved"))
             case .notReachable(let words): .proxy(ProxyFailure(unusable: proxy, words))
             case .timeout: .proxy(ProxyFailure(unusable: proxy, "connecting timed out"))
-            case .refused, .limit, .proxy: self
+            case .refused, .blocked, .limit, .proxy: self
             }
         }
     }

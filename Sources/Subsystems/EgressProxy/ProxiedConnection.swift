@@ -150,7 +150,7 @@ final class ProxiedConnection: @unchecked Sendable {
         case .connect(let host, let port):
             (self.host, self.port) = (host, port)
             held.writeBytes(handshake.rest)
-            resolve()
+            if listener.isBlocked(host, port) { fail(.blocked) } else { resolve() }
         }
     }
 
@@ -243,7 +243,7 @@ final class ProxiedConnection: @unchecked Sendable {
         listener.failed(EgressFailure(host: host, port: port, reason: reported))
         let reply: SocksHandshake.Reply =
             switch reason {
-            case .refused: .notAllowed
+            case .refused, .blocked: .notAllowed
             case .noName: .hostUnreachable
             case .notReachable: .connectionRefused
             case .timeout: .timeout

@@ -1,5 +1,7 @@
 import FleetModel
 import RootedFiles
+import Roots
+import SubsystemKit
 
 /// The parameters of `file.append.v1`.
 package struct AppendParameters: FileJob {
@@ -10,6 +12,7 @@ package struct AppendParameters: FileJob {
     package var path: String
     package var content: String?
     package var contentBase64: String?
+    package var encoding: String?
     /// Whether to create a missing file; true when absent.
     package var create: Bool?
     package var mode: String?
@@ -17,7 +20,7 @@ package struct AppendParameters: FileJob {
     package var exclusive: Bool?
 
     enum CodingKeys: String, CodingKey {
-        case path, content, create, mode, parents, exclusive
+        case path, content, encoding, create, mode, parents, exclusive
         case contentBase64 = "content_base64"
     }
 
@@ -31,8 +34,12 @@ package struct AppendParameters: FileJob {
 
     package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
-        guard try !FileContent.bytes(content, contentBase64).isEmpty else {
+        guard try !FileContent.bytes(content, contentBase64, encoding).isEmpty else {
             throw InvalidParameters("there is no content to append; give at least one byte")
+        }
+        if try FileParameters.encoding(encoding).writesMark {
+            throw InvalidParameters(
+                "'encoding': each append would repeat the byte order mark; name utf-16le or utf-16be")
         }
         _ = try FileParameters.mode(mode)
     }
@@ -52,12 +59,14 @@ package struct AppendOutput: Codable, Sendable {
 }
 
 extension AppendParameters {
+    static let bucketsLack = "cannot append; write a new file with file.write.v1, or use a root that is a directory"
+
     /// How long to wait while other processes append to the same file. Each needs a few milliseconds.
     private static let retryLoop = RetryLoop(initial: .milliseconds(2), cap: .milliseconds(50), limit: .seconds(10))
 
     func run(_ files: FileAccess, _ context: JobContext) async throws -> AppendOutput {
         let path = try RootedPath(path)
-        let content = try FileContent.bytes(content, contentBase64)
+        let content = try FileContent.bytes(content, contentBase64, encoding)
         let output = try await files.exclusively(exclusive, path, context) {
             try await files.pathLocks.withLock("\(path)") { try await append(content, to: path, files, context) }
         }
@@ -69,7 +78,10 @@ extension AppendParameters {
         _ content: [UInt8], to path: RootedPath, _ files: FileAccess, _ context: JobContext
     ) async throws -> AppendOutput {
         let journal = try await Self.retryLoop(isHopeless: { ($0 as? FileError)?.reason != .busy }) {
-            try await files.threads.run { [self] in try open(path, files, context) }
+            try await files.roots.files(for: context).inDirectory(path, for: .writing, lack: Self.bucketsLack) {
+                roots, path in
+                try open(path, in: roots, files, context)
+            }
         }
         func output(_ entry: AppendJournal.Entry, _ bytes: Int64, repeated: Bool) -> AppendOutput {
             AppendOutput(
@@ -90,10 +102,10 @@ extension AppendParameters {
     }
 
     private func open(
-        _ path: RootedPath, _ files: FileAccess, _ context: JobContext
+        _ path: RootedPath, in roots: FileRoots, _ files: FileAccess, _ context: JobContext
     ) throws -> StepState<AppendJournal> {
         guard let name = path.name else { throw FileError(.isDirectory, "\(path)", "is the root itself") }
-        let directory = try files.roots.parent(of: path, for: .writing, creating: parents ?? false)
+        let directory = try roots.parent(of: path, for: .writing, creating: parents ?? false)
         guard
             let journal = try AppendJournal.open(
                 name, key: context.key, in: directory, mode: try FileParameters.mode(mode) ?? 0o640,

@@ -1,11 +1,13 @@
 import FleetModel
 import RootedFiles
+import Roots
+import SubsystemKit
 
 /// The parameters of `file.copy.v1`.
 package struct CopyParameters: FileJob {
     package static let type: JobType = "file.copy.v1"
     package static let outputSchema = JSONSchema.inferred(from: CopyOutput.self)
-    static let summary = "copies a file; the copy appears complete or not at all"
+    static let summary = "copies a file or a directory; each file appears complete or not at all"
 
     package var from: String
     package var to: String
@@ -13,6 +15,8 @@ package struct CopyParameters: FileJob {
     package var mode: String?
     package var parents: Bool?
     package var exclusive: Bool?
+    /// Whether `from` can be a directory, which is copied with its contents.
+    package var recursive: Bool?
 
     package static let schema = JSONSchema.object(
         [
@@ -20,6 +24,7 @@ package struct CopyParameters: FileJob {
             "when": FileParameters.whenSchema,
             "mode": FileParameters.modeSchema, "parents": FileParameters.parentsSchema,
             "exclusive": FileParameters.exclusiveSchema,
+            "recursive": .boolean(description: "copy a directory with its contents; false when absent"),
         ], required: ["from", "to"], additional: false)
 
     package func validate() throws(InvalidParameters) {
@@ -33,64 +38,115 @@ package struct CopyOutput: Codable, Sendable {
     package let from: String
     package let to: String
     package let bytes: Int64
+    /// How many files were copied.
+    package let files: Int
     /// Whether an earlier attempt of this job had already copied it.
     package let repeated: Bool
 }
 
 extension CopyParameters {
-    func run(_ files: FileAccess, _ context: JobContext) async throws -> CopyOutput {
-        let (from, to) = (try RootedPath(from), try RootedPath(to))
-        let source = try await files.threads.run { try SourceFile(from, to: to, files) }
-        let write = IdempotentWrite(
-            path: to, when: when ?? .any,
-            access: try FileParameters.mode(mode).map { .mode($0) } ?? .copy(of: source.permissions),
-            parents: parents ?? false,
-            // Includes the state of the source, so a repeat copies the file again if it has changed since.
-            mark: FileMark(
-                key: context.key,
-                effect:
-                    "copy \(from) \(to) \(source.status.inode) \(source.status.bytes) \(source.status.modifiedNanoseconds)"
-            ),
-            context: context)
-        let isPlaced = try await files.exclusively(exclusive, to, context) {
-            try await write.run(files) { try source.copyStep(to: &$0, context) }
+    func run(_ access: FileAccess, _ context: JobContext) async throws -> CopyOutput {
+        let (from, to, files) = (try RootedPath(from), try RootedPath(to), access.roots.files(for: context))
+        return try await access.exclusively(exclusive, to, context) {
+            if recursive == true, try await files.status(from, followingLast: true)?.kind == .directory {
+                return try await copyTree(from, to, access, context)
+            }
+            let source: FileSource
+            do { source = try await files.open(from) } catch let error as FileError where error.reason == .isDirectory {
+                throw FileError(
+                    .isDirectory, "\(from)", "is a directory; to copy it with its contents, set 'recursive'")
+            }
+            let isCopied = try await copy(source, to: to, access, context) { context.progress($0) }
+            return CopyOutput(from: "\(from)", to: "\(to)", bytes: source.bytes, files: 1, repeated: !isCopied)
         }
-        files.metrics.wrote(Int(source.status.bytes), isRepeat: !isPlaced)
-        return CopyOutput(from: "\(from)", to: "\(to)", bytes: source.status.bytes, repeated: !isPlaced)
+    }
+
+    /// Each file appears complete, but one after the other. So all that can be checked is checked before the first one.
+    private func copyTree(
+        _ from: RootedPath, _ to: RootedPath, _ access: FileAccess, _ context: JobContext
+    ) async throws -> CopyOutput {
+        let files = access.roots.files(for: context)
+        let (real, target) = (try await files.resolve(from, for: .reading), try await files.resolve(to, for: .writing))
+        guard !target.isAtOrUnder(real), !real.isAtOrUnder(target) else {
+            throw FileError(
+                .invalidPath, "\(to)", "and '\(from)' are inside each other; copy the directory to another place")
+        }
+        let entries = try await files.walk(real, access.settings.treeBounds)
+        let sources = entries.filter { $0.status.kind == .file }
+        let total = sources.reduce(0) { $0 + $1.status.bytes }
+        try access.check(size: total, of: from)
+        try await checkTargets(of: sources, under: to, files, context)
+        try await context.confirmClaim()
+
+        try await files.makeDirectory(to)
+        var (bytes, isRepeat) = (Int64(0), context.token > 1 && !sources.isEmpty)
+        for (index, entry) in entries.enumerated() {
+            guard entry.status.kind == .file else {
+                try await files.makeDirectory(to.appending(entry.names))
+                continue
+            }
+            let source = try await files.open(entry.path)
+            let isCopied = try await copy(source, to: to.appending(entry.names), access, context) { [bytes] fraction in
+                context.progress(
+                    (Double(bytes) + fraction * Double(source.bytes)) / Double(max(1, total)),
+                    "entry \(index + 1) of \(entries.count)")
+            }
+            (bytes, isRepeat) = (bytes + source.bytes, isRepeat && !isCopied)
+        }
+        return CopyOutput(from: "\(from)", to: "\(to)", bytes: bytes, files: sources.count, repeated: isRepeat)
+    }
+
+    private func checkTargets(
+        of sources: [JobFiles.TreeEntry], under to: RootedPath, _ files: JobFiles, _ context: JobContext
+    ) async throws {
+        try files.roots.checkWritable(to)
+        let isBucket = try files.roots.root(of: to).directory == nil
+        if isBucket, mode != nil { throw FileError.modeInBucket(to) }
+        if parents != true, !isBucket, let parent = to.parent,
+            try await files.status(parent, followingLast: true) == nil
+        {
+            throw FileError(.notFound, "\(parent)", "does not exist")
+        }
+        let exists = try await files.status(to, followingLast: true) != nil
+        for source in sources {
+            // A job must be able to name each copy.
+            let target = try RootedPath("\(to.appending(source.names))")
+            let kind = exists ? try await files.status(target, followingLast: true)?.kind : nil
+            if when == .absent, try await files.earlierFile(at: target, with: mark(to: target, context), context) != nil
+            {
+                continue
+            }
+            try (when ?? .any).check(kind, "\(target)")
+        }
+    }
+
+    /// It includes the version of the source, so a repeat copies the file again if it has changed since.
+    private func mark(to target: RootedPath, version: String? = nil, _ context: JobContext) -> FileMark {
+        FileMark(key: context.key, effect: "copy \(from) \(target)", source: version)
+    }
+
+    /// - Returns: false if an earlier attempt has copied it.
+    private func copy(
+        _ source: FileSource, to target: RootedPath, _ access: FileAccess, _ context: JobContext,
+        progress: @escaping @Sendable (Double) -> Void
+    ) async throws -> Bool {
+        try access.check(size: source.bytes, of: source.path)
+        let options = WriteOptions(
+            placement: when ?? .any, parents: parents ?? false,
+            access: try FileParameters.mode(mode).map { .mode($0) } ?? .copy(of: source),
+            mark: mark(to: target, version: source.status.version, context))
+        let isCopied = try await access.roots.files(for: context).writeOnce(target, options, context) {
+            try await $0.copy(source, progress: progress)
+        }
+        access.metrics.wrote(Int(source.bytes), isRepeat: !isCopied)
+        return isCopied
     }
 }
 
-/// The file to copy, and its status when it was opened.
-final class SourceFile: Sendable {
-    let file: RegularFile
-    let status: FileStatus
-    /// Without the rights of those whom its directories keep out.
-    let permissions: FilePermissions
-
-    /// - Throws: if it is not a regular file, or is larger than a job can copy.
-    init(_ path: RootedPath, to target: RootedPath, _ files: FileAccess) throws {
-        file = try files.roots.file(path)
-        status = try file.status()
-        permissions = try files.roots.permissions(of: file, goingTo: target)
-        if status.bytes > files.settings.fileBytesMax {
-            throw FileError(
-                .tooLarge, "\(path)",
-                "has \(status.bytes) bytes; a job copies at most \(files.settings.fileBytesMax)")
-        }
-    }
-
-    /// Copies the next piece.
-    ///
-    /// - Throws: if the file has changed since it was opened, because the copy would mix two versions.
-    func copyStep(to target: inout AtomicFile, _ context: JobContext) throws -> FileThreads.Step<Void> {
-        let count = try target.append(from: file, at: target.bytes, count: FileAccess.stepBytes)
-        if status.bytes > 0 { context.progress(Double(target.bytes) / Double(status.bytes)) }
-        if target.bytes > status.bytes { throw FileError(.busy, "\(file.path)", "grew during the copy") }
-        guard count < FileAccess.stepBytes else { return .more }
-        let now = try file.status()
-        guard target.bytes == status.bytes, now.modifiedNanoseconds == status.modifiedNanoseconds else {
-            throw FileError(.busy, "\(file.path)", "changed during the copy")
-        }
-        return .done(())
+extension FileAccess {
+    /// - Throws: if that is more than a job can copy.
+    func check(size bytes: Int64, of path: RootedPath) throws(FileError) {
+        guard bytes > settings.fileBytesMax else { return }
+        throw FileError(.tooLarge, "\(path)", "has \(bytes) bytes; a job copies at most \(settings.fileBytesMax)")
     }
 }

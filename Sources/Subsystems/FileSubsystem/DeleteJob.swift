@@ -1,5 +1,7 @@
 import FleetModel
 import RootedFiles
+import Roots
+import SubsystemKit
 
 /// The parameters of `file.delete.v1`.
 package struct DeleteParameters: FileJob {
@@ -42,100 +44,14 @@ package struct DeleteOutput: Codable, Sendable {
 extension DeleteParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> DeleteOutput {
         let path = try RootedPath(path)
-        guard let name = path.name else { throw FileError(.isDirectory, "\(path)", "is the root itself") }
-        return try await files.exclusively(exclusive, path, context) {
-            try await context.confirmClaim()
-            let removal = try await files.threads.run { () -> StepState<Removal>? in
-                do {
-                    let parent = try files.roots.parent(of: path, for: .writing)
-                    guard try parent.status(name) != nil else {
-                        throw FileError(.notFound, "\(path)", "does not exist")
-                    }
-                    return StepState(Removal(name, in: parent, isRecursive: recursive ?? false, files.settings))
-                } catch let error as FileError where error.reason == .notFound && missing != .error {
-                    return nil
-                }
-            }
-            guard let removal else { return DeleteOutput(path: "\(path)", removed: 0) }
-            let count = try await files.threads.inSteps { try removal.use { try $0.step() } }
-            return DeleteOutput(path: "\(path)", removed: count)
+        let options = RemoveOptions(
+            isRecursive: recursive ?? false,
+            TreeBounds(entriesMax: files.settings.entriesExaminedMax, depthMax: files.settings.deletedDepthMax),
+            companion: path.name.map { AppendJournal.name(of: $0) })
+        let removed = try await files.exclusively(exclusive, path, context, followingLast: false) {
+            try await files.roots.files(for: context).remove(path, options)
         }
-    }
-}
-
-/// Deletes a file or directory tree in steps. Symbolic links are deleted, not followed.
-struct Removal: ~Copyable, Sendable {
-    private let parent: RootedDirectory
-    private let name: String
-    private let isRecursive: Bool
-    private let depthMax: Int
-    private let entriesMax: Int
-    private var removed = 0
-
-    /// How many entries one step deletes before other jobs can use the thread.
-    private static let stepEntries = 256
-
-    init(_ name: String, in parent: consuming RootedDirectory, isRecursive: Bool, _ settings: FileSettings) {
-        self.parent = parent
-        self.name = name
-        self.isRecursive = isRecursive
-        depthMax = settings.depthMax
-        entriesMax = settings.entriesExaminedMax
-    }
-
-    mutating func step() throws -> FileThreads.Step<Int> {
-        let stepEnd = min(removed + Self.stepEntries, entriesMax)
-        var count = removed
-        defer { removed = count }
-        guard try remove(name, in: parent, depth: 0, counting: &count, until: stepEnd) else {
-            guard count < entriesMax else {
-                throw FileError(
-                    .tooLarge, "\(parent.path.appending(name))",
-                    "has more than \(entriesMax) entries; these were deleted. Delete the rest with another job")
-            }
-            return .more
-        }
-        try parent.sync()
-        return .done(count)
-    }
-
-    /// - Returns: false if there is more to delete.
-    private func remove(
-        _ name: String, in directory: borrowing RootedDirectory, depth: Int, counting removed: inout Int,
-        until stepEnd: Int
-    ) throws -> Bool {
-        guard let status = try directory.status(name) else { return true }
-        if removed >= stepEnd { return false }
-        guard status.kind == .directory else {
-            try directory.remove(name)
-            removed += 1
-            // Append jobs leave a journal next to the file.
-            if depth == 0 { try directory.removeIfPresent(AppendJournal.name(of: name)) }
-            return true
-        }
-        if isRecursive {
-            guard depth < depthMax else {
-                throw FileError(
-                    .tooLarge, "\(directory.path.appending(name))", "is more than \(depthMax) levels deep")
-            }
-            let inner = try directory.directory(name)
-            // At most as many names as one step deletes, all read before the first is deleted: while entries are being deleted,
-            // readdir may or may not return them.
-            var names: [String] = []
-            try inner.names(reserved: true) { (name) throws(FileError) in
-                names.append(name)
-                return names.count < Self.stepEntries
-            }
-            for name in names {
-                guard try remove(name, in: inner, depth: depth + 1, counting: &removed, until: stepEnd) else {
-                    return false
-                }
-            }
-            // There can be more names than were read.
-            if names.count == Self.stepEntries { return false }
-        }
-        try directory.removeDirectory(name)
-        removed += 1
-        return true
+        if removed == nil, missing == .error { throw FileError(.notFound, "\(path)", "does not exist") }
+        return DeleteOutput(path: "\(path)", removed: removed ?? 0)
     }
 }

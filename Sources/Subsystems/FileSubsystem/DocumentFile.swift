@@ -1,41 +1,34 @@
 import FleetModel
 import RootedFiles
+import Roots
+import SubsystemKit
 
 /// An open document, which the parse threads read.
-final class DocumentFile: Sendable {
-    let bytes: Int64
-    private let pieces: StepState<FilePieces>
+struct DocumentFile: Sendable {
+    let source: FileSource
+    /// Where the reading begins.
+    let offset: Int64
 
-    init(_ file: consuming RegularFile, from offset: Int64, bytesMax: Int64) throws {
-        let path = file.path
-        bytes = try file.status().bytes
-        if bytes > bytesMax {
-            throw FileError(.tooLarge, "\(path)", "has \(bytes) bytes; the limit for documents is \(bytesMax)")
-        }
-        pieces = StepState(FilePieces(file, from: offset))
-    }
+    var bytes: Int64 { source.bytes }
+}
 
-    /// Passes the next megabyte or so to the reader, in pieces. The result says whether the reader stopped before the end.
-    fileprivate func step(
-        _ context: JobContext, _ feed: (UnsafeRawBufferPointer) throws -> Bool
-    ) throws -> FileThreads.Step<Bool> {
-        try pieces.use { pieces -> FileThreads.Step<Bool> in
-            for _ in 0..<(FileAccess.stepBytes / RootedFiles.pieceBytes) {
-                guard let isEnough = try pieces.next(feed) else { return .done(false) }
-                if isEnough { return .done(true) }
-            }
-            if bytes > 0 { context.progress(Double(pieces.offset) / Double(bytes)) }
-            return .more
-        }
+extension FileSource {
+    /// A directory lets others write to a file while we parse it. Then we may have read parts of two versions.
+    func checkUnchanged() async throws {
+        guard status.onDisk != nil, try await hasChanged() else { return }
+        throw FileError(.busy, "\(path)", "changed while it was being parsed")
     }
 }
 
 extension FileAccess {
-    /// Opens a document on a parse thread.
-    func document(_ path: RootedPath, from offset: Int64 = 0) async throws -> DocumentFile {
-        try await parseThreads.run {
-            try DocumentFile(try roots.file(path), from: offset, bytesMax: settings.documentBytesMax)
+    func document(_ path: RootedPath, from offset: Int64 = 0, _ context: JobContext) async throws -> DocumentFile {
+        let source = try await roots.files(for: context).open(path)
+        if source.bytes > settings.documentBytesMax {
+            throw FileError(
+                .tooLarge, "\(path)",
+                "has \(source.bytes) bytes; the limit for documents is \(settings.documentBytesMax)")
         }
+        return DocumentFile(source: source, offset: offset)
     }
 
     /// Feeds a document to a reader, in steps, so that other documents are parsed in between.
@@ -45,6 +38,16 @@ extension FileAccess {
         _ document: DocumentFile, _ context: JobContext,
         _ feed: @escaping @Sendable (UnsafeRawBufferPointer) throws -> Bool
     ) async throws -> Bool {
-        try await parseThreads.inSteps { try document.step(context, feed) }
+        let offset = StepState(document.offset)
+        return try await document.source.scan(from: document.offset, on: parseThreads) { piece in
+            offset.use { offset in
+                let before = offset
+                offset += Int64(piece.count)
+                if before >> 20 != offset >> 20 {
+                    context.progress(Double(offset) / Double(max(offset, document.bytes)))
+                }
+            }
+            return try feed(piece)
+        }
     }
 }

@@ -1,7 +1,8 @@
-import Digests
 import FleetModel
 import RootedFiles
+import Roots
 import SubsystemKit
+import TextEncodings
 
 /// The parameters of a file job, and how to run it.
 protocol FileJob: JobParameters {
@@ -13,16 +14,15 @@ protocol FileJob: JobParameters {
 
 /// The roots, threads, settings and metrics that all file jobs share.
 struct FileAccess: Sendable {
-    let roots: FileRoots
-    let threads: FileThreads
+    let roots: Roots
     let parseThreads: FileThreads
     let settings: FileSettings
     let metrics: FileMetrics
     /// Held while a job appends to a file.
     let pathLocks = PathLocks()
 
-    /// How many bytes of a large file one step processes. After that, about a millisecond, other jobs can use the thread.
-    static let stepBytes = 1 << 20
+    var threads: FileThreads { roots.threads }
+
     /// The time limit of a job: enough for a large file on a slow disk. Most jobs take milliseconds.
     static let timeout = Duration.seconds(1_800)
 
@@ -37,6 +37,9 @@ struct FileAccess: Sendable {
                     throw JobFailure(error)
                 } catch let error as DocumentError {
                     throw JobFailure(error)
+                } catch let error as TextError {
+                    throw JobFailure(
+                        .permanent, code: "file.not-text", message: "the file does not match 'encoding': \(error)")
                 }
             }
         }
@@ -44,18 +47,14 @@ struct FileAccess: Sendable {
 
     /// Runs `body`. If the job asks for it, `body` runs while the job holds the fleet's lock for the path.
     func exclusively<Value>(
-        _ isWanted: Bool?, _ path: RootedPath, _ context: JobContext, isolation: isolated (any Actor)? = #isolation,
+        _ isWanted: Bool?, _ path: RootedPath, _ context: JobContext, followingLast: Bool = true,
+        isolation: isolated (any Actor)? = #isolation,
         _ body: () async throws -> Value
     ) async throws -> Value {
         guard isWanted == true else { return try await body() }
-        return try await context.withLock(Self.lockName(path)) { _ in try await body() }
-    }
-
-    /// `file/` and the path, or its digest if that would be too long.
-    static func lockName(_ path: RootedPath) -> String {
-        let name = "file/\(path)"
-        if name.utf8.count <= LockLimit.nameBytesMax { return name }
-        return "file/sha256:\(Digest.sha256("\(path)"))"
+        // All links to a file share one lock.
+        let path = try await roots.files(for: context).resolve(path, for: .writing, followingLast: followingLast)
+        return try await context.withLock(path.lockName) { _ in try await body() }
     }
 }
 
@@ -76,7 +75,8 @@ enum FileParameters {
 
     static let exclusiveSchema = JSONSchema.boolean(
         description: "hold the fleet's lock file/PATH while the job runs; false when absent")
-    static let parentsSchema = JSONSchema.boolean(description: "create missing directories; false when absent")
+    static let parentsSchema = JSONSchema.boolean(
+        description: "create missing directories, which a bucket does not need; false when absent")
     static let whenSchema = JSONSchema.string(
         description: "whether the target must not exist (absent), must exist (present), or either (any, the default)",
         values: AtomicFile.Placement.allCases.map(\.rawValue))
@@ -98,6 +98,16 @@ enum FileParameters {
         } catch {
             throw InvalidParameters("'\(member)': \(error.description)")
         }
+    }
+
+    static let encodingSchema = JSONSchema.string(
+        description: "the file's encoding, such as windows-1252, utf-16 or shift_jis; utf-8 when absent")
+
+    /// - Parameter others: what else the member can be.
+    static func encoding(_ name: String?, or others: [String] = []) throws(InvalidParameters) -> TextEncoding {
+        guard let name else { return .utf8 }
+        if let encoding = TextEncoding(named: name) { return encoding }
+        throw InvalidParameters("'encoding' must be one of \((others + TextEncoding.names).joined(separator: ", "))")
     }
 
     static func check(from: String, to: String) throws(InvalidParameters) {

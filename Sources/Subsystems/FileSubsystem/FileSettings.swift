@@ -1,10 +1,14 @@
 import FleetModel
+import ObjectStore
 import RootedFiles
+import Roots
 
 /// The settings `file.…`.
 package struct FileSettings: SettingGroup {
     /// Without any, every job fails with `file.unknown-root`.
     package var roots: [FileRoot] = []
+    /// For the roots that are buckets. It is made from ``StoreSettings``.
+    package var store: ObjectStore.Configuration?
     /// These threads mostly wait for the disk, so there can be more of them than cores.
     package var threads = 8
     package var parseThreads = 2
@@ -23,14 +27,18 @@ package struct FileSettings: SettingGroup {
     package var xmlParserBytesMax = 8 << 20
     /// The most entries, values or matches in a result.
     package var entriesMax = 1_000
-    /// How many directory entries a job can read, to list or to delete.
+    /// How many directory entries a job can read, to list, copy or delete.
     package var entriesExaminedMax = 100_000
-    /// How many directory levels a job can list or delete.
+    /// How many directory levels a job can list or copy.
     package var depthMax = 32
+    /// How many levels a job can delete: all that a job can create.
+    var deletedDepthMax = RootedPath.componentsMax
     /// How many jobs the append journal of a file remembers.
     var appendEntriesMax = 4_096
     /// How many names of a directory a listing keeps in memory. A larger directory is read several times.
     var namesHeldMax = 4_096
+
+    var treeBounds: TreeBounds { TreeBounds(entriesMax: entriesExaminedMax, depthMax: depthMax) }
 
     package init() {}
 
@@ -41,7 +49,8 @@ package struct FileSettings: SettingGroup {
     package static let settings: [Setting<FileSettings>] = [
         .value(
             "file.roots", \.roots, .list, example: #"[data=/srv/data, "templates=/srv/templates:ro"]"#,
-            "Directories that jobs can use, as NAME=DIRECTORY. Add :ro to make one read-only."
+            "Where jobs keep files, as NAME=DIRECTORY or NAME=s3://BUCKET/PREFIX. Add :ro to make a root read-only, and :local "
+                + "if each machine has its own."
         ) { try FileRoot.list($0) }
     ]
 }

@@ -1,20 +1,21 @@
 import FleetModel
 import Metrics
 import RootedFiles
+import Roots
 
 /// # FileSubsystem
 ///
-/// Jobs that read, write and parse files. It has their parameters and handlers, built on ``RootedFiles`` and
+/// Jobs that read, write and parse files. It has their parameters and handlers, built on ``Roots`` and
 /// ``DocumentStreams``. The worker takes care of queues, claims and retries.
 ///
 /// ```
-///  file.read.v1 … ──▶ FileJob ──▶ FileAccess ──▶ FileThreads   (small steps, so that jobs share the threads)
+///  file.read.v1 … ──▶ FileJob ──▶ FileAccess ──▶ JobFiles      (a directory or a bucket)
 ///  file.parse-… ────────┘                  └───▶ parse threads (for documents, so that they do not delay small reads)
 ///        └─ FileError, DocumentError ──▶ JobFailure `file.…`
 /// ```
 ///
-/// Every job is idempotent. A new file appears by one rename, after `confirmClaim` has checked that this attempt still owns the
-/// job. An extended attribute of the file names the job that wrote it. Append jobs use a journal. `docs/reference/jobs/file.md`
+/// Every job is idempotent. A new file appears in one step, after `confirmClaim` has checked that this attempt still owns the
+/// job. A mark on the file names the job that wrote it. Append jobs use a journal. `docs/reference/jobs/file.md`
 /// describes the parameters and output of each type.
 package struct FileSubsystem: Subsystem {
     let access: FileAccess
@@ -25,15 +26,16 @@ package struct FileSubsystem: Subsystem {
         _ settings: FileSettings, metrics: any MetricsFactory = MetricsSystem.factory
     ) throws(FileError) {
         access = FileAccess(
-            roots: try FileRoots(settings.roots),
-            threads: FileThreads(named: "gaia-files", count: settings.threads, queueMax: settings.queueMax),
+            roots: try Roots(
+                settings.roots,
+                threads: FileThreads(named: "gaia-files", count: settings.threads, queueMax: settings.queueMax),
+                store: settings.store),
             parseThreads: FileThreads(named: "gaia-parse", count: settings.parseThreads, queueMax: settings.queueMax),
             settings: settings, metrics: FileMetrics(metrics))
     }
 
     /// For other subsystems, which write large results to files under the same roots.
-    package var roots: FileRoots { access.roots }
-    package var threads: FileThreads { access.threads }
+    package var roots: Roots { access.roots }
 
     /// The job types of this subsystem.
     package var definitions: [JobDefinition] {
@@ -43,12 +45,13 @@ package struct FileSubsystem: Subsystem {
             access.definition(MoveParameters.self), access.definition(DeleteParameters.self),
             access.definition(ListParameters.self), access.definition(StatParameters.self),
             access.definition(HashParameters.self), access.definition(ParseJSONParameters.self),
-            access.definition(ParseXMLParameters.self),
+            access.definition(ParseCSVParameters.self), access.definition(ParseXMLParameters.self),
         ]
     }
 
     /// Finishes the running steps and stops the threads.
     package func close() async {
+        await access.roots.close()
         await access.threads.close()
         await access.parseThreads.close()
     }

@@ -1,6 +1,7 @@
 import Digests
 import FleetModel
 import RootedFiles
+import Roots
 import SubsystemKit
 
 /// The parameters of `file.hash.v1`.
@@ -48,10 +49,9 @@ extension HashParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> HashOutput {
         let path = try RootedPath(path)
         let algorithm = algorithm ?? .sha256
-        let file = try await files.threads.run { try FileDigest(try files.roots.file(path), algorithm) }
-        let reading = try await file.read(on: files.threads) { context.progress($0) }
-        if reading.hasChanged { throw FileError(.busy, "\(path)", "changed while it was being read") }
-        let output = HashOutput(path: "\(path)", algorithm: algorithm, digest: reading.digest, bytes: reading.bytes)
+        let file = try await files.roots.files(for: context).open(path)
+        let digest = try await file.digest(algorithm) { context.progress($0) }
+        let output = HashOutput(path: "\(path)", algorithm: algorithm, digest: digest, bytes: file.bytes)
         files.metrics.bytesRead.increment(by: Int(output.bytes))
         if let expected, expected.lowercased() != output.digest {
             throw JobFailure(

@@ -1,5 +1,6 @@
 import FleetModel
 import RootedFiles
+import Roots
 import SubsystemKit
 
 /// The parameters of `file.list.v1`.
@@ -46,11 +47,24 @@ package struct ListParameters: FileJob {
             )
         }
         try ParameterCheck.range(depth, "depth", 1...Self.depthMax)
+        if let glob { try checkDepth(for: glob) }
         try ParameterCheck.range(limit, "limit", 1...Int(Int32.max))
         if let types, types.isEmpty {
             throw InvalidParameters("'types' must name at least one kind; leave it out for all kinds")
         }
         if let cursor { try FileParameters.path("\(path.root):\(cursor)", "cursor") }
+    }
+
+    /// Refuses a pattern whose matches the listing would not reach. Its result would say that there are none.
+    private func checkDepth(for glob: String) throws(InvalidParameters) {
+        let names = glob.split(separator: "/", omittingEmptySubsequences: false)
+        if names.contains(where: { $0.isEmpty || $0 == "." || $0 == ".." }) {
+            throw InvalidParameters(
+                "'glob' matches paths under 'path', such as a/*.txt; these have no empty name, . or ..")
+        }
+        if names.count(where: { $0 != "**" }) > depth ?? 1 || (depth == nil && glob.contains("**")) {
+            throw InvalidParameters("'glob' matches entries in deeper directories; set 'depth' to the levels to list")
+        }
     }
 }
 
@@ -60,10 +74,10 @@ package struct ListOutput: Codable, Sendable {
         package let path: String
         package let type: FileStatus.Kind
         package let bytes: Int64
-        /// Milliseconds since 1970.
-        package let modifiedMilliseconds: Int64
-        /// Permissions in octal.
-        package let mode: String
+        /// Milliseconds since 1970. Absent for a directory in a bucket.
+        package let modifiedMilliseconds: Int64?
+        /// Permissions in octal. Absent in a bucket.
+        package let mode: String?
 
         enum CodingKeys: String, CodingKey {
             case path, type, bytes, mode
@@ -98,17 +112,8 @@ extension ListParameters {
             glob: glob.flatMap { Glob($0) }, types: types.map { Set($0) }, depth: depth ?? 1,
             entriesMax: min(limit ?? settings.entriesMax, settings.entriesMax),
             examinedMax: settings.entriesExaminedMax, namesMax: settings.namesHeldMax)
-        let state = try await files.threads.run {
-            StepState(try Listing(of: path, after: cursor, options, files.roots))
-        }
-        let listing = try await files.threads.inSteps {
-            try state.use { listing -> FileThreads.Step<ListOutput> in
-                guard try listing.step() else { return .more }
-                return .done(
-                    ListOutput(path: "\(path)", entries: listing.entries, nextCursor: listing.nextCursor))
-            }
-        }
+        let listing = try await Listing(of: path, after: cursor, options, files.roots.files(for: context))
         files.metrics.entriesListed.increment(by: listing.entries.count)
-        return listing
+        return ListOutput(path: "\(path)", entries: listing.entries, nextCursor: listing.nextCursor)
     }
 }

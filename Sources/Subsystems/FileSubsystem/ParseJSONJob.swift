@@ -3,13 +3,13 @@ import RootedFiles
 import SubsystemKit
 
 /// The parameters of `file.parse-json.v1`.
-package struct ParseJSONParameters: FileJob {
+package struct ParseJSONParameters: PagedJob {
     package static let type: JobType = "file.parse-json.v1"
     package static let outputSchema = ParseJSONOutput.schema
-    static let summary = "reads the value at a JSON pointer from a JSON document, or from each line of NDJSON"
+    static let summary = "reads the value at a JSON pointer; reads a large array or the lines of NDJSON in pages"
 
     package enum Format: String, Sendable, Codable, CaseIterable {
-        case json, ndjson
+        case json, array, ndjson
     }
 
     package var path: String
@@ -17,50 +17,50 @@ package struct ParseJSONParameters: FileJob {
     package var pointer: String?
     /// `json` when absent.
     package var format: Format?
+    package var encoding: String?
     /// Whether to check the rest of the document after the value was found.
     package var whole: Bool?
-    /// For NDJSON: where to start, in bytes; it must be the start of a line.
-    package var offset: Int64?
-    /// For NDJSON: maximum number of values.
+    package var growing: Bool?
+    package var cursor: String?
     package var limit: Int?
-    /// For NDJSON: whether to count and skip lines that are not valid JSON.
     package var skipMalformed: Bool?
 
     enum CodingKeys: String, CodingKey {
-        case path, pointer, format, whole, offset, limit
+        case path, pointer, format, encoding, whole, growing, cursor, limit
         case skipMalformed = "skip_malformed"
     }
 
     package static let schema = JSONSchema.object(
-        [
-            "path": FileParameters.pathSchema(.readPath),
+        PageSchema.parameters.merging([
             "pointer": .string(description: "RFC 6901, such as /packages/0/name; the whole document when absent"),
-            "format": .string(description: "json when absent", values: Format.allCases.map(\.rawValue)),
+            "format": .string(
+                description: "json, when absent, returns one value; array and ndjson return pages",
+                values: Format.allCases.map(\.rawValue)),
             "whole": .boolean(
-                description: "check the rest of the document after the value was found; false when absent"),
-            "offset": .integer(
-                description: "ndjson: the byte to start at: next_offset of the previous page", min: 0),
-            "limit": .integer(description: "ndjson: maximum number of values", min: 1),
-            "skip_malformed": .boolean(
-                description: "ndjson: count and skip lines that are not valid JSON; false when absent"),
-        ], required: ["path"], additional: false)
+                description: "json: check the rest of the document after the value was found; false when absent"),
+            "growing": .boolean(
+                description: "ndjson: lines are still appended, so each page has a next_cursor; false when absent"),
+        ]) { $1 }, required: ["path"], additional: false)
 
     package func validate() throws(InvalidParameters) {
-        try FileParameters.path(path, "path")
         do throws(DocumentError) {
             _ = try JSONPointer(pointer ?? "")
         } catch {
             throw InvalidParameters("'pointer': \(error.description)")
         }
-        try FileParameters.check(offset: offset)
-        try ParameterCheck.range(limit, "limit", 1...Int(Int32.max))
-        if format != .ndjson, offset != nil || limit != nil || skipMalformed != nil {
-            throw InvalidParameters("'offset', 'limit' and 'skip_malformed' are for 'format': 'ndjson'")
+        let isPaged = (format ?? .json) != .json
+        if !isPaged, cursor != nil || limit != nil || skipMalformed != nil {
+            throw InvalidParameters("'cursor', 'limit' and 'skip_malformed' are for the formats 'array' and 'ndjson'")
         }
-        if format == .ndjson, whole != nil {
-            throw InvalidParameters("'whole' is for 'format': 'json'; lines of NDJSON are always checked to their end")
+        if isPaged, whole != nil {
+            throw InvalidParameters("'whole' is for 'format': 'json'; the other formats always check to the end")
         }
+        if format != .ndjson, growing != nil { throw InvalidParameters("'growing' is for 'format': 'ndjson'") }
+        try validatePage()
     }
+
+    var rowOptions: [String] { [(format ?? .json).rawValue, pointer ?? "", "\(isGrowing)"] }
+    var isGrowing: Bool { growing ?? false }
 }
 
 /// The output of `file.parse-json.v1`. It is rendered as JSON text, so that values are exactly as in the document.
@@ -68,68 +68,47 @@ package struct ParseJSONOutput: EncodedOutput {
     package let json: String
 
     static let schema = JSONSchema.object(
-        [
-            "path": .string(), "bytes_read": .integer(), "found": .boolean(), "kind": .string(), "value": .any(),
-            "values": .array(of: .any()), "lines": .integer(), "missing": .integer(), "malformed": .integer(),
-            "next_offset": .integer(),
-        ], required: ["path", "bytes_read"])
-
-    /// For one document: whether the value exists, and the value.
-    init(_ path: RootedPath, _ finding: JSONFinding?, bytesRead: Int) {
-        json =
-            JSONWriter.object { text in
-                text.member("path", "\(path)")
-                text.member("found", json: finding == nil ? "false" : "true")
-                if let finding {
-                    text.member("kind", finding.kind.rawValue)
-                    text.member("value", json: finding.json)
-                }
-                text.member("bytes_read", bytesRead)
-            }.text
-    }
-
-    /// For a page of NDJSON lines.
-    init(_ path: RootedPath, _ lines: JSONLines, start: Int64, isLast: Bool) {
-        json =
-            JSONWriter.object { text in
-                text.member("path", "\(path)")
-                text.member("values", json: "[\(lines.values.joined(separator: ","))]")
-                text.member("lines", lines.lines)
-                text.member("missing", lines.missing)
-                text.member("malformed", lines.malformed)
-                text.member("bytes_read", lines.nextOffset)
-                if !isLast { text.member("next_offset", start + Int64(lines.nextOffset)) }
-            }.text
-    }
+        PageSchema.output.merging([
+            "found": .boolean(), "kind": .string(), "value": .any(), "values": .array(of: .any()),
+            "missing": .integer(),
+        ]) { $1 }, required: ["path", "bytes_read"])
 }
 
 extension ParseJSONParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> ParseJSONOutput {
-        let path = try RootedPath(path)
         let pointer = try JSONPointer(pointer ?? "")
-        let settings = files.settings
-        let document = try await files.document(path, from: offset ?? 0)
-        if format == .ndjson {
-            let bounds = JSONLines.Bounds(
-                valuesMax: min(limit ?? settings.entriesMax, settings.entriesMax), bytesMax: settings.selectionBytesMax,
-                depthMax: settings.documentDepthMax, skipsMalformed: skipMalformed ?? false)
-            let reader = StepState(JSONLines(pointer, bounds))
-            let isEnough = try await files.feed(document, context) { piece in try reader.use { try $0.feed(piece) } }
-            if !isEnough { try await files.parseThreads.run { try reader.use { try $0.finish() } } }
-            let lines = reader.use { $0 }
-            files.metrics.bytesRead.increment(by: lines.nextOffset)
-            let end = (offset ?? 0) + Int64(lines.nextOffset)
-            return ParseJSONOutput(path, lines, start: offset ?? 0, isLast: end >= document.bytes)
+        switch format ?? .json {
+        case .json: return try await value(at: pointer, files, context)
+        case .array:
+            let page = try await page(files, context) { try JSONArray(pointer, $1, from: $2) }
+            return ParseJSONOutput(json: page.json(rowsAs: "values") { _ in })
+        case .ndjson:
+            let page = try await page(files, context) { JSONLines(pointer, $1, from: $2, isGrowing: isGrowing) }
+            return ParseJSONOutput(json: page.json(rowsAs: "values") { $0.member("missing", page.reader.missing) })
         }
-        let reader = StepState(
-            JSONReader(
-                pointer, bytesMax: settings.selectionBytesMax, depthMax: settings.documentDepthMax,
-                readsToEnd: whole ?? false))
-        _ = try await files.feed(document, context) { piece in try reader.use { try $0.feed(piece) } }
-        let (finding, bytes) = try await files.parseThreads.run {
-            try reader.use { (try $0.finish(), $0.bytes) }
-        }
+    }
+
+    private func value(at pointer: JSONPointer, _ files: FileAccess, _ context: JobContext) async throws
+        -> ParseJSONOutput
+    {
+        let file = try await TextFile(try RootedPath(path), encoding: encoding, files, context)
+        var reader = JSONReader(
+            pointer, bytesMax: files.settings.selectionBytesMax, depthMax: files.settings.documentDepthMax,
+            readsToEnd: whole ?? false)
+        let bytes: Int64
+        (reader, bytes) = try await file.read(reader, from: file.start) { _ in }
+        try await file.source.checkUnchanged()
+        let finding = try reader.finish()
         files.metrics.bytesRead.increment(by: bytes)
-        return ParseJSONOutput(path, finding, bytesRead: bytes)
+        let output = JSONWriter.object { json in
+            json.member("path", "\(file.source.path)")
+            json.member("found", json: finding == nil ? "false" : "true")
+            if let finding {
+                json.member("kind", finding.kind.rawValue)
+                json.member("value", json: finding.json)
+            }
+            json.member("bytes_read", bytes)
+        }
+        return ParseJSONOutput(json: output.text)
     }
 }

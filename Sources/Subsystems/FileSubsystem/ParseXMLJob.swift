@@ -70,8 +70,9 @@ extension ParseXMLParameters {
                     findingsMax: min(limit ?? settings.entriesMax, settings.entriesMax), skip: skip ?? 0,
                     bytesMax: settings.selectionBytesMax, depthMax: settings.documentDepthMax,
                     readsToEnd: whole ?? false, parserBytesMax: settings.xmlParserBytesMax)))
-        let document = try await files.document(path)
+        let document = try await files.document(path, context)
         let isEnough = try await files.feed(document, context) { piece in try reader.use { try $0.feed(piece) } }
+        try await document.source.checkUnchanged()
         let output = try await files.parseThreads.run {
             try reader.use { reader in
                 if !isEnough { try reader.finish() }

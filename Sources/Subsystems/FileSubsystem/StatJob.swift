@@ -1,5 +1,7 @@
 import FleetModel
 import RootedFiles
+import Roots
+import SubsystemKit
 
 /// The parameters of `file.stat.v1`.
 package struct StatParameters: FileJob {
@@ -24,7 +26,7 @@ package struct StatOutput: Codable, Sendable {
     package let bytes: Int64?
     /// Milliseconds since 1970.
     package let modifiedMilliseconds: Int64?
-    /// Permissions in octal.
+    /// Permissions in octal. This and the members below are absent in a bucket.
     package let mode: String?
     /// The number of hard links.
     package let links: UInt64?
@@ -42,17 +44,16 @@ package struct StatOutput: Codable, Sendable {
 extension StatParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> StatOutput {
         let path = try RootedPath(path)
-        let status = try await files.threads.run { try files.roots.status(path) }
+        let status = try await files.roots.files(for: context).status(path)
+        let onDisk = status?.onDisk
         return StatOutput(
             path: "\(path)", exists: status != nil, type: status?.kind, bytes: status?.bytes,
-            modifiedMilliseconds: status.map(\.modifiedMilliseconds), mode: status.map(\.modeDigits),
-            links: status?.linkCount, userID: status?.userID, groupID: status?.groupID)
+            modifiedMilliseconds: status?.modifiedMilliseconds, mode: onDisk?.modeDigits, links: onDisk?.linkCount,
+            userID: onDisk?.userID, groupID: onDisk?.groupID)
     }
 }
 
 extension FileStatus {
-    var modifiedMilliseconds: Int64 { modifiedNanoseconds / 1_000_000 }
-
     /// Four octal digits.
     var modeDigits: String {
         let digits = String(mode, radix: 8)

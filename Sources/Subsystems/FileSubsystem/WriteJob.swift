@@ -2,6 +2,9 @@ import Digests
 import FleetModel
 import FoundationEssentials
 import RootedFiles
+import Roots
+import SubsystemKit
+import TextEncodings
 
 /// The parameters of `file.write.v1`.
 package struct WriteParameters: FileJob {
@@ -12,6 +15,7 @@ package struct WriteParameters: FileJob {
     package var path: String
     package var content: String?
     package var contentBase64: String?
+    package var encoding: String?
     /// Whether the file must exist, must not exist, or either; `any` when absent.
     package var when: AtomicFile.Placement?
     package var mode: String?
@@ -19,7 +23,7 @@ package struct WriteParameters: FileJob {
     package var exclusive: Bool?
 
     enum CodingKeys: String, CodingKey {
-        case path, content, when, mode, parents, exclusive
+        case path, content, encoding, when, mode, parents, exclusive
         case contentBase64 = "content_base64"
     }
 
@@ -32,7 +36,7 @@ package struct WriteParameters: FileJob {
 
     package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
-        _ = try FileContent.bytes(content, contentBase64)
+        _ = try FileContent.bytes(content, contentBase64, encoding)
         _ = try FileParameters.mode(mode)
     }
 }
@@ -49,17 +53,14 @@ package struct WriteOutput: Codable, Sendable {
 extension WriteParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> WriteOutput {
         let path = try RootedPath(path)
-        let bytes = try FileContent.bytes(content, contentBase64)
+        let bytes = try FileContent.bytes(content, contentBase64, encoding)
         let sha256 = Digest.sha256(bytes)
-        let write = IdempotentWrite(
-            path: path, when: when ?? .any, access: try FileParameters.mode(mode).map { .mode($0) } ?? .usual,
-            parents: parents ?? false,
-            mark: FileMark(key: context.key, effect: "write \(path) \(sha256)"), context: context)
+        let options = WriteOptions(
+            placement: when ?? .any, parents: parents ?? false,
+            access: try FileParameters.mode(mode).map { .mode($0) } ?? .usual,
+            mark: FileMark(key: context.key, effect: "write \(path) \(sha256)"))
         let isPlaced = try await files.exclusively(exclusive, path, context) {
-            try await write.run(files) { file in
-                try bytes.withUnsafeBytes { try file.write($0) }
-                return .done(())
-            }
+            try await files.roots.files(for: context).writeOnce(path, options, context) { try await $0.write(bytes) }
         }
         files.metrics.wrote(bytes.count, isRepeat: !isPlaced)
         return WriteOutput(path: "\(path)", bytes: Int64(bytes.count), sha256: sha256, repeated: !isPlaced)
@@ -69,15 +70,21 @@ extension WriteParameters {
 /// The members `content` and `content_base64`.
 enum FileContent {
     static let schemas: [String: JSONSchema] = [
-        "content": .string(description: "text to write, as UTF-8; give either this or content_base64"),
+        "content": .string(description: "text to write; give either this or content_base64"),
+        "encoding": FileParameters.encodingSchema,
         "content_base64": .string(description: "bytes to write, in Base64"),
     ]
 
     /// - Throws: unless exactly one of the two is given and valid.
-    static func bytes(_ content: String?, _ base64: String?) throws(InvalidParameters) -> [UInt8] {
+    static func bytes(_ content: String?, _ base64: String?, _ encoding: String?) throws(InvalidParameters) -> [UInt8] {
         switch (content, base64) {
-        case (let content?, nil): return Array(content.utf8)
+        case (let content?, nil):
+            let encoding = try FileParameters.encoding(encoding)
+            do throws(TextError) { return try encoding.encode(content) } catch {
+                throw InvalidParameters("'content': \(error)")
+            }
         case (nil, let base64?):
+            if encoding != nil { throw InvalidParameters("'encoding' is for 'content'; bytes are written as they are") }
             guard let data = Data(base64Encoded: base64) else {
                 throw InvalidParameters("'content_base64' must be Base64 with padding and without line breaks")
             }

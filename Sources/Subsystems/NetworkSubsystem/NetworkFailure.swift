@@ -7,8 +7,12 @@ extension JobFailure {
         JobFailure(.throttled(retryAfter: .seconds(1)), code: "network.overloaded", message: message)
     }
 
-    /// The failure of a download after its last try in this attempt.
+    /// The failure of a lookup, or of a download after its last try in this attempt.
     init(_ error: CurlError) {
+        if error.kind == .overloaded {
+            self = .overloaded(error.message)
+            return
+        }
         let code =
             switch error.kind {
             case .resolve: "network.no-answer"

@@ -15,10 +15,12 @@ package struct NetworkSettings: SettingGroup {
     package var idleTimeout: Duration = .seconds(30)
     /// How many times in a row an attempt can resume a download without receiving new data.
     package var resumeTriesMax = 3
+    /// How long the worker keeps the addresses of a name.
+    package var nameLifetime: Duration = .seconds(60)
 
     package init() {}
 
-    package static let sections = ["network": "Downloads (docs/reference/jobs/network.md)."]
+    package static let sections = ["network": "Downloads and name lookups (docs/reference/jobs/network.md)."]
 
     package static let settings: [Setting<NetworkSettings>] = [
         .number(
@@ -32,5 +34,9 @@ package struct NetworkSettings: SettingGroup {
             "network.ca_file", \.caFile, example: "/etc/ssl/own-ca.pem",
             "A PEM file of CAs to trust instead of the system's."),
         .number("network.download_bytes", \.downloadBytesMax, 1...1_099_511_627_776, "The largest file to download."),
+        .duration(
+            "network.dns_cache_ms", \.nameLifetime, 0...86_400_000,
+            "How long a worker keeps the addresses of a name, for HTTP calls, downloads and lookups. 0 turns the cache off."
+        ),
     ]
 }

@@ -4,6 +4,7 @@ import FleetModel
 import Metrics
 import Outbound
 import RootedFiles
+import Roots
 import SystemThreads
 
 /// # NetworkSubsystem
@@ -16,28 +17,27 @@ import SystemThreads
 ///
 ///  network.download.v1 ──▶ limits on connections: this worker's, then the fleet's
 ///                            └─▶ CurlMulti ── pieces ──▶ bandwidth limits: the job's, then the fleet's
-///                                  ▲  interrupted: resume         └─▶ partial file ──▶ checksum ──▶ claim ──▶ rename
+///                                  ▲  interrupted: resume         └─▶ partial file ──▶ checksum ──▶ claim ──▶ commit
 /// ```
 ///
-/// A worker has one `NetworkSubsystem`, with one cache of names and one connection pool.
+/// A worker has one `NetworkSubsystem`, with one connection pool.
 package struct NetworkSubsystem: Subsystem {
     let settings: NetworkSettings
     let metrics: NetworkMetrics
     package let resolver: Resolver
     let curl: CurlMulti
-    let roots: FileRoots
-    let threads: FileThreads
+    let roots: Roots
     let credentials: CredentialStore
     /// Limits the downloads of this worker.
     let semaphore: AsyncSemaphore
 
     /// - Parameters:
-    ///   - roots: the directories to which downloads can go.
-    ///   - threads: for writing files. The caller closes them, after ``close()``.
+    ///   - roots: where downloads can go.
+    ///   - resolver: the worker's cache of names. If nil, the subsystem has one of its own.
     ///   - metrics: where the metrics go.
     /// - Throws: `InvalidSetting` if `network.ca_file` has no certificates.
     package init(
-        _ settings: NetworkSettings = NetworkSettings(), roots: FileRoots, threads: FileThreads,
+        _ settings: NetworkSettings = NetworkSettings(), roots: Roots, resolver: Resolver? = nil,
         credentials: CredentialStore = CredentialStore(),
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws {
@@ -47,9 +47,8 @@ package struct NetworkSubsystem: Subsystem {
         self.settings = settings
         metrics = NetworkMetrics(factory)
         self.roots = roots
-        self.threads = threads
         self.credentials = credentials
-        resolver = Resolver(metrics: metrics)
+        self.resolver = resolver ?? Resolver(lifetime: settings.nameLifetime, metrics: factory)
         var configuration = CurlConfiguration(
             maxConnections: settings.connections, maxConnectionsPerHost: settings.connections,
             maxInFlight: settings.connections)

@@ -61,6 +61,8 @@ struct CredentialField: Sendable {
             return "goes into the body of a POST, PUT or PATCH; set 'method' and '\(member)', "
                 + "and no header Content-Type or Content-Encoding"
         }
+        // The worker does not search a file for a field with the same name.
+        guard request.upload == nil else { return "cannot go into a file; send the other fields in '\(member)'" }
         let body = request.body ?? []
         if place == .json {
             guard let json = try? RawJSON(body), Self.setting(path[...], to: "", in: json) != nil else {

@@ -6,7 +6,7 @@ import SubsystemKit
 
 /// # Outbound
 ///
-/// What the subsystems that call hosts and run programs share: credentials, and the meaning of HTTP statuses.
+/// What the subsystems that call hosts and run programs share: credentials, the cache of names, and the meaning of HTTP statuses.
 ///
 /// ```
 ///  worker.credentials ──▶ CredentialDefinition ──▶ CredentialStore     one for the worker

@@ -35,7 +35,7 @@ package final class JobCredentials: Sendable {
     /// - Parameters:
     ///   - request: its URL must be valid.
     ///   - key: names the message in a signature. It must be the same in all attempts.
-    /// - Throws: `credential.…`.
+    /// - Throws: `credential.…`, or the error of an upload that is read for its signature.
     package func authorize(_ request: inout CurlRequest, with names: [String]?, key: String) async throws {
         guard let names, !names.isEmpty else { return }
         let (url, credentials) = (try CurlURL(request.url), try names.map(store.credential))
@@ -53,8 +53,8 @@ package final class JobCredentials: Sendable {
                 field.add(secret, to: &request, at: current)
             case .webhook:
                 let (secret, time) = (try await store.secret(of: credential), WallClock.milliseconds / 1_000)
-                request.headers += WebhookSignature.headers(
-                    secret: secret, key: key, time: time, body: request.body ?? [])
+                let headers = try await WebhookSignature.headers(secret: secret, key: key, time: time, for: request)
+                request.headers += headers
             // It comes first. If a server returns only the start of a request, the job cannot move the cut into the secret.
             default: request.headers.insert(try await header(of: credential), at: 0)
             }
@@ -63,6 +63,8 @@ package final class JobCredentials: Sendable {
         request.allowsRedirect = { [used] from, to in
             from.origin != url.origin || to.origin == url.origin || !used.occur(in: to.text)
         }
+        // A cookie goes to every port of its host, and can go to other hosts of its domain.
+        request.confinesCookie = { [used] from, cookie in from.origin == url.origin && used.occur(in: cookie) }
     }
 
     /// Checks that a download can use these credentials. It has no body to sign, or to put a field into.
@@ -144,6 +146,9 @@ package final class JobCredentials: Sendable {
         }
         return headers
     }
+
+    /// Treats a text like the secrets that this attempt has sent. It is for the cookies and tokens of a saved sign-in.
+    package func protect(_ secret: String) { _ = use(secret) }
 
     /// A password for a script to type.
     package func password(_ name: String) async throws -> Password {

@@ -1,3 +1,4 @@
+import CurlClient
 import Digests
 import FoundationEssentials
 
@@ -15,13 +16,16 @@ enum WebhookSignature {
     /// - Parameters:
     ///   - key: the same for all attempts, so that the receiver can drop repeats.
     ///   - time: in seconds since 1970.
-    static func headers(secret: String, key: String, time: Int64, body: [UInt8]) -> [(name: String, value: String)] {
+    ///   - request: if it has an upload, that is read once for the signature, which must be sent before it.
+    static func headers(secret: String, key: String, time: Int64, for request: CurlRequest) async throws
+        -> [(name: String, value: String)]
+    {
         // A job chooses its key. With a dot in the id, one signature would fit two messages, so the id is a hash.
         let id = "msg_" + Digest.sha256(key).prefix(32)
-        let message = Array("\(id).\(time).".utf8) + body
-        let signatures = (keys(in: secret) ?? []).map {
-            "v1," + Data(Digest.hmac(of: message, key: $0)).base64EncodedString()
-        }
+        let codes = (keys(in: secret) ?? []).map { StreamingHMAC(key: $0) }
+        for code in codes { code.update(Array("\(id).\(time).".utf8) + (request.body ?? [])) }
+        try await request.upload?.produce { piece in for code in codes { code.update(piece) } }
+        let signatures = codes.map { "v1," + Data($0.finish()).base64EncodedString() }
         return zip(headerNames, [id, "\(time)", signatures.joined(separator: " ")]).map { (name: $0, value: $1) }
     }
 }

@@ -26,6 +26,10 @@ struct ArgumentList {
         where given[placeholder.member]?.contains(name) != true {
             throw refusal("needs '\(placeholder.member).\(name)'")
         }
+        for (name, path) in job.outputs ?? [:]
+        where path.utf8.last == UInt8(ascii: "/") && !command.isDirectory(output: name, at: path) {
+            throw refusal("writes one file for 'outputs.\(name)', so its path must not end with a slash")
+        }
         let used = Set(templates.flatMap(\.names))
         for (member, names) in given.sorted(by: { $0.key < $1.key }) {
             guard let unused = names.filter({ !used.contains($0) }).min() else { continue }

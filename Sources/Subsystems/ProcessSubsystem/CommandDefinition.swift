@@ -1,4 +1,5 @@
 import FleetModel
+import RootedFiles
 
 /// One entry of the setting `process.commands`. The operator writes the command line, and a job only fills in its placeholders.
 package struct CommandDefinition: Sendable {
@@ -8,9 +9,17 @@ package struct CommandDefinition: Sendable {
         case choice([String])
         /// A file or directory that the program reads, and a file that it writes.
         case input, output
+        /// An empty directory that it fills.
+        case outputDirectory
 
         /// The member of the job that fills it.
-        var member: String { self == .input ? "inputs" : self == .output ? "outputs" : "values" }
+        var member: String {
+            switch self {
+            case .input: "inputs"
+            case .output, .outputDirectory: "outputs"
+            case .text, .integer, .number, .choice: "values"
+            }
+        }
     }
 
     package let name: String
@@ -33,6 +42,7 @@ package struct CommandDefinition: Sendable {
 
     private static let simplePlaceholders: [String: Placeholder] = [
         "text": .text, "integer": .integer, "number": .number, "input": .input, "output": .output,
+        "output_directory": .outputDirectory,
     ]
     /// After an option such as `-c`, these programs run the next argument as code.
     private static let interpreters: Set = ["bash", "dash", "ksh", "node", "perl", "python", "ruby", "sh", "zsh"]
@@ -75,6 +85,13 @@ package struct CommandDefinition: Sendable {
         try checkTemplate(entry, run)
     }
 
+    func canWrite(_ path: RootedPath) -> Bool { writeRoots.contains(path.root) }
+
+    /// An output of free arguments has no type. It is a directory if the job's path ends with a slash.
+    func isDirectory(output name: String, at path: String) -> Bool {
+        placeholders[name].map { $0 == .outputDirectory } ?? (path.utf8.last == UInt8(ascii: "/"))
+    }
+
     /// Reads entries in the form of the setting, as JSON in which all single values are strings.
     package static func list(json: String) throws -> [CommandDefinition] {
         try SettingEntry.entries(json: json).map { try CommandDefinition($0) }
@@ -93,7 +110,8 @@ package struct CommandDefinition: Sendable {
                 placeholders[name] = simple
             } else {
                 throw entry.invalid(
-                    "values.\(name)", "must be text, integer, number, input, output, or a list of choices")
+                    "values.\(name)",
+                    "must be text, integer, number, input, output, output_directory, or a list of choices")
             }
         }
         return placeholders
@@ -107,6 +125,7 @@ package struct CommandDefinition: Sendable {
         }
         for (kind, member, roots) in [
             (Placeholder.input, "read", readRoots + writeRoots), (.output, "write", writeRoots),
+            (.outputDirectory, "write", writeRoots),
         ]
         where roots.isEmpty && placeholders.values.contains(kind) {
             throw entry.invalid(member, "must list the roots for the command's \(kind.member)")
@@ -117,7 +136,7 @@ package struct CommandDefinition: Sendable {
                 && (run[index].hasSuffix("c") || ["-e", "-E", "-p", "--eval"].contains(run[index]))
                 && run[..<index].reversed().drop(while: { $0.hasPrefix("-") }).first.map(Self.isInterpreter) == true
             for (before, name) in argument.places {
-                if isCode, [.text, .input, .output].contains(placeholders[name]) {
+                if isCode, [.text, .input, .output, .outputDirectory].contains(placeholders[name]) {
                     throw entry.invalid(
                         "run",
                         "has {\(name)} inside a script, where a job could write code; pass it as a later argument")

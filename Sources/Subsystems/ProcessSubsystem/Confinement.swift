@@ -38,7 +38,7 @@ enum Confinement {
         "/etc/{hosts,host.conf,resolv.conf,gai.conf,services,protocols,networks}", "/run/{nscd,systemd/resolve}",
         "/etc/ssl/{certs,cert.pem,openssl.cnf}", "/etc/pki/{ca-trust,tls/certs,tls/openssl.cnf}",
         "/etc/{ca-certificates,crypto-policies,gnutls}", "/etc/ssh/{ssh_config,ssh_config.d,ssh_known_hosts}",
-        "/etc/{gitconfig,gitattributes,wgetrc,perl,python3*,java-*,ImageMagick-*,ghostscript,fonts}",
+        "/etc/{gitconfig,gitattributes,gitignore,wgetrc,perl,python3*,java-*,ImageMagick-*,ghostscript,fonts}",
         "/var/cache/fontconfig", "/var/lib/ghostscript",
     ].flatMap(matches)
     private static let devices = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"]
@@ -59,7 +59,11 @@ enum Confinement {
         let secrets: [(path: String, what: String)] =
             workerFiles.map { (path: $0.path, what: "\($0.path) (\($0.setting))") }
             + [(settings.temporaryDirectory, "the temporary files of other runs (process.temporary_directory)")]
-        let all = secrets + roots.map { (path: $0.directory, what: "all files of the root '\($0.name)' (file.roots)") }
+        let all =
+            secrets
+            + roots.compactMap { root in
+                root.directory.map { (path: $0, what: "all files of the root '\(root.name)' (file.roots)") }
+            }
         for path in readable {
             guard let found = all.first(where: { isUnder($0.path, path) }) else { continue }
             throw InvalidSetting("every program can read \(path), and so could read \(found.what); move that elsewhere")
@@ -77,7 +81,8 @@ enum Confinement {
                 if command.writeRoots.contains(name), !root.isWritable {
                     throw InvalidSetting("\(key).write: the root '\(name)' is read-only; see file.roots")
                 }
-                guard let found = secrets.first(where: { isUnder($0.path, root.directory) }) else { continue }
+                guard let directory = root.directory, let found = secrets.first(where: { isUnder($0.path, directory) })
+                else { continue }
                 throw InvalidSetting(
                     "\(key): in the root '\(name)', a job could name \(found.what); move that elsewhere")
             }

@@ -1,8 +1,6 @@
 import FleetModel
 import Glibc
 import ProcessRunner
-import RootedFiles
-import SubsystemKit
 
 /// Decides what the end of a program means for its job.
 ///
@@ -72,19 +70,7 @@ struct ExitPolicy {
     }
 
     /// The failure of a program that ran, but whose output could not be saved.
-    func failure(_ error: FileError) -> JobFailure {
-        failure(afterRun: JobFailure(error))
-    }
-
-    /// The failure of a program that has ended as expected, but has not written one of its outputs.
-    func failure(lacking error: FileError) -> JobFailure {
-        if error.isTransient { return failure(error) }
-        return failure(
-            afterRun: JobFailure(
-                .permanent, code: "process.no-output", message: "the program must leave a regular file, but \(error)"))
-    }
-
-    private func failure(afterRun failure: JobFailure) -> JobFailure {
+    func failure(afterRun failure: JobFailure) -> JobFailure {
         guard !isRepeatable else { return failure }
         return JobFailure(
             .unsafe, code: failure.code,
@@ -97,7 +83,7 @@ struct ExitPolicy {
 
     /// Landlock and a file's mode cause the same error, and a program mentions neither.
     private static let permissionHint =
-        "; a program can use a file only if its job or its command's 'paths' name it, and if its user (process.user) has permission"
+        "; a program can read its inputs and write its outputs. Other files must be in its command's 'paths', and its user (process.user) needs permission for them"
 
     /// The end of the program's output, where most programs say why they failed.
     private static func excerpt(_ end: ProcessEnd) -> String {

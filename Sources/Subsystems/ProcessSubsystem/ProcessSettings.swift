@@ -1,5 +1,6 @@
 import FleetModel
 import ProcessRunner
+import Roots
 
 /// The settings `process.…`.
 package struct ProcessSettings: SettingGroup {
@@ -7,6 +8,12 @@ package struct ProcessSettings: SettingGroup {
     package var temporaryDirectory = "/tmp"
     package var requiresLandlock = true
     package var isolation = ProcessIsolation.current
+    package var userNaming: UserNaming {
+        get { chosenNaming ?? .current }
+        set { chosenNaming = newValue }
+    }
+    /// Every command of `gaia` creates these settings, but only a worker must find out what its machine can do.
+    private var chosenNaming: UserNaming?
     package var user = ProgramUser.separate
     /// Whether other programs that have secrets, such as browsers, run as the same user.
     package var isUserShared = false
@@ -22,6 +29,13 @@ package struct ProcessSettings: SettingGroup {
     package var processesMax = 64
     package var cpuSecondsMax = 3_600
     package var fileBytesMax = 1 << 30
+    /// How much is copied for a run, and how much is copied back.
+    package var stagedBytesMax = 8 << 30
+    package var stagedEntriesMax = 100_000
+    static let stagedDepthMax = 64
+    var stagedBounds: TreeBounds { TreeBounds(entriesMax: stagedEntriesMax, depthMax: Self.stagedDepthMax) }
+    /// The time that a job has for these copies, in addition to that of its program.
+    static let stagingTime = Duration.seconds(1_800)
     /// The most file descriptors of each process.
     package let openFilesMax = 256
     /// The most processes and threads of a program's user on the whole machine.
@@ -44,7 +58,7 @@ package struct ProcessSettings: SettingGroup {
         ) { try CommandDefinition($0) },
         .value(
             "process.temporary_directory", \.temporaryDirectory, fallback: "/tmp",
-            "Where each run gets a private directory, for its temporary files and its outputs."
+            "Where each run gets a private directory, for its temporary files and the copies of its inputs and outputs."
         ) { text in
             guard text.hasPrefix("/") else { throw InvalidSetting("it must be an absolute path") }
             return text
@@ -66,6 +80,12 @@ package struct ProcessSettings: SettingGroup {
         .number("process.cpu_seconds", \.cpuSecondsMax, 1...864_000, "Maximum processor time of each process."),
         .number(
             "process.file_bytes", \.fileBytesMax, 1...1_099_511_627_776, "The largest file that a process can write."),
+        .number(
+            "process.staged_bytes", \.stagedBytesMax, 1...1_099_511_627_776,
+            "Maximum size of all files that are copied for one run, and of all that are copied back."),
+        .number(
+            "process.staged_entries", \.stagedEntriesMax, 1...1_000_000,
+            "Maximum number of files and directories that are copied for one run, and that are copied back."),
     ]
 
     /// The limits that a job requests, reduced to the worker's limits.

@@ -3,6 +3,7 @@ import Metrics
 import Outbound
 import ProcessRunner
 import RootedFiles
+import Roots
 import SubsystemKit
 
 /// # ProcessSubsystem
@@ -11,8 +12,10 @@ import SubsystemKit
 /// even if this worker is killed. The worker takes care of queues, claims and retries.
 ///
 /// ```
-///  process.commands ──▶ CommandDefinition ──┬──▶ ArgumentList ────────┬──▶ ProcessRunner ──▶ program
-///  process.run.v1 ────▶ RunParameters ──────┴──▶ RunFiles, Landlock ──┘         └──▶ ExitPolicy ──▶ RunOutput, or `process.…`
+///  process.commands ──▶ CommandDefinition ──┬──▶ ArgumentList ────────┬──▶ ProgramRun ──▶ RunOutput, or `process.…`
+///  process.run.v1 ────▶ RunParameters ──────┴──▶ RunFiles, Landlock ──┘
+///
+///  ProgramRun:  roots ──Staging──▶ private directory ──ProcessRunner, ExitPolicy──▶ LeftFiles ──Saving──▶ roots
 /// ```
 ///
 /// Jobs are delivered at least once, so a program can be started again after its worker died. The program gets the job's key,
@@ -21,37 +24,27 @@ import SubsystemKit
 /// operator decides.
 package struct ProcessSubsystem: Subsystem {
     private let settings: ProcessSettings
-    private let runner = ProcessRunner()
+    private let runner: ProcessRunner
     private let commands: [String: OpenCommand]
     private let accounts: ProgramAccounts
-    private let roots: FileRoots
-    private let threads: FileThreads
-    private let results: ResultFiles?
+    private let roots: Roots
     private let credentials: CredentialStore
     private let metrics: ProcessMetrics
 
     /// - Parameters:
-    ///   - roots: the directories in which programs can run, and to which their output can go.
-    ///   - threads: for opening files and directories. The caller closes them, after ``close()``.
+    ///   - roots: where the inputs of programs come from, and where their outputs go.
     ///   - workerFiles: the worker's settings and passwords. The files of `credentials` need not be among them.
     ///   - factory: where the metrics go.
     /// - Throws: `InvalidSetting` if a command cannot be run, or could read the worker's files, or if the user does not exist.
     package init(
-        _ settings: ProcessSettings, roots: FileRoots, threads: FileThreads,
+        _ settings: ProcessSettings, roots: Roots,
         credentials: CredentialStore = CredentialStore(),
         workerFiles: [WorkerFile] = [], metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws(InvalidSetting) {
         self.settings = settings
         self.roots = roots
-        self.threads = threads
         self.credentials = credentials
-        do throws(FileError) {
-            results =
-                roots.roots.contains(where: \.isWritable)
-                ? try ResultFiles(roots: roots, threads: threads, bytesMax: Int64(settings.fileBytesMax)) : nil
-        } catch {
-            throw InvalidSetting("program output cannot be written to files: \(error)")
-        }
+        runner = ProcessRunner(runsParent: settings.temporaryDirectory)
         metrics = ProcessMetrics(factory)
         var commands: [String: OpenCommand] = [:]
         for command in settings.commands { commands[command.name] = try OpenCommand(command) }
@@ -89,7 +82,23 @@ package struct ProcessSubsystem: Subsystem {
         let free = settings.commands.filter { $0.hasFreeArguments || $0.takesDirectory }.map(\.name)
         return (accounts.areOwn || settings.isUserShared ? [SubsystemNotice.sharedUser] : [])
             + (settings.isolation == .none ? [SubsystemNotice.unconfined] : [])
+            + (accounts.name == nil && settings.userNaming == .none ? [Self.namelessNotice] : [])
+            + credentialsWithoutCommand
             + (free.isEmpty ? [] : ["\(SubsystemNotice.freeArguments) \(free.joined(separator: ", "))"])
+    }
+
+    private static let namelessNotice =
+        "the user of its programs has no name, which git and ssh need: install the package libnss-wrapper"
+
+    /// Workers can share their credentials and have different commands. So a command that this one lacks does not stop it.
+    package var credentialsWithoutCommand: [String] {
+        credentials.credentials.flatMap { credential in
+            credential.commands.filter { commands[$0] == nil }.map { name in
+                let hint = commands.keys.closest(to: name).map { "; did you mean '\($0)'?" } ?? ""
+                return
+                    "worker.credentials.\(credential.name) names the command '\(name)', which process.commands lacks\(hint)"
+            }
+        }
     }
 
     /// The job types of this subsystem.
@@ -103,7 +112,8 @@ package struct ProcessSubsystem: Subsystem {
 
     private func definition(_ summary: String, isRepeatable: Bool) -> JobDefinition {
         JobDefinition(
-            RunParameters.self, summary: summary, timeout: settings.timeoutMax + settings.graceMax + .seconds(30),
+            RunParameters.self, summary: summary,
+            timeout: settings.timeoutMax + settings.graceMax + ProcessSettings.stagingTime,
             isRepeatable: isRepeatable
         ) { (parameters: RunParameters, context: JobContext) -> RunOutput in
             let exitPolicy = ExitPolicy(parameters, isRepeatable: isRepeatable)
@@ -121,7 +131,7 @@ package struct ProcessSubsystem: Subsystem {
     /// Removes the temporary files that killed workers have left.
     package func run() async {
         // `try?`: it fails only if the worker is stopping. Then the next one does this.
-        try? await threads.run { [parent = settings.temporaryDirectory] in RunDirectory.sweep(parent) }
+        try? await roots.threads.run { [parent = settings.temporaryDirectory] in RunDirectory.sweep(parent) }
     }
 
     /// Kills all running programs, and returns when no process is left.
@@ -140,98 +150,43 @@ package struct ProcessSubsystem: Subsystem {
         let arguments = try ArgumentList(command.definition, job)
         try RunFiles.checkRoots(of: job, command.definition)
         let variables = try await variables(of: job, command.definition, credentials)
-        let account = try accounts.next(sharesFiles: true)
-        let files = try await threads.run { [roots, settings] in
-            try RunFiles(job, command, account: account, roots: roots, settings: settings)
+        let files = roots.files(for: context)
+        let saved = try job.directory.map { try RootedPath($0) }.flatMap { command.definition.canWrite($0) ? $0 : nil }
+        func perform() async throws -> RunOutput {
+            try await withRunFiles(job, command, context) { run in
+                var process = process(command.executable, try arguments.arguments(with: run.paths), job, run, context)
+                process.environment.merge(variables) { $1 }
+                return try await ProgramRun(
+                    job: job, run: run, files: files, settings: settings, exitPolicy: exitPolicy,
+                    secrets: credentials.used,
+                    context: context, savesDirectory: saved != nil
+                ).perform(process, on: runner, metrics)
+            }
         }
+        guard let saved else { return try await perform() }
+        // Each run changes its own copy. So two that ran at once would not see each other's work, and one would undo the other's.
+        let lock = try await files.resolve(saved, for: .writing).lockName
+        return try await context.withLock(lock) { _ in try await perform() }
+    }
+
+    private func withRunFiles(
+        _ job: RunParameters, _ command: OpenCommand, _ context: JobContext,
+        _ body: (RunFiles) async throws -> RunOutput
+    ) async throws -> RunOutput {
+        let threads = roots.threads
+        let top = try await threads.run { try RunDirectory(in: settings.temporaryDirectory) }
         let result: Result<RunOutput, any Error>
         do {
-            var process = process(command.executable, try arguments.arguments(with: files.paths), job, files, context)
-            process.environment.merge(variables) { $1 }
-            process.account = account
-            result = .success(try await run(process, job, files, without: credentials.used, context, exitPolicy))
+            result = .success(
+                try await body(try await threads.run { try RunFiles(in: top, job, command, accounts, settings) }))
         } catch {
             result = .failure(error)
         }
-        // `try?`: a cancelled task cannot queue work for the threads, so it removes the files itself.
-        if !((try? await threads.run { files.remove() }) ?? files.remove()) {
+        // In a task of its own, because a cancelled one cannot queue work. `try?`: if the queue is full, we do it on this thread.
+        if !((try? await Task { try await threads.run { top.remove() } }.value) ?? top.remove()) {
             context.withLog { $0.append("some temporary files of the program could not be removed", level: .warning) }
         }
         return try result.get()
-    }
-
-    private func run(
-        _ process: ProcessCommand, _ job: RunParameters, _ files: RunFiles, without secrets: UsedSecrets,
-        _ context: JobContext, _ exitPolicy: ExitPolicy
-    ) async throws -> RunOutput {
-        var process = process
-        let (stdout, stderr) = (
-            try await sink(job.stdoutFile, process, context), try await sink(job.stderrFile, process, context)
-        )
-        var outputs: [String: FileSink] = [:]
-        for (name, path) in job.outputs ?? [:] { outputs[name] = try await sink(path, process, context) }
-        // The capture is longer than the limit, because a secret that is cut would not be found.
-        let outputBytes = min(job.outputBytes ?? .max, settings.outputBytesMax)
-        let capture = OutputPlan.capture(bytesMax: outputBytes == 0 ? 0 : outputBytes + secrets.bytesMax)
-        process.output = stdout.map { .stream($0.write) } ?? capture
-        process.error = stderr.map { .stream($0.write) } ?? capture
-        // A job keeps secrets out of the ledger with a file, or with `output_bytes` of 0. Its log must not have them either.
-        let lines = (
-            output: OutputLines(.stdout, without: secrets, context),
-            error: OutputLines(.stderr, without: secrets, context)
-        )
-        if case .capture(1...) = process.output { process.onOutput = { lines.output.take($0) } }
-        if case .capture(1...) = process.error { process.onError = { lines.error.take($0) } }
-        defer { for output in [lines.output, lines.error] { output.finish() } }
-        return try await metrics.measuring {
-            do {
-                let end = try await metrics.run(process, on: runner)
-                if end.cause == .cancelled { throw CancellationError() }
-                var quoted = end
-                quoted.output.bytes = secrets.redacting(end.output.bytes, keeping: outputBytes)
-                quoted.error.bytes = secrets.redacting(end.error.bytes, keeping: outputBytes)
-                if let failure = exitPolicy.failure(quoted) { throw failure }
-                // No file appears until we know that the program has left all of them.
-                for (name, sink) in outputs { try await copy(name, of: files, to: sink, exitPolicy) }
-                var saved: [String: FileReference] = [:]
-                for (name, sink) in outputs { saved[name] = try await finished(sink, context) }
-                return RunOutput(
-                    end, keeping: outputBytes, without: secrets, stdoutFile: try await finished(stdout, context),
-                    stderrFile: try await finished(stderr, context), outputs: saved)
-            } catch let error as FileError {
-                throw exitPolicy.failure(error)
-            }
-        }
-    }
-
-    /// Opens the file for an output, if the job asks for one. If it is released before it is finished, no file is left behind.
-    private func sink(_ path: String?, _ process: ProcessCommand, _ context: JobContext) async throws -> FileSink? {
-        guard let path else { return nil }
-        // We reserve space, so that a full disk is detected before the program runs. A command can write only to a root that is
-        // writable, so `results` exists.
-        var results = results
-        if let bytes = process.limits.fileBytes { results?.bytesMax = Int64(bytes) }
-        return try await results?.sink(for: context, at: path, reserving: ResultFiles.reservedBytes)
-    }
-
-    private func copy(_ name: String, of files: RunFiles, to sink: FileSink, _ exitPolicy: ExitPolicy) async throws {
-        var offset: Int64 = 0
-        while true {
-            let piece = try await threads.run { [offset] () throws -> [UInt8] in
-                do throws(FileError) {
-                    return try files.output(name, at: sink.path).read(at: offset, count: RootedFiles.pieceBytes)
-                } catch {
-                    throw exitPolicy.failure(lacking: error)
-                }
-            }
-            try await sink.write(piece)
-            offset += Int64(piece.count)
-            if piece.count < RootedFiles.pieceBytes { return }
-        }
-    }
-
-    private func finished(_ sink: FileSink?, _ context: JobContext) async throws -> FileReference? {
-        try await sink?.finish { try await context.confirmClaim() }
     }
 
     /// The variables of the command, the job and its credentials.
@@ -256,7 +211,7 @@ package struct ProcessSubsystem: Subsystem {
         _ context: JobContext
     ) -> ProcessCommand {
         var environment = [
-            "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "HOME": files.home, "TMPDIR": files.home,
+            "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "TMPDIR": files.temporary,
             "GAIA_JOB_KEY": context.idempotencyKey, "GAIA_JOB_ATTEMPT": "\(context.attempt)",
             "GAIA_JOB_TOKEN": "\(context.token)",
         ]
@@ -264,7 +219,7 @@ package struct ProcessSubsystem: Subsystem {
         // Java, Node and Go do not know the limit, and would let garbage exceed it. They need the rest of it for themselves.
         if let bytes = limits.treeMemoryBytes {
             let heapKibibytes = bytes / 1_024 * 7 / 10
-            environment["JAVA_TOOL_OPTIONS"] = "-Xmx\(heapKibibytes)k -Djava.io.tmpdir=\(files.home)"
+            environment["JAVA_TOOL_OPTIONS"] = "-Xmx\(heapKibibytes)k -Djava.io.tmpdir=\(files.temporary)"
             environment["NODE_OPTIONS"] = "--max-old-space-size=\(heapKibibytes / 1_024)"
             environment["GOMEMLIMIT"] = "\(heapKibibytes)KiB"
         }
@@ -276,6 +231,8 @@ package struct ProcessSubsystem: Subsystem {
                 .milliseconds(job.graceMilliseconds ?? RunParameters.graceMillisecondsDefault), settings.graceMax),
             limits: limits, niceness: settings.niceness, memoryPressureScore: 500)
         (process.files, process.cancellationGrace) = (files.rules, settings.cancellationGrace)
+        process.account = files.account
+        files.user.apply(to: &process)
         return process
     }
 }

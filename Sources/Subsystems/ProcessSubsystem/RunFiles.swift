@@ -1,20 +1,44 @@
 import FleetModel
 import ProcessRunner
 import RootedFiles
+import Roots
 
-/// The files of one run, and the rules that confine its program to them. Its methods block, so call them on a thread for files.
+/// The private directory of one run, and the rules that confine its program to it. Its methods block, so call them on a thread for
+/// files.
 ///
-/// Landlock cannot allow the creation of a single name in a directory. So a program writes each output into a private directory,
-/// and the worker copies it to its root when the program has succeeded.
+/// ```
+///  gaia-run-XXXXXX/
+///      home/, tmp/
+///      input-NAME/FILE     a copy of an input, which the program can only read
+///      output-NAME/FILE    where it writes an output
+///      directory/FILE      a copy of the job's working directory
+///      passwd, group       give its user a name
+/// ```
+///
+/// A program never uses a root itself. So it needs no permission there, and the root can be a bucket.
 struct RunFiles: Sendable {
+    /// A path of the job, and where the program has it.
+    struct Copy: Sendable {
+        /// The member of the job, such as `inputs.source`.
+        let member: String
+        let original: RootedPath
+        /// Under ``RunFiles/local``.
+        let place: RootedPath
+    }
+
     /// Nil if the kernel has no Landlock.
     let rules: FileRules?
-    /// The program's home and temporary directory.
-    let home: String
+    /// The program's user; nil for the worker's.
+    let account: Account?
+    let user: RunUser
+    let temporary: String
     let workingDirectory: OpenPath
-    /// The absolute path of each input and output.
-    let paths: [String: String]
-    private let directory: RunDirectory
+    /// By the names of their placeholders.
+    let inputs, outputFiles, outputDirectories: [String: Copy]
+    let directory: Copy?
+    /// The private directory as a root. So no link that the program leaves is ever followed.
+    let local: FileRoots
+    private let top: RunDirectory
 
     /// - Throws: `process.not-allowed` if the job names a file in a root that its command does not list.
     static func checkRoots(of job: RunParameters, _ command: CommandDefinition) throws {
@@ -32,58 +56,70 @@ struct RunFiles: Sendable {
         }
     }
 
-    /// - Parameter account: the program's user; nil for the worker's.
+    /// Creates the directories in `top`. They are empty until ``Staging`` fills them.
     init(
-        _ job: RunParameters, _ command: OpenCommand, account: Account?, roots: FileRoots, settings: ProcessSettings
+        in top: RunDirectory, _ job: RunParameters, _ command: OpenCommand, _ accounts: ProgramAccounts,
+        _ settings: ProcessSettings
     ) throws {
         let rules = settings.isolation == .none ? nil : try Confinement.rules(for: command)
-        var paths: [String: String] = [:]
-        for (name, text) in job.inputs ?? [:] {
-            let path = try RootedPath(text)
-            let isDirectory = try roots.status(path)?.kind == .directory
-            let file = OpenPath(
-                adopting: isDirectory ? try roots.directory(path).duplicate() : try roots.file(path).duplicate())
-            try rules?.allow(file)
-            // The root exists, because its file is open.
-            let root = roots.roots.first { $0.name == path.root }?.directory ?? ""
-            paths[name] = ([Confinement.realPath(root) ?? root] + path.components).joined(separator: "/")
-        }
-        let chosen = try job.directory.map { text in
-            let path = try RootedPath(text)
-            let opened = OpenPath(adopting: try roots.directory(path).duplicate())
-            try rules?.allow(opened, writing: command.definition.writeRoots.contains(path.root))
+        let account = try accounts.next(sharesFiles: true)
+        @discardableResult
+        func add(_ name: String, writing: Bool) throws -> OpenPath {
+            let opened = try top.add(name, for: account)
+            try rules?.allow(opened, writing: writing)
             return opened
         }
-        let directory = try RunDirectory(in: settings.temporaryDirectory)
-        do {
-            let home = try directory.add("home", for: account)
-            try rules?.allow(home, writing: true)
-            for (name, text) in job.outputs ?? [:] {
-                let place = try directory.add("output-\(name)", for: account)
-                try rules?.allow(place, writing: true)
-                paths[name] = "\(directory.path)/\(try Self.place(ofOutput: name, at: RootedPath(text)))"
+        var workingDirectory = try add("home", writing: true)
+        try add("tmp", writing: true)
+        var (inputs, files, directories) = ([String: Copy](), [String: Copy](), [String: Copy]())
+        for (name, path) in job.inputs ?? [:] {
+            try add("input-\(name)", writing: false)
+            inputs[name] = try Copy("inputs.\(name)", path, in: "input-\(name)")
+        }
+        for (name, path) in job.outputs ?? [:] {
+            try add("output-\(name)", writing: true)
+            let copy = try Copy("outputs.\(name)", path, in: "output-\(name)")
+            if command.definition.isDirectory(output: name, at: path) {
+                try add(copy.relativePath, writing: true)
+                directories[name] = copy
+            } else {
+                files[name] = copy
             }
-            workingDirectory = chosen ?? home
-        } catch {
-            _ = directory.remove()
-            throw error
         }
-        (self.rules, self.paths, self.directory, home) = (rules, paths, directory, "\(directory.path)/home")
+        let directory = try job.directory.map { try Copy("directory", $0, in: "directory") }
+        if let directory {
+            _ = try top.add("directory", for: account)
+            workingDirectory = try add(directory.relativePath, writing: command.definition.canWrite(directory.original))
+        }
+        user = try RunUser(
+            account, name: accounts.name, home: "\(top.path)/home", naming: settings.userNaming, in: top, rules: rules)
+        local = try FileRoots([try FileRoot(name: Copy.rootName, directory: top.path)])
+        (self.rules, self.account, self.top, self.workingDirectory) = (rules, account, top, workingDirectory)
+        (self.inputs, outputFiles, outputDirectories, self.directory) = (inputs, files, directories, directory)
+        temporary = "\(top.path)/tmp"
     }
 
-    /// An output keeps the name of its target, because many programs choose a format by the name's ending.
-    private static func place(ofOutput name: String, at target: RootedPath) -> String {
-        "output-\(name)/\(target.name ?? name)"
-    }
-
-    /// Opens what the program has left for an output. A link is refused, because the worker could read more than the program.
-    func output(_ name: String, at target: RootedPath) throws(FileError) -> RegularFile {
-        let roots = try FileRoots([try FileRoot(name: "run", directory: directory.path)])
-        do { return try roots.file(try RootedPath("run:\(Self.place(ofOutput: name, at: target))")) } catch {
-            throw FileError(error.reason, "outputs.\(name)", error.detail)
+    /// The absolute path of each input and output.
+    var paths: [String: String] {
+        inputs.merging(outputFiles) { $1 }.merging(outputDirectories) { $1 }.mapValues {
+            "\(top.path)/\($0.relativePath)"
         }
     }
+}
 
-    /// - Returns: false if some of the temporary files stay.
-    func remove() -> Bool { directory.remove() }
+extension RunFiles.Copy {
+    fileprivate static let rootName = "run"
+
+    /// A copy keeps the name of its original, because many programs choose a format by the name's ending.
+    fileprivate init(_ member: String, _ path: String, in holder: String) throws(FileError) {
+        let original = try RootedPath(path)
+        // These characters stand for bytes that are not UTF-8, which we cannot pass in an argument.
+        let scalars = (original.name ?? original.root).unicodeScalars.map {
+            (0xEF80...0xEFFF).contains($0.value) ? "_" : $0
+        }
+        let place = try RootedPath("\(Self.rootName):\(holder)").appending(String(String.UnicodeScalarView(scalars)))
+        self.init(member: member, original: original, place: place)
+    }
+
+    fileprivate var relativePath: String { place.components.joined(separator: "/") }
 }

@@ -2,7 +2,9 @@ import FoundationEssentials
 import Outbound
 import ProcessRunner
 import RootedFiles
+import Roots
 import SubsystemKit
+import TextEncodings
 
 /// The output of `process.run.v1` and `process.run-once.v1`.
 package struct RunOutput: Codable, Sendable {
@@ -36,8 +38,10 @@ package struct RunOutput: Codable, Sendable {
     package let exit: Int32
     package private(set) var stdout: Written
     package private(set) var stderr: Written
-    /// The file of each output of the command.
-    package let outputs: [String: FileReference]?
+    /// The file or directory of each output of the command.
+    package let outputs: [String: SavedOutput]?
+    /// The changes to the job's working directory, if the program could change it.
+    package let directory: SavedOutput?
     /// The members that are left out because they contain the secret of a credential, such as `stdout.text`.
     package private(set) var withheld: [String]?
     package let durationMilliseconds: Int64
@@ -50,7 +54,7 @@ package struct RunOutput: Codable, Sendable {
     package let strays: Int
 
     enum CodingKeys: String, CodingKey {
-        case exit, stdout, stderr, outputs, withheld, strays
+        case exit, stdout, stderr, outputs, directory, withheld, strays
         case durationMilliseconds = "duration_ms"
         case userMilliseconds = "user_ms"
         case systemMilliseconds = "system_ms"
@@ -60,13 +64,14 @@ package struct RunOutput: Codable, Sendable {
     /// - Parameter count: how many bytes of each stream to keep. `end` has more, so that a secret at the cut is found.
     init(
         _ end: ProcessEnd, keeping count: Int, without secrets: UsedSecrets, stdoutFile: FileReference?,
-        stderrFile: FileReference?, outputs: [String: FileReference]
+        stderrFile: FileReference?, outputs: [String: SavedOutput], directory: SavedOutput?
     ) {
         // If a signal terminates the program, the job fails and has no output. So this is never -1 in a result.
         exit = if case .exited(let status) = end.status { status } else { -1 }
         stdout = Written(end.output, keeping: count, stdoutFile)
         stderr = Written(end.error, keeping: count, stderrFile)
         self.outputs = outputs.isEmpty ? nil : outputs
+        self.directory = directory
         durationMilliseconds = end.duration.milliseconds
         userMilliseconds = end.userTime.milliseconds
         systemMilliseconds = end.systemTime.milliseconds

@@ -116,14 +116,16 @@ package struct RunParameters: JobParameters {
                 description: "for each input of the command, a file or directory under a root, such as data:a.csv"),
             "outputs": .map(
                 of: .string(format: "gaia-write-path"),
-                description: "for each output of the command, a file under a root; it appears if the program succeeds"),
+                description:
+                    "for each output of the command, a file or directory under a root; it appears if the program succeeds"
+            ),
             "arguments": .array(
                 of: .string(), description: "only for a command with free_arguments; at most \(argumentsMax)"),
             "environment": .map(of: .string(), description: "variables; only those that the command lists"),
             "credentials": CredentialStore.schema,
             "directory": .string(
                 description:
-                    "working directory, under a root, such as data:work; the program can use all that is in it",
+                    "working directory, under a root, such as data:work; the program gets a copy, and its changes are saved if it succeeds",
                 format: "gaia-write-path"),
             "stdin": .string(description: "standard input, as text"),
             "stdin_base64": .string(description: "standard input, as bytes in Base64"),
@@ -192,6 +194,9 @@ package struct RunParameters: JobParameters {
             if let statuses, statuses.isEmpty || !statuses.allSatisfy({ (0...255).contains($0) }) {
                 throw InvalidParameters("'\(name)' must list exit statuses from 0 to 255")
             }
+        }
+        if let status = retryExit?.first(where: (expectedExit ?? [0]).contains) {
+            throw InvalidParameters("the exit status \(status) means success, so 'retry_exit' cannot have it")
         }
     }
 

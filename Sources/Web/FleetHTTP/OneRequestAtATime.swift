@@ -34,6 +34,11 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
     private var piecesLeft = 0
     /// The bytes of the response that are still in this process. Nil for a stream, which must bound itself.
     private var unsent: Int?
+    /// How many more bytes the response has announced.
+    private var bytesLeft: Int?
+    /// A client that has all announced bytes can send its next request, which would count as pipelining until the response has ended.
+    /// So the last piece leaves together with the end.
+    private var lastPiece: NIOAny?
     /// The bytes of the body that have arrived before the server wants it. Nil from then on.
     private var early: Int?
     private var isReadHeld = false
@@ -92,6 +97,8 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
         if chargedBytes > 0 { backlog.append(input) } else { input(context) }
     }
 
+    fileprivate var hasWholeRequest: Bool { phase == .answering }
+
     private var chargedBytes: Int { early.map { $0 > Self.earlyBytes.free ? $0 : 0 } ?? 0 }
 
     func read(context: ChannelHandlerContext) {
@@ -128,12 +135,24 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
             // Hummingbird must see the end of the input.
             if backlog.isEmpty { early = nil } else { context.channel.acceptBody() }
             if isLast { head.headerFields[.connection] = "close" }
-            unsent = head.headerFields.contains(.contentLength) ? 0 : nil
+            bytesLeft = head.headerFields[.contentLength].flatMap { Int($0) }
+            unsent = bytesLeft == nil ? nil : 0
             context.write(wrapOutboundOut(.head(head)), promise: promise)
         case .body(let piece):
-            unsent? += piece.readableBytes
+            let (count, isFirst) = (piece.readableBytes, unsent ?? 0 == 0)
+            unsent? += count
+            bytesLeft? -= count
+            if bytesLeft == 0, count > 0, promise == nil {
+                lastPiece = data
+                return
+            }
+            if isFirst { return context.write(data, promise: promise) }
+            // A large file is sent in pieces. Those that have left need no memory, so they must not count against the client.
+            let promise = promise ?? context.eventLoop.makePromise()
+            promise.futureResult.assumeIsolated().whenSuccess { self.unsent? -= count }
             context.write(data, promise: promise)
         case .end:
+            if let piece = lastPiece.take() { context.write(piece, promise: nil) }
             let promise = promise ?? context.eventLoop.makePromise()
             promise.futureResult.assumeIsolated().whenSuccess {
                 (self.phase, self.unsent) = (.idle, nil)
@@ -177,6 +196,15 @@ extension Channel {
             }
             (context.handler as? OneRequestAtATime)?.acceptBody(context)
         }
+    }
+
+    /// Whether the end of the current request has arrived, and the connection is still open.
+    package func hasWholeRequest() async -> Bool {
+        // `try?`: a closed channel has no handlers.
+        let answer = try? await eventLoop.submit {
+            try self.pipeline.syncOperations.handler(type: OneRequestAtATime.self).hasWholeRequest
+        }.get()
+        return answer == true
     }
 
     /// Drops all bytes that arrive from now on. The end of the input is still noticed.

@@ -12,6 +12,8 @@ package struct PagePart: Sendable {
     package var assets: [String: Asset] = [:]
     /// Describes the feature's own workers in tables of workers; returns nil for others.
     package var workerCells: (@Sendable (PageContext, WorkerRecord, LedgerSnapshot, _ isBrief: Bool) -> WorkerCells?)?
+    /// A section for the page of a job whose payload the user can see.
+    package var jobSection: (@Sendable (PageContext, JobRecord) async throws -> HTML)?
     /// Whether Activity must hide the target of one of the feature's actions from this user.
     package var hidesTarget: (@Sendable (PageContext, OperatorAction) -> Bool)?
     /// The path of a JavaScript module with which pages follow events. It exports `connect`; see `pages.js`.

@@ -1,5 +1,6 @@
 import FleetModel
 import HTTPTypes
+import Hummingbird
 import NIOCore
 import Synchronization
 
@@ -19,13 +20,16 @@ package final class HTTPCall: Sendable {
     package let channel: any Channel
     /// The segments of the route's path.
     let pattern: [String]
+    /// The body that is still to be read, if the route streams it.
+    let stream: RequestBody?
     private let received = Mutex<[UInt8]>([])
     package let disconnect = ClientDisconnect()
 
     init(
         _ head: HTTPRequest, _ target: RequestTarget, traceparent: String?, wait: Duration?, caller: Caller?,
-        channel: any Channel, pattern: [String]
+        channel: any Channel, pattern: [String], stream: RequestBody?
     ) {
+        self.stream = stream
         (method, self.target, headers, self.traceparent) = (head.method, target, head.headerFields, traceparent)
         (self.wait, knownCaller, self.channel, self.pattern) = (wait, caller, channel, pattern)
     }
@@ -38,7 +42,7 @@ package final class HTTPCall: Sendable {
     /// The decoded segment of the path that the route calls `{name}`. It can be any text, also an empty one.
     package func parameter(_ name: String) -> String {
         guard let index = pattern.firstIndex(of: "{\(name)}") else { preconditionFailure("the route has no {\(name)}") }
-        return target.segments[index]
+        return index == pattern.count - 1 ? target.segments[index...].joined(separator: "/") : target.segments[index]
     }
 
     /// The members of the body, which must be a JSON object. If you read one that has the wrong type, the answer is 422.

@@ -59,6 +59,7 @@ package struct HTTPSettings: SettingGroup {
     package var waitsMax = 2_000
     package var waitMax: Duration = .seconds(60)
     package var bodyBytesMax = 4 << 20
+    package var uploadBytesMax = 16 << 30
     package var unfinishedJobsMax = 100_000
 
     package init() {}
@@ -88,5 +89,6 @@ package struct HTTPSettings: SettingGroup {
         .number(
             "http.body_bytes", \.bodyBytesMax, 1_024...268_435_456,
             "The largest request body. It must be larger than limits.payload_bytes and limits.output_bytes."),
+        .number("http.upload_bytes", \.uploadBytesMax, 1...(64 << 30), "The largest file that a client can put."),
     ]
 }

@@ -94,7 +94,8 @@ struct OpenAPI {
         if let body = about.body {
             schemas.append(body)
             operation["requestBody"] = .object([
-                "required": .bool(true), "content": Self.content("application/json", body),
+                "required": .bool(true),
+                "content": Self.content(body.isBytes ? "application/octet-stream" : "application/json", body),
             ])
             errors += [415, 422]
         }

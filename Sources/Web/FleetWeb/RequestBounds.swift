@@ -93,7 +93,7 @@ final class RequestBounds: Sendable {
     func read(_ request: Request, on channel: any Channel, atMost limit: BodyLimit, charging portion: Share.Portion)
         async throws -> [UInt8]
     {
-        let tooLarge = Problem.tooLarge("a request can have at most \(limit.bytes) bytes\(limit.advice)")
+        let tooLarge = limit.refusal
         let declared = request.headers[.contentLength].flatMap { Int($0) }
         guard declared ?? 0 <= limit.bytes else { throw tooLarge }
         channel.acceptBody()

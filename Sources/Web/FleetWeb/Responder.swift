@@ -134,8 +134,13 @@ final class Responder: HTTPResponder {
     ) async throws(Problem) -> Caller? {
         guard match.needs != .anyone else { return nil }
         let queryToken = match.group.acceptsTokenInQuery ? try target.get().query["access_token"] : nil
-        let caller = try await authenticator.caller(
-            request.headers, queryToken: queryToken, from: channel.remoteAddress?.ipAddress)
+        let caller =
+            if match.group.acceptsSession, let cookie = request.sessionInPlaceOfToken {
+                try await cookie.caller(authenticator)
+            } else {
+                try await authenticator.caller(
+                    request.headers, queryToken: queryToken, from: channel.remoteAddress?.ipAddress)
+            }
         try caller.require(match.needs)
         return caller
     }
@@ -160,21 +165,21 @@ final class Responder: HTTPResponder {
     ) throws(Problem) -> (Route, HTTPCall) {
         let route = try match.route.get()
         try target.checkParameters(route.about.query.names + (match.group.acceptsTokenInQuery ? ["access_token"] : []))
-        if [.post, .put, .patch].contains(request.method) { try checkContent(request) }
+        let isStreamed = route.about.body?.isBytes == true
+        if [.post, .put, .patch].contains(request.method) { try checkContent(request, isJSON: !isStreamed) }
         let seconds = try target.number("wait", HTTPConfiguration.waitRange) ?? 0
         let call = HTTPCall(
             request.head, target, traceparent: traceparent,
             wait: seconds > 0 ? min(.seconds(seconds), configuration.waitMax) : nil, caller: caller,
-            channel: context.channel, pattern: match.pattern)
+            channel: context.channel, pattern: match.pattern, stream: isStreamed ? request.body : nil)
         return (route, call)
     }
 
-    private func checkContent(_ request: Request) throws(Problem) {
+    private func checkContent(_ request: Request, isJSON: Bool) throws(Problem) {
         let type = request.headers[.contentType] ?? ""
         let parts = type.lowercased().split(separator: ";").map { $0.filter { $0 != " " && $0 != "\t" && $0 != "\"" } }
-        guard parts.first == "application/json",
-            parts.dropFirst().allSatisfy({ !$0.hasPrefix("charset=") || $0 == "charset=utf-8" })
-        else {
+        let isUTF8 = parts.dropFirst().allSatisfy { !$0.hasPrefix("charset=") || $0 == "charset=utf-8" }
+        guard !isJSON || parts.first == "application/json" && isUTF8 else {
             throw Problem(.unsupportedMediaType, "send the body as 'Content-Type: application/json', in UTF-8")
         }
         if let coding = request.headers[.contentEncoding], coding.lowercased() != "identity" {
@@ -186,7 +191,7 @@ final class Responder: HTTPResponder {
 
     private func answer(_ call: HTTPCall, _ route: Route, _ request: Request) async throws -> Response {
         try await bounds.serve(call.knownCaller, on: call.channel, disconnect: call.disconnect) { bytes in
-            if request.hasBody {
+            if request.hasBody, call.stream == nil {
                 let usual = BodyLimit(configuration.bodyBytesMax, " (http.body_bytes); send less at a time")
                 let limit = route.bodyLimit ?? (call.method == .post ? usual : .small())
                 call.body = try await bounds.read(request, on: call.channel, atMost: limit, charging: bytes)
@@ -217,6 +222,13 @@ final class Responder: HTTPResponder {
 }
 
 extension Request {
+    /// Another site can make a browser send its cookie. So it counts only for requests that change nothing.
+    fileprivate var sessionInPlaceOfToken: SessionCookie? {
+        guard [.get, .head].contains(method), !headers.contains(.authorization) else { return nil }
+        let cookie = SessionCookie(headers[values: .cookie], host: head.authority)
+        return cookie.secret == nil ? nil : cookie
+    }
+
     package var hasBody: Bool {
         headers[.transferEncoding] != nil || (headers[.contentLength].map { $0 != "0" } ?? false)
     }

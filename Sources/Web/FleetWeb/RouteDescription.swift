@@ -88,6 +88,10 @@ extension APISchema {
         ]
     ).named("Problem")
 
+    /// A body that is not JSON, and can have any size.
+    package static func bytes(_ text: String) -> APISchema { .string(text, format: "binary") }
+    var isBytes: Bool { keywords["format"]?.string == "binary" }
+
     /// The query parameter `wait`.
     package static func wait(_ text: String) -> APISchema { .integer(text, in: HTTPConfiguration.waitRange) }
 }

@@ -12,6 +12,8 @@ final class RouteTable: Sendable {
         /// With placeholders, as text and as segments.
         var path = ""
         var pattern: [String] = []
+
+        var takesSlashes: Bool { (try? route.get())?.takesSlashes == true }
     }
 
     /// Each path has its segments, with nil for a placeholder. If several match, the first counts.
@@ -52,7 +54,8 @@ final class RouteTable: Sendable {
     func match(_ method: HTTPRequest.Method, _ target: RequestTarget?) -> Match {
         let segments = target?.segments ?? []
         let path = paths.first { path in
-            path.shape.count == segments.count && path.shape.elementsEqual(segments) { $0 == nil || $0 == $1 }
+            path.shape.count <= segments.count && zip(path.shape, segments).allSatisfy { $0 == nil || $0 == $1 }
+                && (path.shape.count == segments.count || path.matches.values.contains(where: \.takesSlashes))
         }
         let found = path?.matches ?? [:]
         if let match = found[method] { return match }

@@ -71,5 +71,5 @@ package struct WebContext: Sendable {
     package let unfinished: UnfinishedJobs
     package let metrics: any MetricsFactory
     package let logger: Logger
-    var parts: [any WebPart] = []
+    package internal(set) var parts: [any WebPart] = []
 }

@@ -36,6 +36,28 @@ private struct Ship: JobWithOutput {
 struct StepKitTests {
     private let runner = JobRunner([Order.definition, Ship.definition])
 
+    @Test("A handler calls a type by its name, with a payload that it writes in place")
+    func callByName() async throws {
+        struct Stat: Decodable { var bytes: Int }
+        let (name, cursor) = (#"a", "b": "c"#, String?.none)
+        let definition = JobDefinition(Order.self) { (order, context) -> String in
+            let payload: JSONLiteral = [
+                "path": "data:\(name)", "cursor": JSONLiteral(cursor), "days": JSONLiteral(order.days),
+                "list": [9_007_199_254_740_993, 0.5, true, JSONLiteral(cursor), [:], []],
+                "raw": JSONLiteral(try RawJSON("1.10")),
+            ]
+            return "\(try await context.call("stat", "file.stat.v1", payload, as: Stat.self).bytes)"
+        }
+        let run = try await JobRunner([definition]).run(Order(), script: [try .call("stat", returns: ["bytes": 7])])
+        #expect(try run.value == "7")
+        let child = try #require(run.steps.first?.child)
+        #expect(child.type == "file.stat.v1")
+        #expect(
+            String(decoding: child.payload, as: UTF8.self)
+                == #"{"days":3,"list":[9007199254740993,0.5,true,null,{},[]],"path":"data:a\", \"b\": \"c","raw":1.10}"#
+        )
+    }
+
     @Test(
         "A job runs through its steps, waits and child without taking time", arguments: [Crashes.never, .afterEachStep])
     func wholeJob(crashes: Crashes) async throws {

@@ -67,7 +67,7 @@ struct DeploymentFilesTests {
         let known = Set(FleetConfiguration.descriptions(Features.standard.settings).map(\.variable))
         for file in try Self.files("systemd") {
             let text = try String(contentsOf: file, encoding: .utf8)
-            for variable in text.matches(of: /GAIA_[A-Z_]+/).map({ String($0.output) }) {
+            for variable in text.matches(of: /GAIA_[A-Z0-9_]+/).map({ String($0.output) }) {
                 #expect(known.contains(variable), "\(file.lastPathComponent): \(variable)")
             }
         }
@@ -92,7 +92,9 @@ struct DeploymentFilesTests {
         for file in texts {
             // Skip images.
             guard let text = try? String(contentsOf: file, encoding: .utf8) else { continue }
-            for variable in Set(text.matches(of: /GAIA_[A-Z_]*[A-Z]/).map { String($0.output) }) {
+            // Python can fill in the end of a name, as in f"GAIA_SECRET_{name}".
+            let names = text.matches(of: /GAIA_[A-Z0-9_]*[A-Z](?:_\{)?/).map { String($0.output) }
+            for variable in Set(names.map { $0.replacing("{", with: "NAME") }) {
                 if deleted.contains(where: variable.hasPrefix) { continue }
                 let settings = try? FleetConfiguration(environment: [variable: "1"], groups: Features.standard.settings)
                 #expect(settings?.warnings ?? [] == [], "\(file.lastPathComponent)")
@@ -114,7 +116,7 @@ struct DeploymentFilesTests {
         // A section, a member of a job's parameters, and names in SQL.
         let others = [
             "worker.slots", "limits.memory_bytes", "usability.alert_threshold", "usability.answer_alert",
-            "usability.take_snapshots", "usability.learner_state",
+            "usability.take_snapshots", "usability.learner_state", "limits.file_bytes",
         ]
         for search in searches {
             let found = try await Self.verdict("/bin/grep", ["-rIohP"] + search + places.map { "\(packageRoot)/\($0)" })
@@ -126,7 +128,8 @@ struct DeploymentFilesTests {
 
     @Test("The examples in the comments of configs/gaia.yaml are valid settings")
     func example() throws {
-        let text = Features.standard.settingsFile
+        // A file that a setting names must exist.
+        let text = Features.standard.settingsFile.replacing("/etc/gaia/cas.pem", with: "\(packageRoot)/README.md")
         let whole = text.replacing(/(?m)^( +)# ([a-z_]+: )/) { "\($0.output.1)\($0.output.2)" }
         let configuration = try FleetConfiguration(
             file: ("gaia.yaml", whole), environment: [:], groups: Features.standard.settings)

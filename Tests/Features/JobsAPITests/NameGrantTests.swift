@@ -102,6 +102,13 @@ struct NameGrantTests {
                 ("file.move", #""from": "data:in/a", "to": "data:out/a""#, "write-file:data:in/a"),
                 ("network.download", #"\#(url), "path": "data:in/a""#, "write-file:data:in/a"),
                 ("browser.visit", #"\#(url), "screenshot": {"file": "data:x"}"#, "write-file:data:x"),
+                ("browser.visit", #"\#(url), "download": {"file": "data:x"}"#, "write-file:data:x"),
+                ("browser.visit", #"\#(url), "page": {"sign_in": "shop"}"#, "credential:use-sign-in/shop"),
+                (
+                    "browser.script",
+                    #""steps": [{"do": "goto", \#(url)}, {"do": "upload", "selector": "a", "files": ["data:x"]}]"#,
+                    "read-file:data:x"
+                ),
                 ("browser.visit", #"\#(url), "pdf": {"file": "data:x"}"#, "write-file:data:x"),
                 (
                     "browser.script", #""steps": [{"do": "goto", \#(url)}, {"do": "pdf", "file": "data:x"}]"#,

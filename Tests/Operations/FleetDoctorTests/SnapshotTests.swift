@@ -88,6 +88,13 @@ struct SnapshotTests {
             $0.database?.fleet?.backlogs = [BacklogRecord(SubsystemRecord(name: "file", mode: .fair, isRemote: true))]
             $0.broker?.queues["gaia.jobs.file"]?.messages = 1
         },
+        .database(.rootDifferent) { $0.fleet?.addRoot(.different) },
+        .database(.rootUnreadable) { $0.fleet?.addRoot(.unreadable) },
+        .database(.rootUnserved) {
+            var backlog = BacklogRecord(SubsystemRecord(name: "api", mode: .fifo, isRemote: false))
+            backlog.unservedRoots = ["data"]
+            $0.fleet?.backlogs = [backlog]
+        },
         .database(.claimsStalled) { $0.fleet?.workers = [worker("one", serving: "api", stalledSeconds: 12)] },
         .database(.consumerMissing) { $0.fleet?.workers.append(worker("two", serving: "file")) },
     ]
@@ -278,4 +285,11 @@ struct SnapshotTests {
             fleet: LedgerSnapshot(overview: overview, workers: [worker("one", serving: "api")]))
         return Deployment(needs: needs, broker: broker, database: database)
     }()
+}
+
+extension LedgerSnapshot {
+    fileprivate mutating func addRoot(_ state: RootState) {
+        roots = [RootRecord(name: "data", identity: "a", location: "/srv/data")]
+        rootWorkers = [RootWorkers(root: "data", state: state, location: "/srv/data", names: ["one"])]
+    }
 }

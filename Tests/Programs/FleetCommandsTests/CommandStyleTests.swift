@@ -44,7 +44,11 @@ struct CommandStyleTests {
         let commands = try await Self.commands()
         #expect(commands.count > 60)
         for command in commands {
-            #expect(!synonyms.contains(command.commandName), "\(command.path): use add, set, list, show or remove")
+            // These two copy a file in one direction, as in sftp. They do not show or set a record.
+            let isTransfer = ["gaia file get", "gaia file put"].contains(command.path)
+            #expect(
+                isTransfer || !synonyms.contains(command.commandName),
+                "\(command.path): use add, set, list, show or remove")
             let arguments = command.arguments ?? []
             let isLeaf = (command.subcommands ?? []).isEmpty
             if isLeaf, ["list", "show"].contains(command.commandName) || command.abstract?.hasPrefix("List ") == true {

@@ -3,6 +3,7 @@ import AddressPolicy
 import FleetModel
 import Foundation
 import RootedFiles
+import Roots
 import TestSupport
 import Testing
 
@@ -126,14 +127,14 @@ extension WebService {
 final class ResultRoot: Sendable {
     let directory: String
     let results: ResultFiles
-    let roots: FileRoots
+    let roots: Roots
     private let threads = FileThreads(named: "results", count: 2)
 
     init(bytesMax: Int64 = 1 << 30) throws {
         directory = FileManager.default.temporaryDirectory.appending(path: "api-\(UUID().uuidString)").path
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
-        roots = try FileRoots([FileRoot(name: "data", directory: directory)])
-        results = try ResultFiles(roots: roots, threads: threads, bytesMax: bytesMax)
+        roots = try Roots([FileRoot(name: "data", directory: directory)], threads: threads)
+        results = try ResultFiles(roots: roots, bytesMax: bytesMax)
     }
 
     /// Stops the threads and deletes the directory.
@@ -147,8 +148,7 @@ final class ResultRoot: Sendable {
     }
 
     func content(_ reference: FileReference) throws -> Data {
-        let file = try roots.file(RootedPath(reference.path))
-        return Data(try file.read(at: 0, count: Int(reference.bytes)))
+        try Data(contentsOf: URL(filePath: "\(directory)/\(reference.path.dropFirst("data:".count))"))
     }
 
     /// All regular files under the root, with the fleet's own.

@@ -2,6 +2,7 @@ import APISubsystem
 import FleetModel
 import Foundation
 import RootedFiles
+import Roots
 import TestSupport
 import Testing
 
@@ -13,8 +14,8 @@ extension ServerTests {
         ) async throws {
             try await SmallDisk.with(megabytes: megabytes) { disk async throws in
                 let threads = FileThreads(named: "results", count: 1)
-                let roots = try FileRoots([FileRoot(name: "data", directory: disk.path)])
-                let results = try ResultFiles(roots: roots, threads: threads, bytesMax: 1 << 30)
+                let roots = try Roots([FileRoot(name: "data", directory: disk.path)], threads: threads)
+                let results = try ResultFiles(roots: roots, bytesMax: 1 << 30)
                 let result: Result<Void, any Error>
                 do {
                     try await WebService.with { service async throws in
@@ -63,7 +64,7 @@ extension ServerTests {
                     }
                 }
                 let files = try FileManager.default.subpathsOfDirectory(atPath: disk.path)
-                #expect(!files.contains { $0.contains(".gaia-") }, "\(files)")
+                #expect(!files.contains { $0.contains(".gaia-") && $0 != ".gaia-unfinished" }, "\(files)")
             }
         }
     }

@@ -1,6 +1,7 @@
 import APISubsystem
 import FleetModel
 import Foundation
+import Outbound
 import TestSupport
 import Testing
 
@@ -12,7 +13,8 @@ extension ServerTests {
             try await Nginx.with { nginx async throws in
                 try await withAPI(try localSettings { $0.responseBytesMax = 100_000 }) { api async throws in
                     let hello = try await api.call(RequestParameters(url: "\(nginx.url)/hello.txt"))
-                    #expect((hello.status, hello.body, hello.headers["content-type"]) == (200, "hello\n", "text/plain"))
+                    #expect(
+                        (hello.status, hello.body, hello.headers["content-type"]) == (200, "hello\n", ["text/plain"]))
 
                     let moved = try await api.call(RequestParameters(url: "\(nginx.url)/moved", followRedirects: 1))
                     #expect((moved.body, moved.finalURL) == ("hello\n", "\(nginx.url)/hello.txt"))
@@ -23,12 +25,14 @@ extension ServerTests {
                             == "api.address-refused")
 
                     let long = try await api.call(RequestParameters(url: "\(nginx.url)/long.txt"))
-                    #expect(long.headers["content-encoding"] == "gzip")
+                    #expect(long.headers["content-encoding"] == ["gzip"])
                     #expect((long.bytes, long.body?.hasPrefix("compressible compressible")) == (65_000, true))
 
                     #expect(
                         try await api.failure(RequestParameters(url: "\(nginx.url)/private.txt")).code == "api.401")
-                    let login = ["Authorization": "Basic \(Data("user:secret".utf8).base64EncodedString())"]
+                    let login: NamedValues = [
+                        "Authorization": "Basic \(Data("user:secret".utf8).base64EncodedString())"
+                    ]
                     #expect(
                         try await api.call(RequestParameters(url: "\(nginx.url)/private.txt", headers: login)).body
                             == "private\n")

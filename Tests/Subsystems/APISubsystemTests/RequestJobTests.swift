@@ -22,10 +22,10 @@ struct RequestParametersTests {
             #"{"url":"http://example.org"}"#, #"{"url":"HTTPS://example.org/a?b#c"}"#,
             #"{"url":"http://h","method":"DELETE","headers":{"Accept":"text/plain"},"body":"ä","timeout_ms":1,"expected_status":[404]}"#,
             #"{"url":"http://h","method":null,"headers":null,"body":null,"timeout_ms":null,"expected_status":null}"#,
-            #"{"url":"http://h","timeout_ms":240000,"expected_status":[100,599],"headers":{}}"#,
+            #"{"url":"http://h","timeout_ms":3600000,"expected_status":[100,599],"headers":{}}"#,
             #"{"url":"http://h","other":null}"#,
-            #"{"url":"http://h","json":{"a":[1,2.5,null,true,"x",{}]},"follow_redirects":20,"response":"file","file":"data:a/b"}"#,
-            #"{"url":"http://h","json":null,"body":"b","response":"auto","follow_redirects":0}"#,
+            #"{"url":"http://h","method":"GET","json":{"a":[1,2.5,null,true,"x",{}]},"follow_redirects":20,"response":"file","file":"data:a/b"}"#,
+            #"{"url":"http://h","method":"PUT","json":null,"body":"b","response":"auto","follow_redirects":0}"#,
         ])
     func valid(_ payload: String) async throws { #expect(try await flaw(payload) == nil) }
 
@@ -43,8 +43,8 @@ struct RequestParametersTests {
             (#"{"url":"http://h","headers":["a"]}"#, "'headers' is not of type object"),
             (#"{"url":"http://h","headers":{"a":1}}"#, "'headers.a' is not of type string"),
             (#"{"url":"http://h","body":{}}"#, "'body' is not of type string"),
-            (#"{"url":"http://h","timeout_ms":0}"#, "'timeout_ms' must be from 1 to 240000"),
-            (#"{"url":"http://h","timeout_ms":240001}"#, "'timeout_ms' must be from 1"),
+            (#"{"url":"http://h","timeout_ms":0}"#, "'timeout_ms' must be from 1 to 3600000"),
+            (#"{"url":"http://h","timeout_ms":3600001}"#, "'timeout_ms' must be from 1"),
             (#"{"url":"http://h","timeout_ms":"5"}"#, "'timeout_ms' is not of type integer"),
             (#"{"url":"http://h","expected_status":[]}"#, "'expected_status' must list"),
             (#"{"url":"http://h","expected_status":[99]}"#, "'expected_status' must list"),
@@ -53,6 +53,31 @@ struct RequestParametersTests {
             (#"{"url":"http://h","follow_redirects":21}"#, "'follow_redirects' must be from 0 to 20"),
             (#"{"url":"http://h","follow_redirects":-1}"#, "'follow_redirects' must be"),
             (#"{"url":"http://h","body":"a","json":{}}"#, "'body' and 'json' are both set"),
+            (#"{"url":"http://h","json":{}}"#, "'json' needs a 'method'"),
+            (#"{"url":"http://h","method":"HEAD","body":""}"#, "a HEAD request has no body"),
+            (#"{"url":"http://h","method":"HEAD","file":"data:a"}"#, "the response to HEAD has no body"),
+            (#"{"url":"http://h","headers":{"Host":"a","host":"b"}}"#, "'headers' has Host more than once"),
+            (#"{"url":"http://h","headers":{"a":[["b"]]}}"#, "'headers.a' is not of type string"),
+            (#"{"url":"http://h","encoding":"runes"}"#, "'encoding' must be one of utf-8"),
+            (#"{"url":"http://h","encoding":"latin1","file":"data:a"}"#, "'encoding' needs 'response': 'inline'"),
+            (#"{"url":"http://h","method":"PUT","form":{"a":"\ud800"}}"#, "a string has half of a surrogate pair"),
+            (#"{"url":"http://h","method":"PUT","form":{"\ud800":""}}"#, "a string has half of a surrogate pair"),
+            (#"{"url":"http://h","method":"PUT","body_base64":"a b"}"#, "'body_base64' is not valid Base64"),
+            (#"{"url":"http://h","method":"PUT","body_file":"/etc/passwd"}"#, "'body_file' is not a valid path"),
+            (
+                #"{"url":"http://h","method":"PUT","body":"日","headers":{"Content-Type":"a/b;charset=latin1"}}"#,
+                "'body' does not fit the charset"
+            ),
+            (#"{"url":"http://h","method":"PUT","multipart":[]}"#, "'multipart' must have at least one"),
+            (#"{"url":"http://h","method":"PUT","multipart":[{"name":"a"}]}"#, "'multipart[0]' must have exactly one"),
+            (
+                #"{"url":"http://h","method":"PUT","multipart":[{"name":"a","value":"","content_type":"a\r\nb"}]}"#,
+                "'multipart[0].content_type' must not"
+            ),
+            (
+                #"{"url":"http://h","method":"PUT","multipart":[{"name":"a","value":""}],"headers":{"Content-Type":"a/b"}}"#,
+                "with 'multipart', a header Content-Type must"
+            ),
             (#"{"url":"http://h","response":"disk"}"#, "'response'"),
             (#"{"url":"http://h","response":"inline","file":"data:a"}"#, "'file' has no effect"),
             (#"{"url":"http://h","file":"/etc/passwd"}"#, "'file' is not a valid path"),
@@ -77,7 +102,8 @@ struct RequestParametersTests {
         #expect(
             Set(members.keys) == [
                 "url", "method", "headers", "body", "json", "timeout_ms", "expected_status", "follow_redirects",
-                "response", "file", "credentials", "form", "retry_status",
+                "response", "file", "credentials", "form", "retry_status", "body_base64", "body_file", "multipart",
+                "encoding",
             ])
         #expect(tree["required"] as? [String] == ["url"])
         #expect(tree["title"] as? String == "api.request.v1")
@@ -85,6 +111,7 @@ struct RequestParametersTests {
             url: "http://h", method: "GET", headers: [:], body: "", json: RawJSON("null"), timeoutMilliseconds: 1,
             expectedStatus: [200], followRedirects: 1, response: .file, file: "data:a")
         (whole.credentials, whole.form, whole.retryStatus) = ([], [:], [409])
+        (whole.bodyBase64, whole.bodyFile, whole.multipart, whole.encoding) = ("", "data:a", [], "utf-8")
         let payload = try JSONEncoder().encode(whole)
         let written = try #require(try JSONSerialization.jsonObject(with: payload) as? [String: Any])
         #expect(Set(written.keys) == Set(members.keys), "the encoded members are those of the schema")
@@ -131,10 +158,10 @@ extension ServerTests {
         func output() async throws {
             let output = try await call(RequestParameters(url: "\(url)/bytes/5"))
             #expect((output.status, output.body, output.bodyBase64, output.bytes) == (200, "xxxxx", nil, 5))
-            #expect(output.headers["content-length"] == "5")
+            #expect(output.headers["content-length"] == ["5"])
             #expect(output.durationMilliseconds >= 0)
             let twice = try await call(RequestParameters(url: "\(url)/headers"))
-            #expect(twice.headers["x-one"] == "a, b")
+            #expect(twice.headers["x-one"] == ["a", "b"])
             #expect((twice.body, twice.bytes) == ("", 0))
         }
 

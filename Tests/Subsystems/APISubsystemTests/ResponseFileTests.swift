@@ -40,11 +40,22 @@ extension ServerTests {
         func named(_ bytes: Int) async throws {
             try await with { api, root async throws in
                 let output = try await api.call(
-                    RequestParameters(url: "\(url)/bytes/\(bytes)", response: .file, file: "data:a/b.bin"))
+                    RequestParameters(url: "\(url)/bytes/\(bytes)", file: "data:a/b.bin"))
                 let file = try #require(output.file)
                 #expect((file.path, file.bytes, output.bytes) == ("data:a/b.bin", Int64(bytes), bytes))
                 #expect(try root.content(file) == Data(repeating: 120, count: bytes))
                 #expect(try root.files == ["a/b.bin"])
+            }
+        }
+
+        @Test("An expected 304 leaves the file as it is")
+        func notModified() async throws {
+            try await with { api, root async throws in
+                let first = try await api.call(RequestParameters(url: "\(url)/bytes/5", file: "data:a"))
+                let again = RequestParameters(url: "\(url)/bytes/0?status=304", expectedStatus: [304], file: "data:a")
+                #expect(try await api.call(again, context(token: 2)).file == nil)
+                #expect(try root.content(try #require(first.file)).count == 5)
+                #expect(try root.files == ["a"])
             }
         }
 

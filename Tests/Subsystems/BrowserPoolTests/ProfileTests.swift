@@ -117,7 +117,8 @@ struct ProfileTests {
     func settings() {
         let changes: [(inout BrowserPoolSettings) -> Void] = [
             { $0.instancesMax = 0 }, { $0.instancesMax = 101 }, { $0.tabsMax = 10_001 }, { $0.warmTabs = 1_000 },
-            { $0.profileParent = "tmp" },
+            { $0.profileParent = "tmp" }, { $0.extensions = ["relative"] }, { $0.extensions = ["/nowhere"] },
+            { $0.caFile = "/dev/null" },
             { $0.user = .named("no-such-user-here") },
         ]
         for change in changes.dropLast(geteuid() == 0 ? 0 : 1) {

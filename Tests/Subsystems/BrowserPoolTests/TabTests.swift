@@ -127,8 +127,8 @@ extension Browsers {
                     let storm =
                         "for (let i = 0; i < 300; i++) alert(i); [confirm('sure?'), prompt('name?', 'me')].join()"
                     #expect(try await tab.value(storm) == "true,me")
-                    #expect(tab.dialogCount == 302 && tab.dialogs.count == 100)
-                    #expect(tab.dialogs.first?.message == "0" && tab.dialogs.first?.type == "alert")
+                    #expect(tab.activity.dialogCount == 302 && tab.activity.dialogs.count == 100)
+                    #expect(tab.activity.dialogs.first?.message == "0" && tab.activity.dialogs.first?.type == "alert")
                     // A page can ask this only after a user's click.
                     try await tab.session.send("Input.dispatchMouseEvent", leftButton("mousePressed"))
                     try await tab.session.send("Input.dispatchMouseEvent", leftButton("mouseReleased"))
@@ -158,7 +158,7 @@ extension Browsers {
                         {
                             $0.browserContextId == tab.contextID && $0.type == "page"
                         }
-                        return tab.popupCount == 4 && pages.map(\.targetId) == [tab.targetID]
+                        return tab.activity.popupCount == 4 && pages.map(\.targetId) == [tab.targetID]
                     }
                     #expect(try await tab.value("document.body.innerText") == "page")
                 }

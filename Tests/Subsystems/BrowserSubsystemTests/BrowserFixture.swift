@@ -5,6 +5,7 @@ import Foundation
 import Metrics
 import MetricsTestKit
 import RootedFiles
+import Roots
 import TestSupport
 import Testing
 
@@ -43,8 +44,10 @@ final class BrowserFixture: Sendable {
     /// - Parameters:
     ///   - hasRoot: whether the root is writable.
     ///   - files: the directory of the root; a temporary one by default.
+    ///   - roots: in place of that directory.
     init(
-        hasRoot: Bool = true, files: String? = nil, _ change: (inout BrowserSettings) throws -> Void = { _ in }
+        hasRoot: Bool = true, files: String? = nil, roots: Roots? = nil,
+        _ change: (inout BrowserSettings) throws -> Void = { _ in }
     ) throws {
         var template = Array("/tmp/gaia-fixture-XXXXXX".utf8CString)
         guard mkdtemp(&template) != nil else { throw Failure("mkdtemp: \(errno)") }
@@ -62,22 +65,26 @@ final class BrowserFixture: Sendable {
         try change(&settings)
         threads = FileThreads(named: "test-files", count: 2)
         metrics = TestMetrics()
-        let roots = try FileRoots([
-            try FileRoot(name: "data", directory: files ?? directory, isWritable: hasRoot)
-        ])
+        let roots =
+            try roots
+            ?? Roots(
+                [
+                    try FileRoot(name: "data", directory: files ?? directory, isWritable: hasRoot)
+                ], threads: threads)
         subsystem = try BrowserSubsystem(
-            settings,
+            settings, roots: roots,
             results: hasRoot
-                ? try ResultFiles(roots: roots, threads: threads, bytesMax: Int64(settings.fileBytesMax)) : nil,
-            metrics: metrics)
+                ? try ResultFiles(roots: roots, bytesMax: Int64(settings.fileBytesMax)) : nil,
+            signIns: SignInsInMemory(), metrics: metrics)
     }
 
     /// Runs `body` with a separate fixture, and always closes it and deletes its files.
     static func with<Value>(
-        hasRoot: Bool = true, files: String? = nil, _ change: (inout BrowserSettings) throws -> Void = { _ in },
+        hasRoot: Bool = true, files: String? = nil, roots: Roots? = nil,
+        _ change: (inout BrowserSettings) throws -> Void = { _ in },
         _ body: (BrowserFixture) async throws -> Value
     ) async throws -> Value {
-        let fixture = try BrowserFixture(hasRoot: hasRoot, files: files, change)
+        let fixture = try BrowserFixture(hasRoot: hasRoot, files: files, roots: roots, change)
         let result: Result<Value, any Error>
         do { result = .success(try await body(fixture)) } catch { result = .failure(error) }
         await fixture.close()

@@ -64,8 +64,9 @@ extension BrowserTests {
             )
             let inside = try #require(fixture.subsystem.access)
             do {
-                _ = try await inside.withPage(use, JobCredentials(store: inside.credentials)) { page in
-                    try await page.open(server.url("small"), until: .load, selector: nil)
+                _ = try await inside.withPage(use, JobCredentials(store: inside.credentials)) { tabs in
+                    let page = tabs.page
+                    _ = try await tabs.open(server.url("small"), until: .load, selector: nil, in: page)
                     page.session.post("Page.crash")
                     if sendsCommand {
                         _ = try await page.evaluate("globalThis.kept = new Promise(() => {})", in: page.top)
@@ -113,7 +114,7 @@ extension BrowserTests {
             arguments: [
                 ("CLOSED", "browser.connection", JobFailure.Kind.transient),
                 ("http://nowhere.invalid/", "browser.dns", .transient),
-                ("ATTACHMENT", "browser.no-page", .permanent),
+                ("ATTACHMENT", "browser.unexpected-download", .permanent),
             ])
         func unreachable(_ url: String, _ code: String, _ kind: JobFailure.Kind) async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)

@@ -11,10 +11,10 @@ struct MetricsTests {
     func counted() async throws {
         let server = try await PageServer.shared.value
         try await BrowserFixture.with { fixture in
-            let url = server.url("save")
+            let url = server.url("nowhere")
             _ = try await fixture.visit(VisitParameters(url: url, screenshot: ScreenshotOptions()))
             _ = try await fixture.failure(VisitParameters(url: url, evaluate: "nothing.at.all"))
-            _ = try await fixture.script(url, .click(selector: "#save", count: 1))
+            _ = try await fixture.script(url, .click(selector: "#part", count: 1))
             var failing = BrowserFixture.parameters(url, [.click(selector: "#nowhere", count: 1)])
             failing.steps[1].timeoutMilliseconds = 300
             _ = try await fixture.failure(failing)

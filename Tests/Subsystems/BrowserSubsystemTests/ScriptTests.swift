@@ -151,14 +151,16 @@ extension BrowserTests {
             #expect(try #require(output.steps[2].value.int) > 2_000)
         }
 
-        @Test("Pop-ups are closed and counted, and the page stays open")
+        @Test("Pop-ups that a job ignores are closed and counted, and the page stays open")
         func popups() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
-            let output = try await fixture.script(
-                server.url("popups"), .click(selector: "#open", count: 1), .click(selector: "#blank", count: 1),
-                .click(selector: "#noopener", count: 1),
-                // When this returns, the browser has handled the click.
-                .evaluate(expression: "fetch('/text').then(() => document.title)"))
+            var parameters = BrowserFixture.parameters(
+                server.url("popups"),
+                ["#open", "#blank", "#noopener"].map { .click(selector: $0, count: 1) } + [
+                    .evaluate(expression: "document.title")
+                ])
+            parameters.page = PageOptions(ignore: [.newTabs])
+            let output = try await fixture.script(parameters)
             #expect(output.report.popups.int == 5)
             #expect(output.steps[4].value.string == "Pop-ups")
         }
@@ -166,7 +168,7 @@ extension BrowserTests {
         @Test(
             "A step that opens no other page does not wait for one", .long,
             arguments: [
-                "#part", "#script", "#empty", "#mail", "#file", "#same", "#stays",
+                "#part", "#script", "#empty", "#mail", "#same", "#stays",
             ])
         func nowhere(_ selector: String) async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)

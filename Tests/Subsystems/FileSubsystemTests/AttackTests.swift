@@ -36,16 +36,17 @@ struct AttackTests {
     }
 
     @Test(
-        "Symbolic links, hard links and special files cannot be read",
+        "Symbolic links that lead out, hard links and special files cannot be read",
         arguments: [
-            ("data:link", "file.symlink"), ("data:directory/secret", "file.symlink"), ("data:hard", "file.hard-linked"),
+            ("data:link", "file.outside-root"), ("data:directory/secret", "file.outside-root"),
+            ("data:hard", "file.hard-linked"),
             ("data:fifo", "file.not-regular"),
         ])
     func reading(_ path: String, _ code: String) async throws {
         for failure in try await readers(path) {
-            // If the directory is checked first, the error is that it is not a directory.
+            // A move does not follow a link that is its source.
             #expect(
-                failure == code || (path.contains("/") && failure == "file.not-a-directory"), "\(failure ?? "done")")
+                failure == code || (path == "data:link" && failure == "file.symlink"), "\(failure ?? "done")")
         }
         #expect(try fixture.names() == ["directory", "fifo", "file", "hard", "link"])
     }
@@ -94,7 +95,7 @@ struct AttackTests {
     @Test("Nothing is written to a read-only root")
     func readOnly() async throws {
         let fixture = try FileFixture {
-            $0.roots = [try FileRoot(name: "data", directory: $0.roots[0].directory, isWritable: false)]
+            $0.roots = [try FileRoot(name: "data", directory: $0.roots[0].directory ?? "", isWritable: false)]
         }
         try fixture.write("x", to: "root/a")
         for failure in [

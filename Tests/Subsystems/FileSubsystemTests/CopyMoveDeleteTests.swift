@@ -122,7 +122,7 @@ struct MoveTests {
         #expect(output.copied && !output.repeated)
         #expect(try fixture.names() == [])
         #expect(try String(contentsOfFile: "\(place)/b", encoding: .utf8) == "x")
-        let file = try fixture.subsystem.roots.file(RootedPath("other:b"))
+        let file = try FileRoots(fixture.subsystem.roots.roots).file(RootedPath("other:b"))
         // A repeat is detected if the file system supports extended attributes.
         if file.hasMark(FileMark(key: "job", effect: "move data:a other:b")) {
             let again: MoveOutput = try await fixture.run(parameters, token: 2)
@@ -168,7 +168,7 @@ struct DeleteTests {
     func bounds() async throws {
         let fixture = try FileFixture {
             $0.entriesExaminedMax = 10
-            $0.depthMax = 2
+            $0.deletedDepthMax = 2
         }
         for index in 0..<15 { try fixture.write("x", to: "root/d/\(index)") }
         #expect(try await fixture.failure(DeleteParameters(path: "data:d", recursive: true)) == "file.too-large")

@@ -49,9 +49,9 @@ final class FileFixture: Sendable {
 
     func text(_ place: String) throws -> String { try String(contentsOfFile: at(place), encoding: .utf8) }
 
-    /// All files and directories in the root, with the fleet's own.
+    /// All files and directories in the root, with the fleet's own, but for the directory of its records.
     func names(_ place: String = "root") throws -> [String] {
-        try FileManager.default.subpathsOfDirectory(atPath: at(place)).sorted()
+        try FileManager.default.subpathsOfDirectory(atPath: at(place)).filter { $0 != ".gaia-unfinished" }.sorted()
     }
 
     func definition(_ type: JobType) -> JobDefinition {

@@ -58,33 +58,6 @@ struct ParseJSONTests {
         try small.write("[1,2,3]", to: "root/d.json")
         #expect(try await small.failure(ParseJSONParameters(path: "data:d.json")) == "file.too-large")
     }
-
-    private struct Page: Decodable {
-        var values: [Int]
-        var lines, missing, malformed, bytesRead: Int
-        var nextOffset: Int64?
-
-        enum CodingKeys: String, CodingKey {
-            case values, lines, missing, malformed
-            case bytesRead = "bytes_read"
-            case nextOffset = "next_offset"
-        }
-    }
-
-    @Test("It reads NDJSON in pages")
-    func lines() async throws {
-        let text = (0..<50_000).map { "{\"n\": \($0)}\n" }.joined()
-        try fixture.write(text, to: "root/d.ndjson")
-        var (offset, values) = (Int64?.none, [Int]())
-        repeat {
-            let page: Page = try await fixture.run(
-                ParseJSONParameters(path: "data:d.ndjson", pointer: "/n", format: .ndjson, offset: offset))
-            #expect(page.values.count <= 1_000)
-            values += page.values
-            offset = page.nextOffset
-        } while offset != nil
-        #expect(values == Array(0..<50_000))
-    }
 }
 
 @Suite("file.parse-xml.v1")

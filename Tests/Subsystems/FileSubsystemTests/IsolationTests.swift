@@ -58,7 +58,7 @@ struct IsolationTests {
         hold.signal()
         await #expect(throws: CancellationError.self) { try await parse.value }
         // A step can still have been running, and report its progress.
-        #expect((seen.fraction - atCancellation) * Double(bytes) <= Double(2 * FileAccess.stepBytes))
+        #expect((seen.fraction - atCancellation) * Double(bytes) <= Double(2 << 20))
         #expect(seen.fraction < 1)
         // The only parse thread is free again.
         #expect(fixture.subsystem.access.parseThreads.load.queued == 0)

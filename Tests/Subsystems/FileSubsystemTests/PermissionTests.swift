@@ -1,6 +1,7 @@
 import Foundation
 import Glibc
 import RootedFiles
+import Roots
 import Testing
 
 @testable import FileSubsystem
@@ -31,6 +32,8 @@ struct PermissionTests {
         Case(job: "write", before: "setfacl -dm g::- .", after: "0:0 600"),
         Case(job: "copy", before: "chmod 600 a", after: "0:0 600"),
         Case(job: "copy", before: "chmod 640 a", after: "0:0 640"),
+        Case(job: "copy", before: "chmod 755 a", after: "0:0 750"),
+        Case(job: "copy", before: "chmod 710 a", after: "0:0 700"),
         Case(job: "copy", before: "chmod 640 a; chgrp 8 a", after: "0:0 600"),
         Case(job: "copy", before: "chmod 600 a; setfacl -m u:9:r a", after: "0:0 600"),
         Case(job: "copy", before: "chmod 644 a; chgrp 8 .; chmod g+s .", after: "0:8 640"),
@@ -76,7 +79,7 @@ struct PermissionTests {
             }
         let failure = try await fixture.failure(job) {
             guard test.after.hasSuffix("00") else { return }
-            let readable = try shell("find . -name '.gaia-*' -perm /077")
+            let readable = try shell("find . -type f -name '.gaia-*' -perm /077")
             #expect(readable.isEmpty, "the temporary file must be private too")
         }
         #expect(failure == test.failure)

@@ -1,6 +1,7 @@
 import FleetModel
 import Foundation
 import RootedFiles
+import SubsystemKit
 import Testing
 
 @testable import FileSubsystem
@@ -151,7 +152,7 @@ struct WriteTests {
         #expect(locks.held.isEmpty)
         _ = try await fixture.text(WriteParameters(path: "data:file", content: "x")) { #expect(locks.held.isEmpty) }
         let long = try RootedPath("data:" + String(repeating: "n", count: 220))
-        #expect(FileAccess.lockName(long).utf8.count <= LockLimit.nameBytesMax)
-        #expect(FileAccess.lockName(long) != FileAccess.lockName(long.appending("x")))
+        #expect(long.lockName.utf8.count <= LockLimit.nameBytesMax)
+        #expect(long.lockName != long.appending("x").lockName)
     }
 }

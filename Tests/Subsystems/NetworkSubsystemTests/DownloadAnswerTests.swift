@@ -24,13 +24,14 @@ struct DownloadAnswerTests {
             judge(head(200, [("Content-Length", "7"), ("ETag", #""b""#)]))
                 == .whole(validator: .etag(#""b""#), total: 7))
         #expect(judge(head(200), PartialState()) == .whole(validator: nil, total: nil))
+        #expect(
+            isMismatch(judge(head(200, [("Content-Range", "bytes 100-999/1000")]))), "unless it says that it is not")
     }
 
     @Test("206 continues the file if it has the missing range of the same version")
     func rest() {
         let etag = ("ETag", #""a""#)
         #expect(judge(head(206, [("Content-Range", "bytes 100-999/1000"), etag])) == .rest(end: 1_000, total: 1_000))
-        #expect(judge(head(206, [("Content-Range", "bytes 100-999/1000")])) == .rest(end: 1_000, total: 1_000))
         #expect(judge(head(206, [("Content-Range", "Bytes 100-999/*"), etag])) == .rest(end: 1_000, total: 1_000))
     }
 
@@ -50,6 +51,7 @@ struct DownloadAnswerTests {
     func version() {
         let range = ("Content-Range", "bytes 100-999/1000")
         #expect(isMismatch(judge(head(206, [range, ("ETag", #""b""#)]))))
+        #expect(isMismatch(judge(head(206, [range]))))
         let old = PartialState(offset: 100, validator: .lastModified("yesterday"), total: 1_000)
         #expect(isMismatch(judge(head(206, [range, ("Last-Modified", "today")]), old)))
         #expect(judge(head(206, [range, ("Last-Modified", "yesterday")]), old) == .rest(end: 1_000, total: 1_000))

@@ -265,8 +265,8 @@ struct DownloadTests {
             try FileManager.default.createSymbolicLink(
                 atPath: "\(fixture.directory)/out", withDestinationPath: outside.path)
             for (path, code) in [
-                ("none:a", "file.unknown-root"), ("data:out/a", "file.not-a-directory"),
-                ("data:out/within/a", "file.symlink"),
+                ("none:a", "file.unknown-root"), ("data:out/a", "file.outside-root"),
+                ("data:out/within/a", "file.outside-root"),
             ] {
                 let failure = try await fixture.failure(DownloadParameters(url: server.url(10).url, path: path))
                 #expect((failure.kind, failure.code) == (.permanent, code))

@@ -41,7 +41,7 @@ struct LimitTests {
         }
     }
 
-    @Test("If the fleet's limit is exhausted, the download is postponed and leaves no file")
+    @Test("If the fleet's limit is exhausted, the download is postponed")
     func postponed() async throws {
         try await PrivateWebServer.with { nginx in
             let limits = InMemoryLimits(rates: ["network.bytes": .init(perSecond: 0.0001, burst: 200_000)])
@@ -52,8 +52,8 @@ struct LimitTests {
                     Issue.record("\(failure)")
                     return
                 }
-                #expect(try fixture.files().isEmpty)
-                _ = try await fixture.download(parameters, token: 2)
+                let received = try fixture.count("download_bytes")
+                #expect(try await fixture.download(parameters, token: 2).resumedBytes == received)
                 #expect(try fixture.content("a") == (try nginx.content(4_000_000)))
             }
         }

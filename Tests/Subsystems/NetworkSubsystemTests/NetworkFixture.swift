@@ -7,6 +7,7 @@ import Glibc
 import Metrics
 import MetricsTestKit
 import RootedFiles
+import Roots
 import Synchronization
 import TestSupport
 import Testing
@@ -34,7 +35,7 @@ final class NetworkFixture: Sendable {
         (settings.idleTimeout, settings.limitWait) = (testTimeout, testTimeout)
         try change(&settings)
         subsystem = try NetworkSubsystem(
-            settings, roots: try FileRoots([try FileRoot(name: "data", directory: directory)]), threads: threads,
+            settings, roots: try Roots([try FileRoot(name: "data", directory: directory)], threads: threads),
             metrics: metrics)
     }
 
@@ -106,8 +107,13 @@ final class NetworkFixture: Sendable {
 
     func content(_ name: String) throws -> Data { try Data(contentsOf: URL(fileURLWithPath: "\(directory)/\(name)")) }
 
-    /// All files in the root, with temporary ones.
-    func files() throws -> [String] { try FileManager.default.contentsOfDirectory(atPath: directory).sorted() }
+    /// All entries at the top of the root, with temporary files and the records of unfinished writes.
+    func files() throws -> [String] {
+        try FileManager.default.contentsOfDirectory(atPath: directory).flatMap { name -> [String] in
+            name == ".gaia-unfinished"
+                ? try FileManager.default.contentsOfDirectory(atPath: "\(directory)/\(name)") : [name]
+        }.sorted()
+    }
 }
 
 /// Runs Resources/files.py. Tests share it; the `id` in a URL tells their requests apart.
@@ -116,6 +122,7 @@ final class FileServer: Sendable {
         var id: String?
         var range: String?
         var ifRange: String?
+        var cookie: String?
     }
     struct Stats: Decodable {
         var log: [ReceivedRequest]

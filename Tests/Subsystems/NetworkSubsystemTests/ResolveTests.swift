@@ -1,7 +1,9 @@
 import AddressPolicy
+import CurlClient
 import Dispatch
 import FleetModel
 import MetricsTestKit
+import Outbound
 import TestSupport
 import Testing
 
@@ -27,9 +29,9 @@ struct ResolveTests {
     @Test("An answer leaves the cache when it expires, or when the cache is full")
     func leaving() async throws {
         let many = (0..<Resolver.generationSize).compactMap { _ in IPAddress(bytes: [192, 0, 2, 1]) }
-        let resolver = Resolver(metrics: NetworkMetrics(TestMetrics())) { $0 == "none" ? [] : many }
+        let resolver = Resolver(lifetime: .seconds(600), metrics: TestMetrics()) { $0 == "none" ? [] : many }
         let begin = ContinuousClock.now
-        for (name, lifetime) in [("none", Resolver.negativeLifetime), ("a", Resolver.lifetime)] {
+        for (name, lifetime) in [("none", Resolver.negativeLifetimeMax), ("a", .seconds(600))] {
             #expect(try await !resolver.resolve(name).isCached)
             #expect(try await resolver.resolve(name, now: begin + lifetime).isCached)
             #expect(try await !resolver.resolve(name, now: .now + lifetime).isCached)
@@ -42,7 +44,7 @@ struct ResolveTests {
     @Test("Callers share a lookup and can be cancelled while it blocks. A failure is not cached")
     func blocked() async throws {
         let (metrics, release) = (TestMetrics(), DispatchSemaphore(value: 0))
-        let resolver = Resolver(metrics: NetworkMetrics(metrics)) { _ in
+        let resolver = Resolver(lifetime: .seconds(600), metrics: metrics) { _ in
             release.wait()
             throw Failure("no answer")
         }
@@ -53,9 +55,9 @@ struct ResolveTests {
         first.cancel()
         await #expect(throws: CancellationError.self) { try await first.value }
         release.signal()
-        #expect(await #expect(throws: JobFailure.self) { try await second.value }?.code == "network.no-answer")
+        #expect(await #expect(throws: CurlError.self) { try await second.value }?.kind == .resolve)
         release.signal()
-        await #expect(throws: JobFailure.self) { try await resolver.resolve("a") }
+        await #expect(throws: CurlError.self) { try await resolver.resolve("a") }
         #expect(try metrics.expectCounter("gaia_network_name_queries_total", [("outcome", "failed")]).totalValue == 2)
     }
 }

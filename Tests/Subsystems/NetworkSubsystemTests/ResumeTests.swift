@@ -31,27 +31,6 @@ struct ResumeTests {
         #expect(asked.dropFirst().allSatisfy { $0.ifRange == #""a""# })
     }
 
-    @Test("A cancelled download leaves no file, and the next attempt starts again")
-    func laterAttempt() async throws {
-        let server = try await FileServer.shared.value
-        let (url, id) = server.url(500_000, "stall=200000")
-        try await NetworkFixture.with { fixture in
-            let parameters = DownloadParameters(url: url, path: "data:a")
-            let first = Task { try await fixture.download(parameters) }
-            try await eventually("what the server sends is written") {
-                try fixture.count("download_bytes") == 200_000
-            }
-            first.cancel()
-            await #expect(throws: (any Error).self) { try await first.value }
-            #expect(try fixture.files().isEmpty)
-            let output = try await fixture.download(parameters, token: 2)
-            #expect((output.bytes, output.resumedBytes, output.requests) == (500_000, 0, 1))
-            #expect(try fixture.content("a") == (try await whole(fixture, 500_000)))
-            #expect(try fixture.files() == ["a", "whole"])
-        }
-        #expect(try await server.asked(id).map(\.range) == [nil, nil])
-    }
-
     @Test("If the file has changed, the download starts again, and versions are never mixed")
     func changed() async throws {
         for options in ["cut=100000&change=1", "cut=100000&change=1&range=blind"] {
@@ -165,6 +144,35 @@ struct ResumeTests {
             let single = try await fixture.failure(parameters, token: 2)
             #expect((single.kind, single.code) == (.permanent, "network.checksum-mismatch"))
             #expect(try fixture.files().isEmpty)
+        }
+    }
+}
+
+@Suite("A server whose ranges never fit")
+struct UnfitRangeTests {
+    @Test(
+        "The download starts again a few times, and then fails",
+        arguments: [
+            ["Content-Range: bytes 5-9/10", "Content-Encoding: gzip", "ETag: \"v\""],
+            ["Content-Range: bytes 5-9/10", "ETag: \"w\""], ["Content-Range: bytes 5-10/11", "ETag: \"v\""],
+        ])
+    func restarts(_ headers: [String]) async throws {
+        let count = StepState(0)
+        try await RawServer.with { (_: String) in
+            count.use { count in
+                count += 1
+                let head =
+                    count % 2 == 1
+                    ? ["HTTP/1.1 200 OK", "ETag: \"v\"", "Content-Length: 10"]
+                    : ["HTTP/1.1 206 Partial Content", "Content-Length: 5", "Connection: close"] + headers
+                return [UInt8].answer(head, Array("12345".utf8))
+            }
+        } _: { server in
+            try await NetworkFixture.with { fixture in
+                let failure = try await fixture.failure(DownloadParameters(url: server.url, path: "data:file"))
+                #expect(failure.code == "network.range-mismatch")
+            }
+            #expect(server.requests.count == 2 * (NetworkSettings().resumeTriesMax + 1))
         }
     }
 }

@@ -2,6 +2,8 @@ import FleetModel
 import Foundation
 import Outbound
 import ProcessSubsystem
+import RootedFiles
+import Roots
 import TestSupport
 import Testing
 
@@ -145,6 +147,24 @@ struct CommandTests {
             let chosen = command(free + #", "reveals_credentials": "true""#)
             #expect(try await fixture.run(job(), credentials: store, chosen).withheld == ["stdout.text"])
         }
+        await store.close()
+    }
+
+    @Test("A notice names a credential that is bound to an unknown command")
+    func unknownCommand() async throws {
+        let entry =
+            #"{"gh": {"kind": "variable", "name": "GH_TOKEN", "env": "GAIA_SECRET_GH", "commands": ["push", "psuh"]}}"#
+        let store = try CredentialStore(
+            try SettingEntry.entries(json: entry).map { try CredentialDefinition($0) }, proxy: nil, caFile: nil
+        ) { _ in "hunter2-and-more" }
+        var settings = ProcessSettings()
+        settings.commands = try CommandDefinition.list(json: #"{"push": {"run": ["/usr/bin/true"]}}"#)
+        let threads = FileThreads(named: "test", count: 1)
+        let subsystem = try ProcessSubsystem(settings, roots: try Roots([], threads: threads), credentials: store)
+        #expect(subsystem.notices.count { $0.hasPrefix("worker.credentials.gh names the command 'psuh'") } == 1)
+        #expect(subsystem.credentialsWithoutCommand.count == 1)
+        await subsystem.close()
+        await threads.close()
         await store.close()
     }
 

@@ -24,9 +24,11 @@ struct ProgramConfinementTests {
                 "cat /proc/self/status", "cd && mkdir -p $(seq -s/ 100) && chmod 0 1/2 1",
             ]
             let refused = [
-                "cat ../other", "ls ..", "echo >>{in}", "truncate -s0 {in}", "rm {in}", "touch ../new",
-                "ln ../other link",
-                "ln -s ../other symlink && cat symlink", "mv ../other .", "ls /tmp", "ls /etc", "cat /etc/shadow",
+                "cat \(root)/other", "cat \(root)/named", "ls ..", "echo >>{in}", "truncate -s0 {in}", "rm {in}",
+                "touch ../new",
+                "ln \(root)/other link",
+                "cd && ln -s \(root)/other symlink && cat symlink", "mv \(root)/other .", "ls /tmp", "ls /etc",
+                "cat /etc/shadow",
                 "ls $HOME/../..", "cat /proc/\(getpid())/environ", "cat /proc/$PPID/environ",
                 "cat /proc/\(getpid())/root\(root)/other", "mknod disk b 8 0",
             ]
@@ -44,7 +46,7 @@ struct ProgramConfinementTests {
     @Test(
         "Real programs find what they need",
         arguments: [
-            "git init -q r && cd r && git config --global user.name a && git config --global user.email a@b && git commit -q --allow-empty -m a",
+            "git init -q r && cd r && git config --global user.name a && touch a && git add a && git commit -q -m a",
             "python3 -c 'import socket, ssl, tempfile; socket.getaddrinfo(\"localhost\", 80); tempfile.TemporaryFile(); assert ssl.create_default_context().get_ca_certs()'",
             "node -e 'require(\"fs\").writeFileSync(require(\"os\").tmpdir() + \"/a\", String(process.memoryUsage.rss()))'",
             // 7 means that curl has resolved the name, and nobody listens.
@@ -78,18 +80,44 @@ struct ProgramConfinementTests {
     @Test("A sweep removes the private directories of killed workers, and no others")
     func sweep() async throws {
         try await ProcessFixture.use { fixture in
-            let (used, new) = (try RunDirectory(in: fixture.temporary), "\(fixture.temporary)/gaia-run-new")
-            let left = try RunDirectory(in: fixture.temporary).path
-            for path in [new, "\(left)/home"] { mkdir(path, 0o700) }
-            for path in [used.path, left] {
-                try FileManager.default.setAttributes([.modificationDate: Date.now - 3_600], ofItemAtPath: path)
-            }
+            let (used, left) = (try RunDirectory(in: fixture.temporary), try RunDirectory(in: fixture.temporary).path)
+            mkdir("\(left)/home", 0o700)
             // A process that another test is starting can hold the lock for a moment.
             try await eventually("the sweep") { [parent = fixture.temporary] in
                 RunDirectory.sweep(parent)
                 return access(left, F_OK) != 0
             }
-            #expect(used.remove() && rmdir(new) == 0)
+            #expect(used.remove())
+        }
+    }
+
+    @Test("The private directory of a run is removed when its worker is killed")
+    func killed() async throws {
+        try await ProcessFixture.use { fixture in
+            let temporary = fixture.temporary
+            try await Isolated.use { place in
+                try await ProgramGroup.use(environment: place.environment) { programs in
+                    let worker = try await programs.serve(
+                        "worker", "worker-\(UUID().uuidString)",
+                        [
+                            "GAIA_PROCESS_COMMANDS": "{c: {run: [/bin/sh, -c, 'touch started; sleep 1000']}}",
+                            "GAIA_WORKER_SUBSYSTEMS": "process", "GAIA_PROCESS_TEMPORARY_DIRECTORY": temporary,
+                        ])
+                    let job = [
+                        "enqueue", "--type", "process.run.v1", "--payload", #"{"command":"c","timeout_ms":600000}"#,
+                    ]
+                    _ = try await Program.run(try Program.gaia, job, environment: place.environment)
+                    try await eventually("the program") {
+                        try FileManager.default.contentsOfDirectory(atPath: temporary).contains {
+                            access("\(temporary)/\($0)/home/started", F_OK) == 0
+                        }
+                    }
+                    try worker.signal(SIGKILL)
+                    try await eventually("the removal") {
+                        try FileManager.default.contentsOfDirectory(atPath: temporary).isEmpty
+                    }
+                }
+            }
         }
     }
 

@@ -4,6 +4,7 @@ import Foundation
 import Outbound
 import ProcessSubsystem
 import RootedFiles
+import Roots
 import Synchronization
 import Testing
 
@@ -15,8 +16,9 @@ struct ProcessFixture: ~Copyable {
     /// Where the runs have their private directories.
     let temporary: String
     private let threads = FileThreads(named: "test", count: 1)
-    private let roots: FileRoots
+    private let roots: Roots
     let log = Log()
+    let locks = InMemoryLocks()
     let metrics = MetricsRegistry()
 
     final class Log: Sendable {
@@ -27,16 +29,13 @@ struct ProcessFixture: ~Copyable {
         }
     }
 
-    init(in parent: String) throws {
+    /// - Parameter given: nil for the root `data` in ``directory``.
+    init(in parent: String, roots given: Roots?) throws {
         let directory = "\(parent)gaia-process-\(UUID().uuidString)"
         try FileManager.default.createDirectory(atPath: directory + "/work", withIntermediateDirectories: true)
         let temporary = "\(NSTemporaryDirectory())gaia-runs-\(UUID().uuidString)"
         try FileManager.default.createDirectory(atPath: temporary, withIntermediateDirectories: true)
-        // The programs' user must be able to enter the directory.
-        for path in [directory, directory + "/work"] {
-            try FileManager.default.setAttributes([.posixPermissions: 0o755], ofItemAtPath: path)
-        }
-        let roots = try FileRoots([try FileRoot(name: "data", directory: directory)])
+        let roots = try given ?? Roots([try FileRoot(name: "data", directory: directory)], threads: threads)
         self.directory = directory
         self.temporary = temporary
         self.roots = roots
@@ -62,9 +61,10 @@ struct ProcessFixture: ~Copyable {
         settings.temporaryDirectory = temporary
         try change(&settings)
         let subsystem = try ProcessSubsystem(
-            settings, roots: roots, threads: threads, credentials: credentials, metrics: metrics)
+            settings, roots: roots, credentials: credentials, metrics: metrics)
         let context = JobContext(
             type: RunParameters.type, key: "order-17", attempt: 2, token: 9, subject: nil, traceparent: nil,
+            locks: locks,
             withLog: { [log] change in log.value.withLock { change(&$0) } })
         let result: Result<String, any Error>
         do {
@@ -93,9 +93,10 @@ struct ProcessFixture: ~Copyable {
     }
 
     static func use(
-        in parent: String = NSTemporaryDirectory(), _ body: (borrowing ProcessFixture) async throws -> Void
+        in parent: String = NSTemporaryDirectory(), roots: Roots? = nil,
+        _ body: (borrowing ProcessFixture) async throws -> Void
     ) async throws {
-        let fixture = try ProcessFixture(in: parent)
+        let fixture = try ProcessFixture(in: parent, roots: roots)
         do { try await body(fixture) } catch {
             try await fixture.end()
             throw error

@@ -4,6 +4,7 @@ import Foundation
 import ProcessRunner
 import ProcessSubsystem
 import RootedFiles
+import Roots
 import TestSupport
 import Testing
 
@@ -64,11 +65,14 @@ struct RunJobTests {
             )
             let text = (output.stdout.text ?? "").replacing(/\/[^=\n]*gaia-run-\w+/, with: "RUN")
             let lines = Set(text.split(separator: "\n").map(String.init))
+            let name = Account.canChange ? "gaia-run" : NSUserName()
+            // These give the user a name if we cannot mount files.
+            let preloading = lines.filter { $0.hasPrefix("NSS_WRAPPER_") || $0.hasSuffix("/libnss_wrapper.so") }
             #expect(
-                lines == [
+                lines.subtracting(preloading) == [
                     "PATH=/usr/bin:/bin", "LANG=C.UTF-8", "GAIA_JOB_KEY=order-17", "GAIA_JOB_ATTEMPT=2",
-                    "GAIA_JOB_TOKEN=9", "JAVA_TOOL_OPTIONS=-Xmx734003k -Djava.io.tmpdir=RUN/home", "HOME=RUN/home",
-                    "TMPDIR=RUN/home", "COLOUR=blue",
+                    "GAIA_JOB_TOKEN=9", "JAVA_TOOL_OPTIONS=-Xmx734003k -Djava.io.tmpdir=RUN/tmp", "HOME=RUN/home",
+                    "TMPDIR=RUN/tmp", "USER=\(name)", "LOGNAME=\(name)", "EMAIL=\(name)@localhost", "COLOUR=blue",
                     "NODE_OPTIONS=--max-old-space-size=716", "GOMEMLIMIT=734003KiB",
                 ])
             let refused = try await fixture.failure(
@@ -77,13 +81,9 @@ struct RunJobTests {
         }
     }
 
-    @Test(
-        "Programs can share files in a directory of the group nogroup", .enabled(if: Account.canChange)
-    )
+    @Test("Programs with different users share a directory", .enabled(if: Account.canChange))
     func sharedDirectory() async throws {
         try await ProcessFixture.use { fixture in
-            #expect(chown("\(fixture.directory)/work", 0, 65_534) == 0)
-            #expect(chmod("\(fixture.directory)/work", 0o2775) == 0)
             var users: Set<String> = []
             for number in 1...2 {
                 let output = try await fixture.run(
@@ -104,7 +104,7 @@ struct RunJobTests {
             var settings = ProcessSettings()
             (settings.user, settings.isUserShared) = (user, isShared)
             let threads = FileThreads(named: "test", count: 1)
-            let subsystem = try ProcessSubsystem(settings, roots: try FileRoots([]), threads: threads)
+            let subsystem = try ProcessSubsystem(settings, roots: try Roots([], threads: threads))
             #expect(subsystem.notices == (isNoted ? [SubsystemNotice.sharedUser] : []), "\(user)")
             await subsystem.close()
             await threads.close()
@@ -115,14 +115,13 @@ struct RunJobTests {
     func directory() async throws {
         try await ProcessFixture.use { fixture in
             let output = try await fixture.run(#"{"command":"pwd","directory":"data:work"}"#)
-            #expect(output.stdout.text == "\(fixture.directory)/work\n")
+            #expect(output.stdout.text?.hasSuffix("/directory/work\n") == true)
             try FileManager.default.createSymbolicLink(
                 atPath: "\(fixture.directory)/out", withDestinationPath: "/")
             for (path, code) in [
-                ("data:../..", "file.invalid-path"), ("data:missing", "file.not-found"),
+                ("data:../..", "file.invalid-path"),
                 ("else:work", "process.not-allowed"), ("/etc", "file.invalid-path"),
-                ("data:out", "file.not-a-directory"),
-                ("data:out/etc", "file.symlink"),
+                ("data:out", "file.outside-root"), ("data:out/etc", "file.outside-root"),
             ] {
                 let failure = try await fixture.failure(#"{"command":"pwd","directory":"\#(path)"}"#)
                 #expect(failure.code == code && failure.kind == .permanent, "\(path)")

@@ -24,7 +24,7 @@ struct FileWork {
         let roots = try FileRoots([FileRoot(name: "data", directory: directory)])
         var file = try AtomicFile.open(
             name, in: roots.directory(RootedPath("data:"), for: .writing),
-            writer: FileWriter(key: "job", token: Int64(token) ?? 1))
+            writer: FileWriter(key: "file/job", token: Int64(token) ?? 1))
         try [UInt8](repeating: 0x61, count: 1 << 20).withUnsafeBytes { try file.write($0) }
         try file.sync()
         print("half written")

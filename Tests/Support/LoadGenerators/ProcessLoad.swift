@@ -3,6 +3,7 @@ import FleetModel
 import Foundation
 import ProcessSubsystem
 import RootedFiles
+import Roots
 
 /// # ProcessLoad
 ///
@@ -43,7 +44,7 @@ package enum ProcessLoad {
         var settings = ProcessSettings()
         settings.commands = [try CommandDefinition(SettingEntry("load", ["run": .array([.string(program)])]))]
         let threads = FileThreads(named: "bench-files", count: 1)
-        let subsystem = try ProcessSubsystem(settings, roots: try FileRoots([]), threads: threads)
+        let subsystem = try ProcessSubsystem(settings, roots: try Roots([], threads: threads))
         let result: Result<Figures, any Error>
         do {
             result = .success(try await measured(subsystem, program, processes: processes, rounds: rounds))

@@ -40,7 +40,7 @@ package struct Visitor: Sendable {
                 _ = try await tab.session.send("Page.addScriptToEvaluateOnNewDocument", ["source": source])
                 try await visitor.open("/#token=\(token)", showing: home)
                 try await body(visitor)
-                #expect(try await visitor.value("sessionStorage.problem ?? ''") == "" && tab.dialogCount == 0)
+                #expect(try await visitor.value("sessionStorage.problem ?? ''") == "" && tab.activity.dialogCount == 0)
             }
         } catch {
             await pool.close()

@@ -82,8 +82,11 @@ struct GrantTests {
                     // The query is checked right after the grant. So a request that is let in has no effect.
                     let answer = try await server.send(route, token, query: "?unknown=1")
                     let what: Comment = "\(name) with \(grant?.description ?? "no grant"): \(answer)"
-                    let usable = token.hasPrefix("eyJ") ? needed.filter { Self.kinds.isForUsers(Grant($0)) } : needed
-                    if let grant, grant == .all ? !usable.isEmpty : usable.contains(grant.kind) {
+                    let isUser = token.hasPrefix("eyJ")
+                    let usable = isUser ? needed.filter { Self.kinds.isForUsers(Grant($0)) } : needed
+                    // A user's `*` does not include files, because they can belong to others.
+                    let withAll = usable.filter { !isUser || !$0.hasSuffix("-file") }
+                    if let grant, grant == .all ? !withAll.isEmpty : usable.contains(grant.kind) {
                         #expect(answer.isProblem(400, "'unknown'"), what)
                     } else {
                         #expect(answer.isProblem(403, needed[0]), what)
@@ -108,6 +111,7 @@ struct GrantTests {
             "service:chat"
         ),
         ("DELETE /v1/services/{service}/{instance}", "/v1/services/chat/a", nil, "service:chat"),
+        ("PUT /v1/files/{path}", "/v1/files/data:a", "text", "write-file:data:a"),
     ]
 
     @Test("Grants for another scope change nothing, and the answer names the grant that is missing")

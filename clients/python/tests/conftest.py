@@ -37,5 +37,7 @@ def use_rig(servers: Servers, tmp_path: Path) -> Iterator[Rig]:
     rig = Rig(servers, tmp_path)
     yield rig
     rig.processes.kill()
+    # The workers of the next test have another directory.
+    rig.sql("delete from gaia.root returning 1")
     for log in sorted(tmp_path.glob("*.log")):
         print(f"--- {log.name}\n{log.read_text()[-4000:]}")

@@ -38,6 +38,8 @@ class Response:
     headers: dict[str, str] = dataclasses.field(default_factory=dict)
     #: The announced length, if the connection is cut before the end.
     length: int | None = None
+    #: Keeps the connection open after the body, until it is set.
+    hold: threading.Event | None = None
 
 
 class Site(http.server.ThreadingHTTPServer):
@@ -74,6 +76,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(body)
+        if response.hold:
+            response.hold.wait()
         return None
 
     do_GET = do_POST = answer
@@ -111,6 +115,7 @@ class CredentialRig:
             "orders": {**oauth, "token_url": f"{django}/o/token/", "hosts": [django]},
             "orders-form": {**oauth, "token_url": f"{django}/o/token/", "client_auth": "form", "hosts": [django]},
             "short": {**oauth, "token_url": f"{self.site.other}/token", "hosts": [bound]},
+            "upload": {**oauth, "token_url": f"{self.site.other}/token", "hosts": [bound]},
             "hook": {"kind": "webhook", "file": str(self.folder / "hook"), "hosts": [bound]},
             "variable": {"kind": "variable", "name": "TOKEN", **token, "commands": ["env"]},
         }

@@ -1,6 +1,7 @@
 """Django's admin and Django OAuth Toolkit. The arguments are the port, the admin's password and the client's secret.
 
 /orders needs a token with the scope `read`, and returns that token. /tokens counts the issued tokens, and a POST revokes them.
+The admin's list of users has the action "Export". /import takes a file from a user of the admin, and shows it.
 """
 
 import sys
@@ -40,8 +41,9 @@ def main(port: str, password: str, secret: str) -> None:
     from django.contrib.auth.models import User
     from django.core.management import call_command
     from django.core.wsgi import get_wsgi_application
-    from django.http import JsonResponse
+    from django.http import HttpResponse, JsonResponse
     from django.urls import include, path
+    from django.views.decorators.csrf import csrf_exempt
     from oauth2_provider.models import AccessToken, Application
     from oauth2_provider.oauth2_backends import get_oauthlib_core
 
@@ -54,6 +56,19 @@ def main(port: str, password: str, secret: str) -> None:
             AccessToken.objects.update(expires="2000-01-01T00:00Z")
         return JsonResponse({"tokens": list(AccessToken.objects.values_list("token", flat=True))})
 
+    def export(_admin: Any, _request: Any, users: Any) -> Any:
+        rows = "name\n" + "".join(f"{user.username}\n" for user in users)
+        return HttpResponse(rows, "text/csv", headers={"Content-Disposition": "attachment; filename=users.csv"})
+
+    def receive(request: Any) -> Any:
+        if file := request.FILES.get("file"):
+            return HttpResponse(f"<pre>{request.user} {file.name} {file.read().decode()}</pre>")
+        return HttpResponse(
+            "<form method=post enctype=multipart/form-data><input type=file name=file><button>Send</button></form>"
+        )
+
+    admin.site.add_action(export)
+    urlpatterns.append(path("import", admin.site.admin_view(csrf_exempt(receive))))
     urlpatterns.extend([path("admin/", admin.site.urls), path("o/", include("oauth2_provider.urls"))])
     urlpatterns.extend([path("orders", orders), path("tokens", tokens)])
     call_command("migrate", verbosity=0)

@@ -77,6 +77,9 @@ limit open mail
 limit remove mail
 lock list | 0 | door
 lock release door | 0 | now free
+root list | 0 | old +recorded
+root set old | 65 | no live worker
+root remove old | 0 | removed
 status | 0 | ^[✓✗!·]
 top --once | 0 | shop
 doctor --only schema-behind | 0 | ran in gaia web
@@ -113,6 +116,8 @@ route list | 0 | service chat
 route remove /chat
 service list
 service remove chat | 66
+file get data:a | 78 | has no root 'data'
+file put {types} data:a | 78 | has no root 'data'
 """
 
 
@@ -165,6 +170,7 @@ def test_the_script_works_over_http(tmp_path: Path) -> None:
         for key in "letter", "other":
             dead_letter(rig, key)
         rig.sql("select gaia.lock_try('door', 'a test', interval '1 hour')")
+        rig.sql("insert into gaia.root values ('old', 'a', '/srv/old', '{}', false) returning 1")
         (types := tmp_path / "types.json").write_text(rig.gaia("types", "--json"))
         action, failures = "", []
         for line in SCRIPT.strip().splitlines():

@@ -3,9 +3,11 @@
 import base64
 import html
 import json
+import secrets
 import subprocess
 import threading
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import parse_qsl, quote, urlsplit
 
@@ -70,6 +72,10 @@ def test_a_member_with_a_secret_is_withheld_whole(rig: CredentialRig) -> None:
     assert "body" not in output and "x-echo" not in output["headers"] and output["bytes"] > 0
     rig.site.serve(b"\xff" + TOKEN.encode())
     assert rig.output(API, url=rig.site.bound, credentials=["token"])["withheld"] == ["body_base64"]
+    rig.site.serve(lambda _: Response(TOKEN.encode("utf-16-le"), headers={"Content-Type": "text/plain; charset=utf-16le"}))
+    assert rig.output(API, url=rig.site.bound, credentials=["token"])["withheld"] == ["body"]
+    rig.site.serve(TOKEN * 2)
+    assert rig.output(API, url=rig.site.bound, credentials=["token"], encoding="utf-16le")["withheld"] == ["body"]
     rig.site.serve(lambda _: Response("a", headers={"ETag": f'"{TOKEN}"'}))
     assert rig.output(DOWNLOAD, url=rig.site.bound, path="data:etag", credentials=["token"])["withheld"] == ["etag"]
     for spelling in (json.dumps(PASSWORD), html.escape(PASSWORD), quote(PASSWORD), base64.b64encode(f"ada:{PASSWORD}".encode())):
@@ -90,6 +96,8 @@ def test_a_job_cannot_choose_where_a_secret_goes(rig: CredentialRig) -> None:
     bound, other = rig.site.bound, rig.site.other
     rig.site.serve("")
     post = {"url": f"{bound}/login", "method": "POST"}
+    (rig.folder / "data/fields").write_text("password=a")
+    form_type = {"Content-Type": "application/x-www-form-urlencoded"}
     refused: list[tuple[str, dict[str, Any]]] = [
         ("token", {"url": other}),
         ("token", {"url": bound, "headers": {"authorization": "aaa"}}),
@@ -107,6 +115,11 @@ def test_a_job_cannot_choose_where_a_secret_goes(rig: CredentialRig) -> None:
         ("form", post | {"body": "a=\u0600&password=a", "headers": {"Content-Type": "application/x-www-form-urlencoded"}}),
         ("query", {"url": f"{bound}/find?v=1&q=\u0600&key=aaa"}),
         ("form", post | {"json": {}}),
+        ("form", post | {"form": {"password": ["aaa"]}}),
+        ("form", post | {"body_file": "data:fields", "headers": form_type}),
+        ("form", post | {"body_base64": base64.b64encode(b"a=\xe0&password=a").decode(), "headers": form_type}),
+        ("form", post | {"multipart": [{"name": "a", "value": "b"}]}),
+        ("json", post | {"body_file": "data:fields", "headers": {"Content-Type": "application/json"}}),
         ("form", post | {"method": "GET", "form": {}}),
         ("json", post | {"json": {"user": {"password": "aaa"}}}),
         ("json", post | {"json": {"user": []}}),
@@ -133,6 +146,7 @@ def test_a_job_cannot_choose_where_a_secret_goes(rig: CredentialRig) -> None:
         {"credentials": ["aaa{token}"]},
         *({"credentials": ["token"], "headers": {name: "a"}} for name in ("Host", "X_Forwarded_Host", "X-Original-URL")),
         {"credentials": ["token"], "headers": {"X-HTTP-Method-Override": "trace"}},
+        {"credentials": ["token"], "headers": {"X-HTTP-Method-Override": ["GET", "trace"]}},
     ]
     for payload in invalid:
         with pytest.raises(FleetError):
@@ -176,6 +190,18 @@ def test_a_redirect_takes_no_secret_to_another_host(rig: CredentialRig) -> None:
     assert rig.error(DOWNLOAD, url=bound, path="data:no", credentials=["token"])[0] == "network.bad-url"
     assert rig.error(DOWNLOAD, url=f"{bound}/find?v=1", path="data:no", credentials=["query"])[0] == "network.http-307"
     assert {request.host for request in rig.site.requests} == {bound}
+
+
+def test_a_cookie_with_a_secret_stays_with_its_origin(rig: CredentialRig) -> None:
+    with Site() as neighbour:
+        threading.Thread(target=neighbour.serve_forever, daemon=True).start()
+        for value in ("harmless", TOKEN):
+            headers = {"Location": neighbour.bound, "Set-Cookie": f"id={value}"}
+            rig.site.serve(lambda _: Response(status=302, headers=headers))  # noqa: B023
+            rig.output(API, url=rig.site.bound, follow_redirects=1, credentials=["token"])
+            rig.output(DOWNLOAD, url=rig.site.bound, path="data:cookie", credentials=["token"])
+        neighbour.shutdown()
+    assert [request.headers.get("cookie") for request in neighbour.requests] == ["id=harmless", "id=harmless", None, None]
 
 
 def test_a_changed_file_is_read_without_a_restart(rig: CredentialRig) -> None:
@@ -282,6 +308,31 @@ def test_each_attempt_of_a_webhook_has_a_valid_signature(rig: CredentialRig) -> 
     assert last.headers["webhook-id"] != first.headers["webhook-id"]
     for secret in (WEBHOOK_SECRET, next_secret):
         Webhook(secret).verify(last.body, last.headers)
+
+
+@pytest.mark.parametrize("body", [{"body_file": "data:large"}, {"multipart": [{"name": "a", "file": "data:large"}]}])
+def test_a_file_is_signed_and_sent_again_after_a_redirect_and_with_a_new_token(rig: CredentialRig, body: dict[str, Any]) -> None:
+    (rig.folder / "data/large").write_text(content := json.dumps(list(range(300_000))))
+    revoked: list[str] = []
+
+    def respond(request: Request) -> Response:
+        if request.path == "/token":
+            return Response(json.dumps({"access_token": secrets.token_hex(), "token_type": "bearer", "expires_in": 3_600}))
+        if request.path == "/old":
+            return Response(status=307, headers={"Location": "/new"})
+        return Response(status=401 if request.headers["authorization"] in revoked else 200)
+
+    rig.site.serve(respond)
+    rig.output(API, url=rig.site.bound, credentials=["upload"])
+    revoked.append(rig.site.requests[-1].headers["authorization"])
+    rig.site.serve(respond)
+    rig.output(API, url=f"{rig.site.bound}/old", method="POST", follow_redirects=1, credentials=["upload", "hook"], **body)
+    assert [request.path for request in rig.site.requests] == ["/old", "/new", "/token", "/old", "/new"]
+    for request in rig.site.requests[:2] + rig.site.requests[3:]:
+        assert content.encode() in request.body and request.body == rig.site.requests[0].body
+        time = datetime.fromtimestamp(int(request.headers["webhook-timestamp"]), UTC)
+        signature = Webhook(WEBHOOK_SECRET).sign(request.headers["webhook-id"], time, request.body.decode())
+        assert request.headers["webhook-signature"] == signature
 
 
 # Browsers

@@ -11,6 +11,7 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from psycopg.types.json import Jsonb
 from rig import PATIENCE, Rig, ended, until
 from test_commands import dead_letter
 from wire import Answer, Client, DatabaseProxy, Worker, http_proxy, request_id
@@ -21,6 +22,8 @@ Request = tuple[str, str, object]
 
 # These change nothing that lasts.
 WITHOUT_ID = {"searchMemories", "countBulkAction", "planJobRetry", "planRunRetry"}
+# A repeat stores the same bytes. test_files.py checks the condition If-None-Match, which keeps a late copy from replacing a file.
+WITHOUT_ID |= {"putFile"}
 
 
 @dataclass
@@ -269,6 +272,31 @@ class Cases:
 
         take()
         return Case(("POST", "/v1/locks/release", {"name": self.name}), f"select from gaia.lock where name = '{self.name}'", take)
+
+    def setRoot(self) -> Case:
+        for worker in "a", "b":
+            report: dict[str, Any] = {
+                "name": self.name,
+                "identity": worker,
+                "location": "/",
+                "unsupported": [],
+                "is_default": False,
+            }
+            self.rig.sql(
+                "insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until) "
+                "values (%s, '', 1, '', '{}', 1, now() + '1 minute') returning id",
+                self.name + worker,
+            )
+            self.rig.sql("select gaia.report_roots(id, %s) from gaia.worker where name = %s", Jsonb([report]), self.name + worker)
+        path, state = f"/v1/roots/{self.name}", f"select identity from gaia.root where name = '{self.name}'"
+        return Case(("PUT", path, {"worker": f"{self.name}b"}), state, ("PUT", path, {"worker": f"{self.name}a"}))
+
+    def removeRoot(self) -> Case:
+        def record() -> None:
+            self.rig.sql("insert into gaia.root values (%s, 'a', '/', '{}', false) returning 1", self.name)
+
+        record()
+        return Case(("DELETE", f"/v1/roots/{self.name}", None), f"select from gaia.root where name = '{self.name}'", record)
 
     def setLesson(self) -> Case:
         path, state = f"/v1/lessons/{self.name}", f"select title from gaia.lesson where name = '{self.name}'"

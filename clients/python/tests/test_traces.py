@@ -1,5 +1,6 @@
 """What a viewer can read of credentials, and what an erasure leaves in the database."""
 
+import re
 import subprocess
 from typing import Any
 from urllib.parse import urlencode
@@ -7,8 +8,15 @@ from urllib.parse import urlencode
 import jwt
 import urllib3
 from rig import Rig, until
-from test_hidden import MARK, PLACES, Scene, marks
+from test_hidden import PLACES, Scene
 from wire import JWT_SECRET, Client, Worker, request_id
+
+# Not the mark of test_hidden.py, because its jobs can be in the same database.
+MARK = "concealed"
+
+
+def marks(text: str) -> set[str]:
+    return set(re.findall(f"{MARK}-([a-z]+)", text))
 
 
 class SceneWithCredentials(Scene):

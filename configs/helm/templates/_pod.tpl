@@ -50,6 +50,8 @@ metadata:
 {{- $isPull := eq .kind "pull" }}
 {{- $isMigration := eq .kind "migration" }}
 {{- $hasAdmin := not (or $isPull $isMigration) }}
+{{- $bucket := $root.Values.bucket }}
+{{- $hasBucket := and $bucket.url (has .kind (list "builtin" "web")) }}
 {{- $settings := .settings | default dict -}}
 metadata:
   labels: {{- merge (include "gaia.labels" $root | fromYaml) .selector (.podLabels | default dict) | toYaml | nindent 4 }}
@@ -108,6 +110,17 @@ spec:
         {{- if eq .kind "web" }}
         - {name: GAIA_HTTP_LISTEN, value: "0.0.0.0:8080"}
         {{- end }}
+        {{- if $hasBucket }}
+        {{- $others := dig "file" "roots" list $settings }}
+        - {name: GAIA_FILE_ROOTS, value: {{ list (print "data=" $bucket.url) (join "," $others) | compact | join "," | quote }}}
+        - {name: GAIA_S3_ACCESS_KEY, valueFrom: {secretKeyRef: {{ toJson $bucket.accessKey }}}}
+        - {name: GAIA_S3_SECRET_KEY_FILE, value: /etc/gaia/s3-secret-key}
+        {{- range $name, $value := dict "GAIA_S3_ENDPOINT" $bucket.endpoint "GAIA_S3_REGION" $bucket.region "GAIA_S3_CA_FILE" $bucket.caFile }}
+        {{- with $value }}
+        - {name: {{ $name }}, value: {{ quote . }}}
+        {{- end }}
+        {{- end }}
+        {{- end }}
         {{- if has .kind (list "builtin" "swift") }}
         - {name: GAIA_WORKER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         {{- if not (dig "worker" "release" "" $settings) }}
@@ -157,6 +170,9 @@ spec:
           {{- $files := merge (dict "database-password" .database.password "amqp-password" .amqp.password) (.secretFiles | default dict) }}
           {{- if $hasAdmin }}
           {{- $_ := set $files "metrics-token" (dict "name" (print $release "-metrics-token") "key" "token") }}
+          {{- end }}
+          {{- if $hasBucket }}
+          {{- $_ := set $files "s3-secret-key" $bucket.secretKey }}
           {{- end }}
           {{- range $path, $secret := $files }}
           - secret: {name: {{ quote $secret.name }}, items: [{key: {{ quote $secret.key }}, path: {{ quote $path }}}]}

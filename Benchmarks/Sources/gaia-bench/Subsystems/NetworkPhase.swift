@@ -8,6 +8,7 @@ import LabTestKit
 import LoadGenerators
 import NetworkSubsystem
 import RootedFiles
+import Roots
 
 extension SubsystemsBench {
     func network(_ report: Report, _ directory: String) async throws {
@@ -62,8 +63,8 @@ extension SubsystemsBench {
         var settings = NetworkSettings()
         settings.addresses = try AddressPolicy(allowing: ["127.0.0.1"])
         let threads = FileThreads(named: "bench-files", count: 4)
-        let roots = try FileRoots([try FileRoot(name: "bench", directory: directory)])
-        let subsystem = try NetworkSubsystem(settings, roots: roots, threads: threads)
+        let roots = try Roots([try FileRoot(name: "bench", directory: directory)], threads: threads)
+        let subsystem = try NetworkSubsystem(settings, roots: roots)
         return try await withCleanup {
             let load = NetworkLoad(subsystem)
             showProgress("downloads with a limit each …")

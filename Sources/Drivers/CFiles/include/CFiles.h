@@ -14,6 +14,9 @@ extern const int gaia_open_path_only;
 /// ELOOP at a symbolic link, and with EAGAIN if a concurrent rename kept the kernel from checking.
 int gaia_open_beneath(int directory, const char *_Nonnull path, int flags);
 
+/// Creates a file with mkostemp(3), which changes `pattern`, and removes its name. Returns its descriptor, close-on-exec.
+int gaia_create_unnamed(char *_Nonnull pattern);
+
 /// renameat2(2) with RENAME_NOREPLACE: EEXIST if the new name exists.
 int gaia_rename_if_absent(
     int old_directory, const char *_Nonnull old_name, int new_directory, const char *_Nonnull new_name);

@@ -12,7 +12,8 @@
 ///
 /// What happens when one of them dies:
 /// - The worker dies, also by SIGKILL: the kernel closes its sockets. Each supervisor sees its control socket close, the fork
-///   server sees its own close, and each kills all its descendants. Either alone is enough.
+///   server sees its own close, and each kills all its descendants. Either alone is enough. Then the fork server removes the
+///   directories of the worker's runs.
 /// - A supervisor dies: its program gets SIGKILL (parent-death signal). The other processes become children of the fork server,
 ///   which kills every child that it did not fork itself. The worker sees the control socket close without a report.
 /// - The fork server dies: each supervisor gets SIGTERM (parent-death signal) and kills its job, as if its control socket had
@@ -52,7 +53,8 @@ enum gaia_job_descriptor {
     GAIA_JOB_FD_COUNT,
 };
 
-/// The settings of a job. In the file, the arguments and then the environment follow, each string with a closing NUL.
+/// The settings of a job. In the file, the arguments and then the environment follow, each string with a closing NUL. The last
+/// string is the directory for gaia_mount_users, or empty.
 struct gaia_job_request {
     struct gaia_spawn_limits limits;  // of each process
     uint64_t tree_memory_bytes;       // memory in use by all processes; shared pages count for each. 0: no limit
@@ -99,8 +101,13 @@ struct gaia_job_report {
 };
 
 /// Starts a fork server. It ends when the returned socket is closed, or when the calling thread ends. Returns its process id and
-/// a non-blocking socket, or -1 with `failure` filled in.
-pid_t gaia_fork_server_start(int *_Nonnull socket, struct gaia_spawn_failure *_Nonnull failure);
+/// a non-blocking socket, or -1 with `failure` filled in. If this process dies, the fork server sweeps `runs`, the parent of the
+/// runs' directories, unless that is empty.
+pid_t gaia_fork_server_start(
+    const char *_Nonnull runs, int *_Nonnull socket, struct gaia_spawn_failure *_Nonnull failure);
+
+/// Tells a fork server to end although this process lives, and closes its socket.
+void gaia_fork_server_stop(int socket);
 
 /// Asks for a job. Returns 0, or -1 and errno: EAGAIN if the socket is full, EPIPE if the fork server is gone.
 int gaia_fork_server_submit(int socket, const int descriptors[_Nonnull GAIA_JOB_FD_COUNT]);

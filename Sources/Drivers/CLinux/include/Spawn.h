@@ -74,6 +74,7 @@ enum gaia_spawn_step {
     GAIA_SPAWN_STEP_EXEC,
     GAIA_SPAWN_STEP_LIMITS,
     GAIA_SPAWN_STEP_CONFINE,
+    GAIA_SPAWN_STEP_USER_NAME,
 };
 
 struct gaia_spawn_failure {

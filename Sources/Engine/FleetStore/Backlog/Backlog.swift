@@ -22,6 +22,8 @@ package struct Pick: Sendable, Equatable {
     package let wanted: Int
     /// As `gaia.backlog_priority` has them.
     package let priorities: ClosedRange<Int>
+    /// The roots that the worker does not have. It gets no job that is known to need one of them.
+    package var lacks: [String] = []
 
     package init(
         subsystem: String, types: [String]?, owner: WorkerEpoch, id: String, wanted: Int,
@@ -128,7 +130,7 @@ extension FleetStore {
         return (try await taken(by: pick.owner, request: pick.id), wait)
     }
 
-    /// The statement for picks that share their subsystem, types and priorities. Its row has the number of jobs and the wait in ms.
+    /// The statement for picks that differ only in their owners, ids and counts. Its row has the number of jobs and the wait in ms.
     package static func picking(_ picks: [Pick]) -> [(PostgresStatement, [PostgresValue])] {
         guard let first = picks.first else { return [] }
         let values: [PostgresValue] = [
@@ -136,6 +138,7 @@ extension FleetStore {
             .int64Array(picks.map { $0.owner.worker }), .int32Array(picks.map { $0.owner.epoch }),
             .textArray(picks.map { $0.id }), .int32Array(picks.map { Int32($0.wanted) }),
             .int32(Int32(first.priorities.lowerBound)), .int32(Int32(first.priorities.upperBound)),
+            .textArray(first.lacks),
         ]
         return [(SQL.pickJobs, values)]
     }
@@ -183,6 +186,17 @@ extension FleetStore {
             ]
             return (SQL.settleJobs, values)
         }
+    }
+
+    /// Puts back picked jobs of one subsystem, for the workers that have their roots.
+    package func leave(_ jobs: [(delivery: BacklogDelivery, roots: Set<String>)]) async throws {
+        guard let subsystem = jobs.first?.delivery.identity.subsystem else { return }
+        let values: [PostgresValue] = [
+            .text(subsystem), .textArray(jobs.map { $0.delivery.identity.key }),
+            .timestampArray(jobs.map { $0.delivery.takenAt }),
+            .textArray(jobs.map { $0.roots.sorted().joined(separator: ",") }),
+        ]
+        _ = try await pool.pipeline([(SQL.commitLazily, []), (SQL.leaveJobs, values)])
     }
 
     package func backlogStates(of subsystems: [String]) async throws -> [String: BacklogState] {

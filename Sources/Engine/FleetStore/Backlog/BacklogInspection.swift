@@ -16,6 +16,8 @@ package struct BacklogRecord: Sendable, Equatable {
     package var workers = 0
     /// Types that no live worker runs, although a job has waited for ten seconds.
     package var unservedTypes: [String] = []
+    /// The roots of jobs that wait, because each worker of their type lacks one of them.
+    package var unservedRoots: [String] = []
 
     package init(_ subsystem: SubsystemRecord) { self.subsystem = subsystem }
 
@@ -70,6 +72,9 @@ package struct BacklogPlace: Decodable, Sendable {
     package let worker: String?
     /// Whether a live worker runs its type.
     package let isServed: Bool
+    /// Its roots, if a worker has left it to the others, and whether a live worker of its type has them.
+    package let roots: [String]
+    package let hasRoots: Bool
     package let hasSubject: Bool
     package let weight: Double
     /// The ready and the running jobs of its subject, and the running jobs of its subsystem.
@@ -88,6 +93,7 @@ extension FleetStore {
             (backlog.running, backlog.workers) = (try row.get("running"), try row.get("workers"))
             backlog.blockedGroups = try row.get("blocked_groups")
             backlog.oldestSeconds = try row.get("oldest_seconds")
+            backlog.unservedRoots = try row.get("unserved_roots")
             // A feature with a chooser reports itself which jobs no worker can take.
             if backlog.subsystem.chooser == nil { backlog.unservedTypes = try row.get("unserved_types") }
             return backlog

@@ -17,14 +17,14 @@ language sql stable as $$
     select * from gaia.backlog_clock where subsystem between the_subsystem and the_subsystem order by subsystem desc limit 1
 $$;
 
--- Returns the ready jobs of a lane (one subject, priority and type) in the order of their `turn`. It skips any `turn` below `head`.
+-- Returns the ready jobs of a lane in the order of their `turn`. It skips any `turn` below `head`.
 create or replace function gaia.lane_jobs(
-    the_subsystem text, the_subject text, the_priority smallint, the_type text, head bigint, at_most bigint)
+    the_subsystem text, the_subject text, the_priority smallint, the_type text, the_roots text[], head bigint, at_most bigint)
 returns table (key text, turn bigint, since timestamptz, ready_at timestamptz)
 language sql stable as $$
     select key, turn, since, ready_at from gaia.backlog
     where subsystem = the_subsystem and subject = the_subject and priority = the_priority and type = the_type and state = 'ready'
-      and turn >= head
+      and roots = the_roots and turn >= head
     order by turn limit at_most
 $$;
 
@@ -82,12 +82,12 @@ begin
     if current_setting('transaction_isolation') <> 'read committed' then
         perform from gaia.backlog_clock where subsystem = clock.subsystem for share;
     end if;
-    insert into gaia.lane (subsystem, generation, subject, priority, type, head, pass, charged_at)
+    insert into gaia.lane (subsystem, generation, subject, priority, type, roots, head, pass, charged_at)
     select clock.subsystem, clock.generation, ready.*, coalesce(sibling.pass, clock.pass), coalesce(sibling.charged_at, now())
     from (
-        select subject, priority, type, min(turn) filter (where state = 'ready') as head
+        select subject, priority, type, roots, min(turn) filter (where state = 'ready') as head
         from gaia.backlog where key = any (keys) and subsystem = clock.subsystem
-        group by subject, priority, type having bool_or(state = 'ready')
+        group by subject, priority, type, roots having bool_or(state = 'ready')
     ) ready
     left join lateral (
         select pass, charged_at from gaia.lane
@@ -137,7 +137,9 @@ begin
         on conflict on constraint backlog_pkey do update
         set state = case backlog.state when 'new' then excluded.state else 'ready' end, priority = excluded.priority, ready_at = now(),
             is_replaceable = backlog.state = 'new' and excluded.is_replaceable,
-            since = case backlog.state when 'new' then excluded.since else backlog.since end
+            since = case backlog.state when 'new' then excluded.since else backlog.since end,
+            -- An operator can retry a job with another payload.
+            roots = case backlog.state when 'blocked' then '{}' else backlog.roots end
         where backlog.state in ('new', 'blocked') or backlog.state = 'away' and backlog.not_before is null
         returning key, group_name, state, is_replaceable
     )
@@ -275,6 +277,27 @@ begin
     if settled.ready is not null then
         perform gaia.open_lanes(clock, settled.ready);
     end if;
+end $$;
+
+-- Puts back jobs that a worker has picked but cannot run, because it lacks one of their roots. Each job keeps its turn, and moves to a lane
+-- that such workers skip. So this happens once for a job, however long it waits. A repeated call is harmless.
+-- - root_lists: for each job its roots, with commas between them.
+create or replace function gaia.leave(the_subsystem text, keys text[], taken_ats timestamptz[], root_lists text[]) returns void
+language plpgsql as $$
+declare
+    left_keys text[];
+begin
+    perform gaia.lock_backlog(the_subsystem);
+    with marked as (
+        update gaia.backlog set roots = string_to_array(root_lists[array_position(keys, key)], ',')
+        where key = any (keys) and subsystem = the_subsystem and taken_at + interval '0' = taken_ats[array_position(keys, key)]
+        returning key
+    )
+    select array_agg(key) into left_keys from marked;
+    if gaia.has_limits(the_subsystem) then
+        perform gaia.spend_limits(the_subsystem, left_keys, is_refund => true);
+    end if;
+    perform gaia.settle(the_subsystem, keys, taken_ats, false);
 end $$;
 
 -- Adds the run time of ended deliveries to their subjects' used slot time (`pass`), and reopens lanes that waited for a job to end. We

@@ -81,9 +81,10 @@ where (select count(*) from noted) + (select count(*) from erased) + (select cou
   and (select set_config('lock_timeout', '1s', true)) is not null;
 
 -- name: pickJobs
--- $1 subsystem, $2 types or null; for each request: $3 workers, $4 epochs, $5 request ids, $6 how many; $7, $8 the range of priorities
+-- $1 subsystem, $2 types or null; for each request: $3 workers, $4 epochs, $5 request ids, $6 how many; $7, $8 the range of priorities;
+-- $9 the roots that the workers lack
 select cardinality(keys) as picked, wait_ms
-from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4);
+from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4, $9::text[]);
 
 -- name: takenJobs
 -- Returns the jobs that were picked for one request of a worker, in starting order.
@@ -100,6 +101,10 @@ order by taken_at, entry.priority desc, turn;
 select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, gaia.from_ms($5::int8))::text as nothing,
     -- If the jobs are put back with a pause, notify idle workers, so that they look again when it ends.
     (select pg_notify('gaia_backlog', $1)::text where $5::int8 is not null) as notified;
+
+-- name: leaveJobs
+-- $1 subsystem, $2 keys, $3 when they were taken, $4 their roots
+select gaia.leave($1, $2::text[], $3::timestamptz[], $4::text[])::text as nothing;
 
 -- name: backlogStates
 -- $1 subsystems

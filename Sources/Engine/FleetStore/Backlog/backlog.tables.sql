@@ -46,10 +46,12 @@ create table gaia.backlog (
     taken_at timestamptz,
     -- A sequence number for each pick of a job. Unlike `taken_at`, it rises even if the clock is set back.
     take_number bigint,
+    -- The roots that the job needs, sorted. We only learn them when a worker that lacks one has picked the job: see gaia.leave.
+    roots text[] not null default '{}',
     primary key (key, subsystem),
     constraint backlog_owner check (num_nonnulls(worker, epoch, request, taken_at) = case state when 'taken' then 4 else 0 end)
 ) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
-create index backlog_ready on gaia.backlog (subsystem, subject, priority, type, turn) where state = 'ready';
+create index backlog_ready on gaia.backlog (subsystem, subject, priority, type, roots, turn) where state = 'ready';
 create index backlog_worker on gaia.backlog (worker, request) where worker is not null;
 create index backlog_taken on gaia.backlog (subsystem, subject, priority, take_number) where taken_at is not null;
 -- Finds the job that is at the front of each group. The index is unique, so that even a bug cannot make a group run two jobs at once.
@@ -63,7 +65,8 @@ create index backlog_replaceable on gaia.backlog (group_name, subsystem) where i
 create index backlog_replaced on gaia.backlog (turn) where state = 'replaced';
 create index backlog_answered on gaia.backlog (subsystem) where replaced_by is not null;
 
--- A lane is a queue of the ready jobs with one subject, priority and type. Lanes that differ only in their type share one value of `pass`.
+-- A lane is a queue of the ready jobs with one subject, priority, type and list of roots. Lanes with the same subject and priority share one
+-- value of `pass`.
 create table gaia.lane (
     subsystem text not null,
     subject text not null,
@@ -79,13 +82,15 @@ create table gaia.lane (
     opens_at timestamptz,
     -- Always equal to `generation` in gaia.backlog_clock. We raise both now and then, so that index scans skip old row versions.
     generation bigint not null,
-    primary key (subject, subsystem, generation, priority, type)
+    roots text[] not null default '{}',
+    primary key (subject, subsystem, generation, priority, type, roots)
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 create index lane_open on gaia.lane (subsystem, type, generation desc, priority desc, pass, head)
     where head is not null and opens_at is null;
 -- `head > 0` selects the same rows as `head is not null`. Only gaia.choose_oldest_jobs asks that way, so no other query uses this index.
 create index lane_oldest on gaia.lane (subsystem, type, generation, priority desc, head) where head > 0 and opens_at is null;
 create index lane_closed on gaia.lane (subsystem, opens_at) where opens_at is not null;
+create index lane_left on gaia.lane (subsystem) where head is not null and roots <> '{}';
 create index lane_empty on gaia.lane (subsystem, generation, charged_at) where head is null;
 
 -- Each subject's share of the slots. A subject with weight 2 gets twice the slot time of a subject with the default weight of 1.

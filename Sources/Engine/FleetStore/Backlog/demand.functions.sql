@@ -58,8 +58,8 @@ declare
 begin
     with lanes as materialized (
         select lane from gaia.open_types(target.name) as open (type), gaia.best_lanes(target.name, open.type, sample_max) lane
-        -- Skip types that the live workers cannot run, since more of the same workers would not help. Without workers, count all types.
-        where gaia.is_served(open.type)
+        -- Skip jobs that the live workers cannot run, since more of the same workers would not help. Without workers, count all jobs.
+        where gaia.is_served(open.type) and (lane.roots = '{}' or gaia.is_served(open.type, lane.roots))
            or not exists (select from gaia.worker where state = 'live' and mode = 'push' and target.name = any (subsystems))
         union all
         (select lane from gaia.lane where subsystem = target.name and opens_at <= now() order by opens_at limit sample_max)
@@ -73,7 +73,7 @@ begin
         cross join lateral (
             select type, subject, ready_at
             from unnest(of_type.lanes) lane, gaia.start_room(target.name, null, subject, has_limits) subject_room,
-                gaia.lane_jobs(target.name, subject, priority, type, head, subject_room)
+                gaia.lane_jobs(target.name, subject, priority, type, roots, head, subject_room)
             limit type_room
         ) entry
         limit count_max

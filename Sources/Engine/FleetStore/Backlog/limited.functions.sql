@@ -87,14 +87,15 @@ begin
 end $$;
 
 -- Spends one unit for each given job from the rate limits of its subsystem, its type and its subject. A job that was
--- cancelled while it waited can still be picked, but it will not run, so it spends nothing.
-create or replace function gaia.spend_limits(the_subsystem text, keys text[]) returns void
+-- cancelled while it waited can still be picked, but it will not run, so it spends nothing. A refund gives the units back.
+create or replace function gaia.spend_limits(the_subsystem text, keys text[], is_refund boolean default false) returns void
 language plpgsql as $$
 declare
     moment constant timestamptz := clock_timestamp();
 begin
     -- This locks the buckets in the same order as gaia.limit_take.
-    perform gaia.spend_units(spent.name, rule.name, rule.rate, rule.burst, spent.units, 0, moment)
+    perform gaia.spend_units(spent.name, rule.name, rule.rate, rule.burst,
+        case when is_refund then 0 else spent.units end, case when is_refund then spent.units else 0 end, moment)
     from (
         select applied.name, count(*) as units
         from gaia.backlog entry, gaia.limits_of_job(the_subsystem, entry.type, entry.subject) applied

@@ -33,9 +33,21 @@ select name, mode, is_remote, chooser, ready.startable,
     array(
         select type from gaia.open_types(name) as open (type)
         where not exists (select from gaia.pause where scope in ('*', name, type)) and not gaia.is_served(type) and exists (
-            select from gaia.best_lanes(name, open.type, 100) lane, gaia.lane_jobs(name, subject, priority, lane.type, head, 1) entry
+            select from gaia.best_lanes(name, open.type, 100) lane,
+                gaia.lane_jobs(name, subject, priority, lane.type, roots, head, 1) entry
             where entry.since < now() - interval '10 seconds')
-        limit 100) as unserved_types
+        limit 100) as unserved_types,
+    -- List the roots of the jobs that all workers leave to the others.
+    array(
+        select distinct unnest(roots)
+        from (
+            select distinct type, roots
+            from (select * from gaia.lane where subsystem = name and head is not null and roots <> '{}' limit 1000) lane,
+                gaia.lane_jobs(name, subject, priority, type, roots, head, 1)
+            offset 0
+        ) needed
+        where gaia.is_served(type) and not gaia.is_served(type, roots)
+        order by 1) as unserved_roots
 from gaia.subsystem
 cross join lateral (
     select count(*) as jobs, count(*) filter (where can_start) as startable, min(since) filter (where can_start) as since
@@ -43,7 +55,7 @@ cross join lateral (
         select since, not exists (select from gaia.pause where scope in ('*', name)) and type not in (select scope from gaia.pause)
             and subject not in (
                 select subject from gaia.lane where subsystem = name and opens_at is not null order by opens_at limit 10000) as can_start
-        from gaia.backlog where subsystem = name and state = 'ready' order by subject, priority, type, turn limit $1
+        from gaia.backlog where subsystem = name and state = 'ready' order by subject, priority, type, roots, turn limit $1
     ) entry
 ) ready
 -- If the count above stopped at $1, it may have missed the oldest job. So we also look at the first jobs of the lanes (per-subject queues).
@@ -51,13 +63,13 @@ cross join lateral (
     select min(entry.since) as since
     from (
         select * from (
-            select subject, priority, type, head from gaia.lane
+            select subject, priority, type, roots, head from gaia.lane
             where ready.jobs = $1 and subsystem = name and head is not null and opens_at is null
             order by type, generation desc, priority desc, pass limit $1
         ) lane
         where not exists (select from gaia.pause where scope in ('*', name)) and type not in (select scope from gaia.pause)
         order by head limit 10
-    ) lane, gaia.lane_jobs(name, subject, priority, type, head, 1) entry
+    ) lane, gaia.lane_jobs(name, subject, priority, type, roots, head, 1) entry
 ) oldest
 where mode = 'fair' or exists (select from gaia.backlog_clock where subsystem = name)
 order by name;
@@ -101,7 +113,7 @@ from (
         select count(*) as jobs, min(since) as since
         from (
             select since from gaia.backlog where subsystem = $1 and subject = candidate.subject and state = 'ready'
-            order by priority, type, turn limit $4) entry
+            order by priority, type, roots, turn limit $4) entry
     ) counted
 ) listed
 where waiting + running > 0 or $2 is not null
@@ -127,7 +139,7 @@ select entry.state, entry.group_name as group, entry.subject <> '' as has_subjec
     case when entry.state in ('new', 'behind') then (first.state not in ('new', 'behind'))::int
             + (select count(*) from gaia.waiting_in_group($1, entry.group_name, $3) where position < entry.position)
         when entry.state = 'ready' then (
-            select count(*) from gaia.lane_jobs($1, entry.subject, entry.priority, entry.type, 0, $3) where turn < entry.turn)
+            select count(*) from gaia.lane_jobs($1, entry.subject, entry.priority, entry.type, entry.roots, 0, $3) where turn < entry.turn)
         else 0 end as ahead,
     (select count(*) from gaia.waiting_in_group($1, entry.group_name, $3) where entry.state = 'blocked') as behind,
     first.key as first_key,
@@ -140,7 +152,7 @@ select entry.state, entry.group_name as group, entry.subject <> '' as has_subjec
         from (values (null, null), (entry.type, null), (null, entry.subject)) as scope (type, subject)
         where (select room from gaia.limit_room($1, type, subject)) = 0
         limit 1) end as limit,
-    gaia.is_served(entry.type) as is_served,
+    gaia.is_served(entry.type) as is_served, entry.roots, gaia.is_served(entry.type, entry.roots) as has_roots,
     (select count(*) from (
         select from gaia.backlog where entry.state = 'ready' and subsystem = $1 and subject = entry.subject and state = 'ready'
         order by priority limit $3) ready) as subject_waiting,
@@ -159,7 +171,7 @@ cross join lateral (
 cross join lateral (
     select bool_or(priority > entry.priority) as has_higher, bool_or(priority = entry.priority and subject <> entry.subject) as has_others
     from gaia.open_types($1) as open (type), gaia.best_lanes($1, open.type, 2)
-    where entry.state = 'ready' and not exists (select from gaia.pause where scope = open.type) and gaia.is_served(open.type)
+    where entry.state = 'ready' and not exists (select from gaia.pause where scope = open.type) and gaia.is_served(open.type, best_lanes.roots)
 ) lanes;
 
 -- name: measureDemand

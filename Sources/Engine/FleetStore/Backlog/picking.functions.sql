@@ -99,7 +99,7 @@ end $$;
 -- Chooses up to `wanted` jobs in order of arrival, whatever their subjects, for the mode 'fifo'. It moves each lane's `head` past the
 -- chosen jobs. `lowest_pass` is null if there was no lane to choose from.
 create or replace function gaia.choose_oldest_jobs(
-    clock gaia.backlog_clock, types text[], wanted integer, priority_min integer, priority_max integer,
+    clock gaia.backlog_clock, types text[], lacks text[], wanted integer, priority_min integer, priority_max integer,
     out keys text[], out lowest_pass double precision)
 language plpgsql as $$
 declare
@@ -107,25 +107,25 @@ declare
         select lane from unnest(types) as given (type), lateral (
             select lane from gaia.lane
             where subsystem = clock.subsystem and type = given.type and generation = clock.generation
-              and priority between priority_min and priority_max and head > 0 and opens_at is null
+              and priority between priority_min and priority_max and head > 0 and opens_at is null and not roots && lacks
             order by priority desc, head limit wanted + 1) oldest
         order by (lane).priority desc, (lane).head limit wanted + 1);
 begin
     with ready as materialized (
         -- We read only the `wanted + 1` oldest lanes. A job that arrived after the first job of the last of them could overtake a job in a
         -- lane that we have not read. So we do not choose such a job in this call.
-        select lane.subject, lane.type, key, turn, row_number() over (order by turn) <= wanted
+        select lane.subject, lane.type, lane.roots, key, turn, row_number() over (order by turn) <= wanted
             and (turn <= best[wanted + 1].head or best[wanted + 1].priority is distinct from lane.priority) as is_chosen
         from unnest(best) lane
-        left join gaia.lane_jobs(clock.subsystem, lane.subject, lane.priority, lane.type, lane.head, wanted + 1) on true
+        left join gaia.lane_jobs(clock.subsystem, lane.subject, lane.priority, lane.type, lane.roots, lane.head, wanted + 1) on true
         where lane.priority = best[1].priority
     ), moved as (
         update gaia.lane set head = rest.head
-        from (select subject, type, min(turn) filter (where not is_chosen) as head from ready group by subject, type) rest
+        from (select subject, type, roots, min(turn) filter (where not is_chosen) as head from ready group by subject, type, roots) rest
         where lane.head is distinct from rest.head and lane.ctid = (
             select ctid from gaia.lane
             where subject = rest.subject and subsystem = clock.subsystem and generation = clock.generation
-              and priority = best[1].priority and type = rest.type)
+              and priority = best[1].priority and type = rest.type and roots = rest.roots)
     )
     select array(select key from ready where is_chosen and key is not null order by turn), case when best <> '{}' then clock.pass end
     into keys, lowest_pass;
@@ -136,7 +136,7 @@ end $$;
 -- - rooms: how many jobs of each type can start.
 -- - lowest_pass: the least slot time that a competing subject has used, divided by its weight. Null if there was no lane to choose from.
 create or replace function gaia.choose_jobs(
-    clock gaia.backlog_clock, types text[], rooms integer[], wanted integer, priority_min integer, priority_max integer,
+    clock gaia.backlog_clock, types text[], lacks text[], rooms integer[], wanted integer, priority_min integer, priority_max integer,
     has_limits boolean, out keys text[], out lowest_pass double precision)
 language plpgsql as $$
 declare
@@ -152,13 +152,14 @@ begin
         best := array(
             select lane from gaia.lane
             where subsystem = clock.subsystem and type = types[1] and generation = clock.generation
-              and priority between priority_min and priority_max and head is not null and opens_at is null
+              and priority between priority_min and priority_max and head is not null and opens_at is null and not roots && lacks
             order by priority desc, pass, head limit 2);
         if best[1].priority is distinct from best[2].priority and best[1].charged_at between moment - interval '1 second' and moment then
             select coalesce((array_agg(key))[:wanted], '{}'), array_agg(turn) into keys, turns
-            from gaia.lane_jobs(clock.subsystem, best[1].subject, best[1].priority, types[1], best[1].head, wanted + 1);
+            from gaia.lane_jobs(clock.subsystem, best[1].subject, best[1].priority, types[1], best[1].roots, best[1].head, wanted + 1);
             lowest_pass := greatest(best[1].pass, clock.pass);
-            update gaia.lane set pass = lowest_pass, head = case when type = types[1] then turns[wanted + 1] else head end
+            update gaia.lane
+            set pass = lowest_pass, head = case when type = types[1] and roots = best[1].roots then turns[wanted + 1] else head end
             where subject = best[1].subject and subsystem = clock.subsystem and generation = clock.generation
               and priority = best[1].priority;
             return;
@@ -175,9 +176,9 @@ begin
                 select lane.*, given.type_room, max(priority) over () as top_priority
                 from unnest(types, rooms) as given (type, type_room)
                 cross join lateral (
-                    select subject, priority, type, head, pass, charged_at from gaia.lane
+                    select subject, priority, type, roots, head, pass, charged_at from gaia.lane
                     where subsystem = clock.subsystem and type = given.type and generation = clock.generation
-                      and priority between priority_min and priority_max and head is not null and opens_at is null
+                      and priority between priority_min and priority_max and head is not null and opens_at is null and not roots && lacks
                     order by priority desc, pass, head limit lanes_max
                 ) lane
             ) of_all_types
@@ -186,8 +187,8 @@ begin
         ) lowest
     ), measured as materialized (
         -- 2. Add the time of each subject's running jobs to its `pass`, and look up how many more jobs its limit allows.
-        select subject, priority, type, head, type_room, pass as stored_pass, weight, running, coalesce(room, wanted) as room, opens_at,
-            case when is_measured then moment else charged_at end as charged_at,
+        select subject, priority, type, roots, head, type_room, pass as stored_pass, weight, running, coalesce(room, wanted) as room,
+            opens_at, case when is_measured then moment else charged_at end as charged_at,
             greatest(pass + least(seconds, 600) / weight, clock.pass) as pass
         from candidate
         cross join lateral (
@@ -209,41 +210,42 @@ begin
         where nth <= room
     ), won as (
         -- 4. Give the slots to the bids with the lowest prices, but give no type more than its limit allows.
-        select subject, type, count(*) as slots, min(price) as price
+        select subject, type, roots, count(*) as slots, min(price) as price
         from (
             select *
             from (select *, row_number() over (partition by type order by price, stored_pass, head) as nth_of_type from bid) numbered
             where nth_of_type <= type_room
             order by price, stored_pass, head limit wanted
         ) winner
-        group by subject, type
+        group by subject, type, roots
     ), served as materialized (
         -- 5. Read the jobs of each lane that has won slots. Read one extra job, which becomes the lane's new `head`.
         select lane.*, ready.keys[:slots] as keys, ready.turns[slots + 1] as next_head
         from (
             -- A join of `measured` and `won` would compare each lane with each winner. Grouping them is cheaper.
-            select subject, type, min(priority) as priority, min(head) as head, min(pass) as pass, min(stored_pass) as stored_pass,
+            select subject, type, roots, min(priority) as priority, min(head) as head, min(pass) as pass, min(stored_pass) as stored_pass,
                 min(charged_at) as charged_at, min(opens_at) as opens_at, sum(slots)::integer as slots, min(price) as price
             from (
-                select subject, type, priority, head, pass, stored_pass, charged_at, opens_at, 0 as slots, null as price from measured
+                select subject, type, roots, priority, head, pass, stored_pass, charged_at, opens_at, 0 as slots, null as price
+                from measured
                 union all
-                select subject, type, null, null, null, null, null, null, slots, price from won
+                select subject, type, roots, null, null, null, null, null, null, slots, price from won
             ) part
-            group by subject, type
+            group by subject, type, roots
         ) lane
         cross join lateral (
             select array_agg(key) as keys, array_agg(turn) as turns
-            from gaia.lane_jobs(clock.subsystem, subject, priority, type, head, slots + 1) where slots > 0
+            from gaia.lane_jobs(clock.subsystem, subject, priority, type, roots, head, slots + 1) where slots > 0
         ) ready
     ), moved as (
         -- 6. Save the new `pass` and `head` values. To save writes, skip a subject that got no slot, unless it has hit its limit or its
         -- `pass` has risen by more than a second.
         update gaia.lane
         set pass = changed.pass, charged_at = changed.charged_at, opens_at = coalesce(changed.opens_at, lane.opens_at),
-            head = case when heads ? type then (heads ->> type)::bigint else head end
+            head = case when heads ? (type || roots::text) then (heads ->> (type || roots::text))::bigint else head end
         from (
             select subject, priority, min(pass) as pass, min(charged_at) as charged_at, min(opens_at) as opens_at,
-                jsonb_object_agg(type, next_head) filter (where slots > 0) as heads
+                jsonb_object_agg(type || roots::text, next_head) filter (where slots > 0) as heads
             from served
             where slots > 0 or opens_at is not null or pass > stored_pass + 1
             group by subject, priority
@@ -277,7 +279,8 @@ end $$;
 create or replace function gaia.advance_lane(entry gaia.backlog) returns void
 language plpgsql as $$
 begin
-    update gaia.lane set head = (select turn from gaia.lane_jobs(lane.subsystem, lane.subject, lane.priority, lane.type, lane.head, 1))
+    update gaia.lane
+    set head = (select turn from gaia.lane_jobs(lane.subsystem, lane.subject, lane.priority, lane.type, lane.roots, lane.head, 1))
     where subject = entry.subject and subsystem = entry.subsystem and priority = entry.priority and type = entry.type
       and generation = (select generation from gaia.clock_of(entry.subsystem)) and head = entry.turn;
 end $$;
@@ -317,10 +320,11 @@ end $$;
 -- call. We skip a request whose epoch has ended, or that is a repeat and already has jobs. Afterwards, each worker reads its jobs from
 -- gaia.backlog by worker and request. If the subsystem has a chooser, pass only one request, because it chooses for one worker.
 -- - types: the job types to pick, or null for all.
+-- - lacks: the roots that the workers do not have.
 -- - wait_ms: how long to wait before the next pick, unless a notification on 'gaia_backlog' comes first. Null: just wait for one.
 create or replace function gaia.pick(
     the_subsystem text, types text[], workers bigint[], epochs integer[], requests text[], wanted integer[],
-    priority_min integer default -100, priority_max integer default 2000, out keys text[], out wait_ms bigint)
+    priority_min integer default -100, priority_max integer default 2000, lacks text[] default '{}', out keys text[], out wait_ms bigint)
 language plpgsql as $$
 declare
     clock gaia.backlog_clock;
@@ -371,9 +375,9 @@ begin
             exit when clock_timestamp() > stop_at;
             chosen := gaia.ask_chooser(clock, the_chooser, workers[1], has_limits);
         elsif is_fair or has_limits then
-            chosen := gaia.choose_jobs(clock, open.types, open.rooms, room - taken, priority_min, priority_max, has_limits);
+            chosen := gaia.choose_jobs(clock, open.types, lacks, open.rooms, room - taken, priority_min, priority_max, has_limits);
         else
-            chosen := gaia.choose_oldest_jobs(clock, open.types, room - taken, priority_min, priority_max);
+            chosen := gaia.choose_oldest_jobs(clock, open.types, lacks, room - taken, priority_min, priority_max);
         end if;
         exit when chosen.lowest_pass is null;
         -- New subjects start with `clock.pass` as their used slot time. We keep it 0.1 s below the lowest subject's `pass`, because

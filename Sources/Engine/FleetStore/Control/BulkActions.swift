@@ -48,15 +48,17 @@ extension FleetStore {
     /// Adds an action, and counts its jobs for about `time`. The leader counts the rest. No job is changed.
     /// Unless its jobs are selected, a cancel first waits until the leader has read the broker's queues. So does a run of delayed jobs.
     ///
-    /// - Parameter patch: for a retry; its members replace those of each payload.
+    /// - Parameters:
+    ///   - patch: for a retry; its members replace those of each payload.
+    ///   - sender: whose grants apply to the patched jobs. Without one, they keep their senders.
     /// - Returns: its id.
     package func addBulkAction(
         _ verb: BulkAction.Verb, on filter: JobFilter, by actor: String, includesCleanup: Bool = false,
-        patch: RawJSON? = nil, within time: Duration = .milliseconds(80)
+        patch: RawJSON? = nil, sender: String? = nil, within time: Duration = .milliseconds(80)
     ) async throws -> String {
         let values: [PostgresValue] = [
             .text(verb.rawValue), .text(try PayloadCoding.encode(filter)), .text(actor), .bool(includesCleanup),
-            .limit(BulkAction.runningMax), .optional(patch?.text),
+            .limit(BulkAction.runningMax), .optional(patch?.text), .optional(patch == nil ? nil : sender),
         ]
         let id: String = try await pool.execute(SQL.bulkAdd, values).single().get(0)
         try await countBulkAction(id, within: time)

@@ -259,6 +259,8 @@ begin
         end if;
         if bulk.verb = 'retry' and keys <> '{}' then
             perform gaia.run_again(subsystems, keys, false, '{}', 'run again by an operator, with the bulk action ' || bulk.id, payloads);
+            update gaia.job set sender = bulk.sender
+            where bulk.sender is not null and (subsystem, key) in (select * from unnest(subsystems, keys));
             bulk.wave := array(select subsystem || '/' || key from unnest(subsystems, keys) retried (subsystem, key));
             bulk.waves := bulk.waves + 1;
         elsif bulk.changed + bulk.skipped = bulk.jobs then

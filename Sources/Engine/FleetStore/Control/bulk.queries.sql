@@ -2,15 +2,16 @@
 
 -- name: bulkAdd
 -- Adds a bulk action. If the actor has too many actions that have not started, we abandon the oldest.
--- $1 verb, $2 filter, $3 actor, $4 whether to include clean-up jobs, $5 the most unstarted actions per actor, $6 patch or null
+-- $1 verb, $2 filter, $3 actor, $4 whether to include clean-up jobs, $5 the most unstarted actions per actor, $6 patch or null,
+-- $7 the patch's sender
 with replaced as (
     update gaia.bulk_action set state = 'abandoned'
     where state in ('counting', 'ready') and id in (
         select id from gaia.bulk_action where has_rows and state in ('counting', 'ready') and actor = $3
         order by created_at desc offset $5::int8 - 1)
 )
-insert into gaia.bulk_action (verb, filter, actor, includes_cleanup, patch, unread)
-values ($1, $2::text::jsonb, $3, $4, $6, array(
+insert into gaia.bulk_action (verb, filter, actor, includes_cleanup, patch, sender, unread)
+values ($1, $2::text::jsonb, $3, $4, $6, $7, array(
     select distinct queue
     from gaia.known_subsystem known, unnest(array[known.name, case known.mode when 'fair' then 'ordered' end]) queue
     where ($1 = 'cancel' or $1 = 'run' and $2::text::jsonb ->> 'state' in ('', 'scheduled'))

@@ -78,6 +78,8 @@ create table gaia.bulk_action (
     includes_cleanup boolean not null default false,
     -- For a retry: a JSON object whose members replace those of each payload.
     patch text,
+    -- Who has written the patch. It becomes the sender of the patched jobs: see senders.functions.sql.
+    sender text,
     actor text not null,
     -- 'ready': the jobs are counted, and an operator can start the action. 'failed': a retried job has failed again.
     state text not null default 'counting' check (state in ('counting', 'ready', 'abandoned', 'running', 'failed', 'done', 'stopped')),

@@ -5,7 +5,7 @@ enum SecretNames {
         "name", "key", "header", "field", "label", "id", "type", "kind", "selector", "param", "parameter", "variable",
         "k",
     ]
-    static let values: Set = ["value", "values", "val", "text", "content", "contents", "default", "v"]
+    static let values: Set = ["value", "values", "val", "text", "content", "contents", "default", "expect", "v"]
     /// Options of programs such as curl that take `USER:PASSWORD`.
     static let userOptions: Set = ["-u", "-U", "--user", "--proxy-user", "-a"]
     /// These are secrets only in the query of a URL.

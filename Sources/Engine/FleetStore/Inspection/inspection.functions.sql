@@ -30,7 +30,7 @@ language sql stable as $$
     select count(*) from (
         select from gaia.backlog_clock clock, gaia.open_types(clock.subsystem) as open (type),
             gaia.best_lanes(clock.subsystem, open.type, at_most) lane,
-            gaia.lane_jobs(clock.subsystem, lane.subject, lane.priority, lane.type, lane.head, at_most)
+            gaia.lane_jobs(clock.subsystem, lane.subject, lane.priority, lane.type, lane.roots, lane.head, at_most)
         where array['*', clock.subsystem, open.type] && array(select scope from gaia.pause)
         limit at_most) sample
 $$;

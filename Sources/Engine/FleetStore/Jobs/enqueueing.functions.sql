@@ -131,11 +131,12 @@ begin
     loop
         insert into gaia.job (
             subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
-            not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at, traceparent)
+            not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at, traceparent,
+            sender)
         values (
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
             the_producer, now() + delay, deadline, backoff, priority, group_name, group_failure is not distinct from 'skip', debounce,
-            debounce_max, run, expires_at, traceparent)
+            debounce_max, run, expires_at, traceparent, case when is_application then 'sql ' || gaia.caller() end)
         on conflict on constraint job_pkey do nothing
         returning true, finished_at is not null into made, has_ended;
         exit when made;

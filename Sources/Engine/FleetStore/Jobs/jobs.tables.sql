@@ -59,6 +59,8 @@ create table gaia.job (
     traceparent gaia.short_string,
     -- Who sent the job. From SQL this is 'sql', or 'sql ROLE' for an application.
     producer gaia.short_string,
+    -- Whose grants apply while the job runs, if `producer` does not say that: see senders.functions.sql.
+    sender gaia.short_string,
     -- The name of the run that the job belongs to. Jobs that this job enqueues or calls join the same run.
     run text,
     -- A clean-up job runs even if its run is cancelled. Its `after` has only `always` or `on_failure` entries, or a clean-up job made it.

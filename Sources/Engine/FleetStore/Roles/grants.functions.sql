@@ -124,10 +124,12 @@ language sql stable as $$
         union
         select inner_rule, inner_value from place, gaia.inner_rules(schema, rule, value) where jsonb_typeof(inner_rule) = 'object'
     )
-    select mark.kind, value #>> '{}'
+    select mark.kind, mark.prefix || (value #>> '{}')
     from place join (values
-        ('gaia-read-path', 'read-file'), ('gaia-write-path', 'write-file'), ('gaia-credential', 'credential'), ('gaia-command', 'command')
-    ) as mark (format, kind) on mark.format = rule ->> 'format'
+        ('gaia-read-path', 'read-file', ''), ('gaia-write-path', 'write-file', ''), ('gaia-command', 'command', ''),
+        ('gaia-credential', 'credential', ''), ('gaia-use-sign-in', 'credential', 'use-sign-in/'),
+        ('gaia-save-sign-in', 'credential', 'save-sign-in/')
+    ) as mark (format, kind, prefix) on mark.format = rule ->> 'format'
     where jsonb_typeof(value) = 'string'
 $$;
 

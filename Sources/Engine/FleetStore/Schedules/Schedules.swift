@@ -211,7 +211,10 @@ extension FleetStore {
     @discardableResult
     package func put(_ schedule: CronSchedule) async throws -> CronPutAnswer {
         let (job, cron) = (schedule.job, schedule.cron)
+        let sender = PostgresValue.text(job.producer ?? "sql")
         if let stored = try await self.schedule(named: job.key), schedule.isSame(as: stored) {
+            // The application can have a new token, and the grants of a removed one are not known.
+            try await pool.execute(SQL.cronSetSender, [.text(job.key), sender, .text(stored.payload)])
             return CronPutAnswer(isChanged: false, nextAt: stored.nextAt, isPaused: stored.paused, skipped: 0)
         }
         if job.needsBacklog, try await !knownTypes().fairSubsystems.contains(job.type.subsystem) {
@@ -238,7 +241,7 @@ extension FleetStore {
             let options: [PostgresValue] = [
                 .int32(Int32(clamping: job.priority)), .optional(job.group?.name), .bool(job.group?.onFailure == .skip),
                 .milliseconds(job.group?.debounce?.quietTime), .milliseconds(job.group?.debounce?.delayMax),
-                .milliseconds(job.expiry?.duration),
+                .milliseconds(job.expiry?.duration), sender,
             ]
             let row = try await session.execute(SQL.cronPut, values + options).single()
             return try CronPutAnswer(

@@ -107,11 +107,12 @@ begin
     -- The schedule may have been inserted by hand. So we leave `payload_hash` null, which makes the dispatcher validate the job.
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, reply_to, correlation_id, subject, producer, not_before, deadline,
-        backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
+        backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at, sender)
     values (
         the_subsystem, the_key, schedule.type, 'scheduled', schedule.attempts_max, schedule.payload, schedule.reply_to,
         schedule.correlation_id, schedule.subject, the_producer, now(), schedule.deadline, schedule.backoff, schedule.priority,
-        schedule.group_name, schedule.group_skips, schedule.debounce, schedule.debounce_max, the_key, the_tick + schedule.expires_in)
+        schedule.group_name, schedule.group_skips, schedule.debounce, schedule.debounce_max, the_key, the_tick + schedule.expires_in,
+        schedule.sender)
     on conflict (subsystem, key) do nothing;
     if found then
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')

@@ -26,20 +26,20 @@ select * from gaia.cron_tick($1, $2, $3, $4, $5, $6::text[]::timestamp[], $7, $8
 -- $1 name, $2 expression, $3 zone, $4 type, $5 payload, $6 catch up, $7 overlap, $8 first tick in local time, $9 whether the schedule
 -- is hourly, $10 whether its times change, $11 reply-to, $12 correlation id, $13 subject, $14 attempts at most, $15 deadline in ms,
 -- $16 backoff, $17 priority, $18 group, $19 whether the group skips a failure, $20 debounce and $21 its longest delay in ms,
--- $22 expiry in ms
+-- $22 expiry in ms, $23 sender
 insert into gaia.cron (
     name, expression, zone, type, payload, catch_up, overlap, next_at, reply_to, correlation_id, subject, attempts_max, deadline,
-    backoff, priority, group_name, group_skips, debounce, debounce_max, expires_in)
+    backoff, priority, group_name, group_skips, debounce, debounce_max, expires_in, sender)
 values (
     $1, $2, $3, $4, $5, $6, $7, gaia.cron_moment(now(), $3, $8::text::timestamp, $9), $11, $12, $13, $14,
-    gaia.from_ms($15::int8), $16, $17::int4, $18, $19, gaia.from_ms($20::int8), gaia.from_ms($21::int8), gaia.from_ms($22::int8))
+    gaia.from_ms($15::int8), $16, $17::int4, $18, $19, gaia.from_ms($20::int8), gaia.from_ms($21::int8), gaia.from_ms($22::int8), $23)
 on conflict (name) do update
 set expression = excluded.expression, zone = excluded.zone, type = excluded.type, payload = excluded.payload,
     catch_up = excluded.catch_up, overlap = excluded.overlap, reply_to = excluded.reply_to,
     correlation_id = excluded.correlation_id, subject = excluded.subject, attempts_max = excluded.attempts_max,
     deadline = excluded.deadline, backoff = excluded.backoff, priority = excluded.priority,
     group_name = excluded.group_name, group_skips = excluded.group_skips, debounce = excluded.debounce,
-    debounce_max = excluded.debounce_max, expires_in = excluded.expires_in,
+    debounce_max = excluded.debounce_max, expires_in = excluded.expires_in, sender = excluded.sender,
     next_at = case when $10 then excluded.next_at else cron.next_at end,
     waits_for = case when not $10 and excluded.overlap = 'wait' then cron.waits_for end,
     retry_at = null,
@@ -47,6 +47,10 @@ set expression = excluded.expression, zone = excluded.zone, type = excluded.type
     last_pause = case when cron.fault is null then cron.last_pause end,
     fault = null
 returning next_at, paused;
+
+-- name: cronSetSender
+-- $1 name, $2 sender, $3 the payload that the sender has given
+update gaia.cron set sender = $2 where name = $1 and sender <> $2 and payload = $3;
 
 -- name: cronLock
 -- Locks a schedule, and returns its settings with the next tick and the current time in its zone.

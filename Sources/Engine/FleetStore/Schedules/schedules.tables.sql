@@ -14,6 +14,8 @@ create table gaia.cron (
     reply_to text,
     correlation_id text,
     subject text,
+    -- Who has set the schedule. Its jobs run with that sender's grants: see senders.functions.sql.
+    sender text not null default 'sql',
     attempts_max integer not null default 0,
     -- Each job expires this long after its tick.
     expires_in interval,

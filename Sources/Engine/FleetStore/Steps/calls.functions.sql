@@ -132,6 +132,8 @@ begin
                 array[child_subsystem], array[child_key], true, '{}',
                 format('run again with its caller %s/%s', caller.subsystem, caller.key),
                 array[case when is_again and existing.is_child then child ->> 'payload' end]);
+            update gaia.job set sender = child ->> 'sender'
+            where subsystem = child_subsystem and key = child_key and is_again and existing.is_child;
         end if;
     end if;
     if caller.priority <> 0 and gaia.is_fair(child_subsystem) then

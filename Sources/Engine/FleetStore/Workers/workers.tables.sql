@@ -52,7 +52,9 @@ create table gaia.worker (
     -- schemas for a type, and gaia.job_type has only that of the worker that started last.
     types jsonb not null default '{}',
     -- A hash of `types`. That column is large, so statements read it from only one of the workers that have the same hash.
-    types_hash bytea
+    types_hash bytea,
+    -- What it has found in its roots: see gaia.reported_roots. Null if it runs no subsystem that opens roots.
+    roots jsonb
 );
 create index worker_present on gaia.worker (id) where state <> 'gone';
 

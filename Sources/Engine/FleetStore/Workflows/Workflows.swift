@@ -128,7 +128,8 @@ package final class LedgerWorkflows: JobWorkflows {
     ) async throws {
         let arguments: [PostgresValue] = [
             .text(attempt.type.subsystem), .text(attempt.key), .int64(attempt.token), .optional(attempt.traceparent),
-            .text("[\(jobs.map(\.line).joined(separator: ","))]"), .text(after.document),
+            .text("[\(jobs.map { $0.line(hasKey: true, hasSender: true) }.joined(separator: ","))]"),
+            .text(after.document),
             .optional(next?.subsystem), .optional(next?.key), .bool(always), .bool(onFailure),
         ]
         // One write at a time. Otherwise many handlers could keep all connections busy until the worker's lease has ended.

@@ -298,7 +298,7 @@ begin
         if corrected_since is not null then
             -- An operator retried the parent with a new payload. If this child exists and still waits for the parent, update its payload.
             update gaia.job
-            set payload = child ->> 'payload',
+            set payload = child ->> 'payload', sender = child ->> 'sender',
                 payload_hash = case when payload_hash is not null then gaia.text_hash(child ->> 'payload') end
             where subsystem = child_subsystem and key = child ->> 'key' and not erased and not details_removed
               and not gaia.is_same_json(payload, child ->> 'payload') and exists (
@@ -316,7 +316,7 @@ begin
             coalesce((child ->> 'expires_at')::timestamptz, now() + gaia.from_ms((child ->> 'expires_in_ms')::bigint))
         ) = 'scheduled' then
             update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, is_child = fan_out.is_call,
-                is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
+                sender = child ->> 'sender', is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
             where subsystem = child_subsystem and key = child ->> 'key';
             if is_held then
                 insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, plan_token, acyclic)

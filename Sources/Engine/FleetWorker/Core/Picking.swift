@@ -101,7 +101,7 @@ extension WorkerCore {
     func isForBacklog(_ arrival: Arrival) -> Bool {
         guard arrival.tag.message != nil else { return false }
         return arrival.job.needsBacklog || arrival.delay != nil || arrival.job.expiry != nil
-            || arrival.isForOtherRelease || picking.isUsed(arrival.identity.subsystem)
+            || arrival.isForOtherWorker || picking.isUsed(arrival.identity.subsystem)
     }
 
     mutating func follow(_ states: [String: BacklogState]) {

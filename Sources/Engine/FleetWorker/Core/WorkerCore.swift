@@ -430,7 +430,7 @@ package struct WorkerCore: Sendable {
         }
         return isRejecting
             || unclaimedArrivals.contains {
-                $0.tag.message != nil && ($0.delivered <= time || $0.isForOtherRelease)
+                $0.tag.message != nil && ($0.delivered <= time || $0.isForOtherWorker)
                     && subsystems.contains($0.identity.subsystem)
             }
     }

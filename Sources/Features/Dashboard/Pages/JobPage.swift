@@ -59,6 +59,10 @@ extension DashboardPages {
             (tree.upstream + tree.downstream).contains { $0.count > 1_000 } || record.summary.stepCount > 1_000
         let signals = try await signalForms(record)
         let log = try await log(of: record)
+        var added: [HTML] = []
+        for section in site.parts.compactMap(\.jobSection) where !isHidden {
+            added.append(try await section(context, record))
+        }
         // The job can end between the two queries.
         let isSettled = job.state.isFinal && job.state.rawValue == record.state
         return WebPage(
@@ -67,7 +71,7 @@ extension DashboardPages {
                 <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(controls)</div></header>
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))\(repair)
-                \(bars)\(if: canRetry, repeatForm(record))\(unreadSignals(of: record))
+                \(bars)\(for: added, { $0 })\(if: canRetry, repeatForm(record))\(unreadSignals(of: record))
                 \(signals)\(log)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Events", events(explanation)))</div>
                 <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })

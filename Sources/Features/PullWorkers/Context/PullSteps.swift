@@ -153,7 +153,7 @@ extension ContextAPI {
         if let reason = try await retryingOnce({ try await web.enqueuer.refusals(of: [document]) })[0] {
             throw refused(reason)
         }
-        let line = document.line(hasKey: hasKey, hasPriority: job["priority"] != nil)
+        let line = document.line(hasKey: hasKey, hasPriority: job["priority"] != nil, hasSender: true)
         do {
             let answer = try await send(.call(document: line), step: name, of: claim, worker)
             web.unfinished.add(written: answer.step.utf8.count, to: claim.identity, for: caller)

@@ -63,7 +63,7 @@ extension Features {
         }
         try caller.requireNames(of: document, parent: parent, subsystems: known.subsystems)
         try admit(payloadOf: document, from: caller, known)
-        return document
+        return document.with { $0.producer = caller.producer }
     }
 
     /// The part of the decision that depends on the payload.
@@ -137,6 +137,9 @@ extension Features {
 }
 
 extension OperationContext {
+    /// Whose grants apply to a payload that the caller has written.
+    var sender: String { caller?.producer ?? "sql" }
+
     /// Decides whether the caller can send this job.
     ///
     /// - Returns: the job to enqueue.
@@ -165,7 +168,8 @@ extension OperationContext {
         check.add(try await settings.features.definitions().filter { $0.type == document.job.type })
         check.follow(try await store.jobTypes().filter { $0.type == document.job.type })
         let schemas = try await store.schemas(of: document.job.type)
-        if let reason = await check.refusals(of: [document], schemas: { _ in schemas })[0] {
+        let roots = try await store.roots()
+        if let reason = await check.refusals(of: [document], roots: { roots }, schemas: { _ in schemas })[0] {
             throw EnqueueResult(document.job, .invalid, reason).problem
         }
     }

@@ -191,7 +191,7 @@ package struct CountBulkAction: FleetOperation {
         filter.jobs = selection
         if let patch { try await check(patch, cause: verb == .retry ? fields["cause"] : nil, in: context) }
         let id = try await context.store.addBulkAction(
-            verb, on: filter, by: context.actor, includesCleanup: all ?? false, patch: patch)
+            verb, on: filter, by: context.actor, includesCleanup: all ?? false, patch: patch, sender: context.sender)
         return try await context.bulkAction(id)
     }
 

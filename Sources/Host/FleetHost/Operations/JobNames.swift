@@ -67,6 +67,8 @@ extension Caller {
         for name in marks?.names(in: RawJSON(unchecked: document.payload)) ?? [] {
             switch name.mark {
             case .credential: try require(name: Grant("credential", name.text))
+            case .usedSignIn: try require(name: Grant("credential", "use-sign-in/\(name.text)"))
+            case .savedSignIn: try require(name: Grant("credential", "save-sign-in/\(name.text)"))
             case .command: try require(name: Grant("command", name.text))
             case .readPath, .writePath:
                 let kind = name.mark == .readPath ? "read-file" : "write-file"

@@ -55,6 +55,7 @@ package struct RemoteFleet: Sendable {
             throw ProcessFailure(.configuration, "GAIA_URL must begin with http:// or https://")
         }
         do { return try await body(web) } catch {
+            if error is ProcessFailure { throw error }
             guard let failure = error as? WebConnection.Failure, let json = failure.problem else {
                 throw ProcessFailure(.unavailable, "gaia web did not answer: \(error); check GAIA_URL")
             }

@@ -251,6 +251,7 @@ package struct RetryJob: ChangingOperation {
             try await context.store.retry(record.identity, payload: changed, repeating: steps, token: record.token)
         }
         guard answer == "retried" else { throw hasChanged(record.identity) }
+        if changed != nil { try await context.store.setSender(of: record.identity, to: context.sender) }
         let now = try await ChangedJob(record, in: context)
         return Answer(subsystem: now.subsystem, key: now.key, state: now.state, plan: plan)
     }

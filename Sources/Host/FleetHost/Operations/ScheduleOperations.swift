@@ -267,6 +267,8 @@ package struct RunSchedule: ChangingOperation, NamesSchedule {
             )
         }
         if let caller = context.caller {
+            // A caller with all grants for files must not lend them to whoever has set the schedule.
+            if !caller.hasAllFiles { try await context.store.setSender(of: run.job, to: caller.producer) }
             context.unfinished?.add(run.job, bytes: schedule.payload.utf8.count, for: caller)
         }
         return Answer(type: type, key: run.job.key, status: run.outcome.rawValue)

@@ -6,6 +6,11 @@ enum Network {
         static let method = "Network.requestWillBeSent"
         var requestId: String
         var type: String?
+        var request: Request?
+    }
+
+    struct Request: Decodable, Sendable {
+        var method: String
     }
 
     struct ResponseReceived: DevToolsEvent {

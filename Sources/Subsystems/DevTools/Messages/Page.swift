@@ -28,6 +28,24 @@ package enum Page {
         package var frame: Frame
     }
 
+    package struct FrameAttached: DevToolsEvent {
+        package static let method = "Page.frameAttached"
+        package var frameId: String
+    }
+
+    /// A link, a form or a script is about to open a new tab.
+    package struct WindowOpen: DevToolsEvent {
+        package static let method = "Page.windowOpen"
+        package var url: String
+    }
+
+    /// The page asks for files. Only sent after `Page.setInterceptFileChooserDialog`.
+    package struct FileChooserOpened: DevToolsEvent {
+        package static let method = "Page.fileChooserOpened"
+        /// The `<input type=file>`; nil if a script has asked without one.
+        package var backendNodeId: Int?
+    }
+
     /// A script has opened a dialog. The page is blocked until the dialog is answered.
     package struct JavaScriptDialogOpening: DevToolsEvent {
         package static let method = "Page.javascriptDialogOpening"

@@ -8,9 +8,12 @@ package enum Target {
         package var browserContextId: String?
     }
 
-    package struct TargetCreated: DevToolsEvent {
-        package static let method = "Target.targetCreated"
+    package struct AttachedToTarget: DevToolsEvent {
+        package static let method = "Target.attachedToTarget"
+        package var sessionId: String
         package var targetInfo: Info
+        /// Whether the page is new, and does nothing until it gets `Runtime.runIfWaitingForDebugger`.
+        package var waitingForDebugger: Bool
     }
 
     package struct DetachedFromTarget: DevToolsEvent {

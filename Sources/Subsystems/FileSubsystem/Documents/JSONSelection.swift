@@ -79,8 +79,10 @@ struct JSONSelection: JSONSink, Sendable {
     mutating func text(_ bytes: UnsafeBufferPointer<UInt8>) throws(DocumentError) {
         if isCapturing {
             guard text.count + bytes.count <= bytesMax else {
+                let advice = kind == .array && !readsToEnd ? ", or read it in pages with 'format': 'array'" : ""
                 throw DocumentError(
-                    .tooLarge, "the value at the pointer is larger than \(bytesMax) bytes; select a smaller part")
+                    .tooLarge,
+                    "the value at the pointer is larger than \(bytesMax) bytes; select a smaller part\(advice)")
             }
             text.append(contentsOf: bytes)
         } else if key.count <= keyBytesMax {
@@ -123,7 +125,7 @@ package struct JSONFinding: Sendable, Hashable {
 }
 
 /// Finds the value at a pointer in a document.
-package struct JSONReader: Sendable {
+package struct JSONReader: TextReader {
     private var scanner: JSONScanner<JSONSelection>
     private var isAtStart = true
 
@@ -136,8 +138,7 @@ package struct JSONReader: Sendable {
             JSONSelection(pointer, bytesMax: bytesMax, readsToEnd: readsToEnd), depthMax: depthMax)
     }
 
-    /// Bytes read.
-    package var bytes: Int { scanner.offset }
+    package var textOffset: Int { scanner.offset }
 
     /// - Returns: true if the reader needs no more.
     package mutating func feed(_ piece: UnsafeRawBufferPointer) throws(DocumentError) -> Bool {
@@ -145,7 +146,7 @@ package struct JSONReader: Sendable {
             isAtStart = false
             // UTF-16 and UTF-32 start like this. The scanner would only report an unexpected byte.
             if piece.count >= 2, piece[0] == 0 || piece[1] == 0 || piece[0] == 0xFE || piece[0] == 0xFF {
-                throw DocumentError(.malformed, "the document is not UTF-8, which JSON requires (RFC 8259)")
+                throw DocumentError(.malformed, "the document is not UTF-8; name its 'encoding'")
             }
             if piece.count >= 3, piece[0] == 0xEF, piece[1] == 0xBB, piece[2] == 0xBF {
                 return try scanner.feed(

@@ -1,4 +1,5 @@
 import CurlClient
+import Digests
 import FleetModel
 import Outbound
 
@@ -9,14 +10,42 @@ struct PartialState: Sendable, Equatable {
     var validator: Validator?
     /// The size of the whole file; nil if the server did not say.
     var total: Int64?
+    /// Nil until a response begins.
+    var source: SourceURL?
 
     var isResumable: Bool { validator != nil && offset > 0 }
     var isComplete: Bool { total.map { $0 == offset } ?? false }
 }
 
+/// Where the bytes came from, after redirects. A URL can have a secret, so only hashes are kept.
+struct SourceURL: Sendable, Equatable, Codable {
+    private let whole: String
+    private let withoutQuery: String
+    /// Of the header `Content-Encoding`, if there was one.
+    private let encoding: String?
+
+    init(_ head: CurlResponse) {
+        let url = head.finalURL
+        encoding = head.status == 416 ? nil : head.header("Content-Encoding").map { Digest.sha256($0.lowercased()) }
+        whole = Digest.sha256(url)
+        withoutQuery = Digest.sha256(Array(url.utf8.prefix { $0 != UInt8(ascii: "?") }))
+    }
+
+    /// Whether a range can be in the same encoding. Some servers give a file and its compressed form one ETag. A range need not repeat
+    /// the header (RFC 9110, 15.3.7).
+    func hasEncoding(of range: SourceURL) -> Bool { range.encoding == nil || range.encoding == encoding }
+
+    /// Whether a validator that came from this URL identifies a version at another one. Two files can have the same validator, and
+    /// a link such as `/latest` can lead to another file at any time.
+    func shares(_ validator: Validator, with other: SourceURL) -> Bool {
+        // A signed link has another query in each redirect. An ETag is strong enough to allow that, but a time is not.
+        if case .etag = validator { withoutQuery == other.withoutQuery } else { whole == other.whole }
+    }
+}
+
 /// Identifies a version of a file exactly (RFC 9110, 8.8). It is a strong ETag, or a Last-Modified that is older than the
 /// response, because a file can change twice within a second.
-enum Validator: Sendable, Equatable {
+enum Validator: Sendable, Equatable, Codable {
     case etag(String)
     case lastModified(String)
 
@@ -59,6 +88,13 @@ enum DownloadAnswer: Equatable {
     static func judge(_ head: CurlResponse, _ part: PartialState, retried: [Int]?) -> DownloadAnswer {
         switch head.status {
         case 200:
+            // Some servers send a range with this status.
+            if let range = ContentRange(head.header("Content-Range") ?? ""), let first = range.first,
+                let last = range.last,
+                first > 0 || last + 1 < range.total ?? 0
+            {
+                return .mismatch("the server sent only a range of the file, with status 200")
+            }
             // With a transfer coding, Content-Length must be ignored (RFC 9112, 6.3).
             let length = head.header("Transfer-Encoding") == nil ? head.header("Content-Length") : nil
             return .whole(validator: Validator(head), total: length.flatMap { Int64($0) })
@@ -95,8 +131,11 @@ enum DownloadAnswer: Equatable {
             }
         }
         // Some servers ignore If-Range and only look at Range, so check the version here.
-        if let version = head.header(validator.header), version != validator.text {
-            return .mismatch("the file has changed")
+        switch (head.header(validator.header), validator) {
+        case (let version?, _) where version != validator.text: return .mismatch("the file has changed")
+        // A range must repeat the ETag, but it can omit Last-Modified (RFC 9110, 15.3.7).
+        case (nil, .etag): return .mismatch("the server sent a range without its ETag")
+        default: break
         }
         return .rest(end: last + 1, total: range.total ?? part.total)
     }

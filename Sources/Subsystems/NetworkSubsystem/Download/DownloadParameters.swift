@@ -15,7 +15,7 @@ package struct DownloadParameters: JobParameters {
     /// The path of the downloaded file: a root's name, a colon, and a path under the root.
     package var path: String
     /// Sent with each request, such as `Authorization`.
-    package var headers: [String: String]?
+    package var headers: NamedValues?
     /// Names from the setting `worker.credentials`.
     package var credentials: [String]?
     /// More statuses after which the job is retried.
@@ -58,7 +58,7 @@ package struct DownloadParameters: JobParameters {
             "path": .string(
                 description: "path of the downloaded file, such as data:images/a.png",
                 format: JSONSchema.Mark.writePath.rawValue, lengthMax: RootedPath.bytesMax),
-            "headers": .map(of: .string(), description: "sent with each request"),
+            "headers": NamedValues.schema("sent with each request"),
             "credentials": CredentialStore.schema,
             "retry_status": StatusRules.schema,
             "checksum": .string(description: "sha256:, sha512: or md5: and the digest in hexadecimal", lengthMax: 135),
@@ -84,17 +84,18 @@ package struct DownloadParameters: JobParameters {
         try ParameterCheck.range(bytesPerSecond, "bytes_per_second", Self.bytesPerSecondRange)
         try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1_000...Self.timeoutMillisecondsMax)
         try StatusRules.check(retried: retryStatus)
-        try CredentialStore.check(credentials, headers: headers)
+        try CredentialStore.check(credentials)
         try checkHeaders()
     }
 
     private func checkHeaders() throws(InvalidParameters) {
         guard let headers else { return }
-        guard headers.count <= Self.headersMax else {
-            throw InvalidParameters("'headers' can have at most \(Self.headersMax) members")
+        try headers.checkAsHeaders(credentials: credentials)
+        guard headers.pairs.count <= Self.headersMax else {
+            throw InvalidParameters("'headers' can have at most \(Self.headersMax) values")
         }
         // The handler sets these headers itself.
-        for name in headers.keys where ["range", "if-range", "accept-encoding"].contains(name.lowercased()) {
+        for (name, _) in headers.pairs where ["range", "if-range", "accept-encoding"].contains(name.lowercased()) {
             throw InvalidParameters("'headers' must not have \(name); the download sets it itself")
         }
     }
@@ -103,9 +104,7 @@ package struct DownloadParameters: JobParameters {
     func host() throws(InvalidParameters) -> String {
         do throws(CurlError) {
             // The same parser that the request uses.
-            let url = try CurlURL(self.url)
-            // Unlike `url.host`, this keeps the brackets of an IPv6 address.
-            return String(url.authority.dropLast(":\(url.port)".count))
+            return try CurlURL(url).limitHost
         } catch {
             throw InvalidParameters("'url' is not valid: \(error.message); write it as http://host/path")
         }
@@ -121,6 +120,11 @@ package struct DownloadParameters: JobParameters {
             throw InvalidParameters("'path' is not valid: \(error.description)")
         }
     }
+}
+
+extension CurlURL {
+    /// The host in the names of the fleet's limits. Unlike `host`, it keeps the brackets of an IPv6 address.
+    var limitHost: String { String(authority.dropLast(":\(port)".count)) }
 }
 
 /// The expected checksum of a file.
@@ -150,7 +154,7 @@ package struct DownloadOutput: Codable, Sendable {
     package let sha256: String
     /// `downloaded`; `kept`: the file already existed; `repeated`: an earlier attempt had downloaded it.
     package let status: String
-    /// Bytes that were not downloaded again after an interruption.
+    /// Bytes that were not downloaded again after an interruption, in this attempt or an earlier one.
     package let resumedBytes: Int64
     /// The number of requests in this attempt.
     package let requests: Int
@@ -158,6 +162,8 @@ package struct DownloadOutput: Codable, Sendable {
     package var finalURL: String?
     package var etag: String?
     package var lastModified: String?
+    /// Set if the server has sent the file compressed although it was asked not to. The file has the bytes as they came.
+    package var contentEncoding: String?
     /// The time for receiving in this attempt, without the checksum.
     package let transferMilliseconds: Int64
     package let bytesPerSecond: Int64
@@ -169,6 +175,7 @@ package struct DownloadOutput: Codable, Sendable {
         case resumedBytes = "resumed_bytes"
         case finalURL = "final_url"
         case lastModified = "last_modified"
+        case contentEncoding = "content_encoding"
         case transferMilliseconds = "transfer_ms"
         case bytesPerSecond = "bytes_per_second"
     }

@@ -4,6 +4,7 @@ import FleetModel
 import FoundationEssentials
 import Outbound
 import RootedFiles
+import Roots
 import SubsystemKit
 import SystemThreads
 
@@ -15,39 +16,56 @@ extension NetworkSubsystem {
             timeout: .milliseconds(DownloadParameters.timeoutMillisecondsMax + 60_000)
         ) { [self] (parameters: DownloadParameters, context: JobContext) -> DownloadOutput in
             try await credentials.withCredentials { credentials in
-                do {
-                    return try await metrics.downloading { try await download(parameters, credentials, context) }
-                } catch {
-                    if (error as? LimitError)?.failure.limitWait == nil { metrics.downloaded(.failed) }
-                    switch error {
-                    case let error as FileError: throw JobFailure(error)
-                    case let error as CurlError: throw JobFailure(error)
-                    case let error as AsyncSemaphore.Overloaded: throw JobFailure.overloaded(error.description)
-                    default: throw error
-                    }
-                }
+                try await metrics.downloading { try await attempt(parameters, credentials, context) }
             }
         }
     }
 
-    private func download(
+    /// Runs one attempt, and decides what happens to the partial file.
+    private func attempt(
         _ parameters: DownloadParameters, _ credentials: JobCredentials, _ context: JobContext
     ) async throws -> DownloadOutput {
-        let isRedirectable = try credentials.checkDownload(of: parameters.url, with: parameters.credentials)
-        let target = try parameters.target()
-        try roots.checkWritable(target)
         let checks = DownloadChecks(parameters, key: context.key, bytesMax: settings.downloadBytesMax)
+        let part = PartialFile(
+            parameters, target: try parameters.target(), mark: checks.mark, files: roots.files(for: context), context)
+        do {
+            let output = try await download(parameters, to: part, checks, credentials, context)
+            await part.remove()
+            return output
+        } catch {
+            if (error as? LimitError)?.failure.limitWait == nil { metrics.downloaded(.failed) }
+            let failure: any Error =
+                switch error {
+                case let error as FileError: JobFailure(error)
+                case let error as CurlError: JobFailure(error)
+                case let error as AsyncSemaphore.Overloaded: JobFailure.overloaded(error.description)
+                default: error
+                }
+            // On a full disk, the parts of downloads that wait for each other's space would stay until all of them have failed.
+            if JobFailure(failure).kind == .permanent || (error as? FileError)?.reason == .noSpace {
+                await part.remove()
+            } else {
+                await part.suspend()
+            }
+            throw failure
+        }
+    }
+
+    private func download(
+        _ parameters: DownloadParameters, to part: PartialFile, _ checks: DownloadChecks, _ credentials: JobCredentials,
+        _ context: JobContext
+    ) async throws -> DownloadOutput {
+        let isRedirectable = try credentials.checkDownload(of: parameters.url, with: parameters.credentials)
+        let (target, files) = (try parameters.target(), roots.files(for: context))
+        try roots.checkWritable(target)
         let ifExists = parameters.ifExists ?? .replace
-        if let present = try await present(target, ifExists, checks) { return present }
+        if let present = try await present(target, in: files, ifExists, checks) { return present }
         // First the worker's own limit, so that no slot of the fleet is held while waiting for it.
         return try await semaphore.withPermit(within: settings.limitWait) {
             try await context.limits.withPermit("network.connections") {
-                // For the first request. A job that must wait for it has not created a file.
+                // For the first request. A job that must wait for it has not touched a file.
                 try await context.limits.spend(1, of: "network.host.\(try parameters.host())")
-                let part = PartialFile(
-                    target: target, writer: FileWriter(key: context.key, token: context.token), roots: roots,
-                    threads: threads)
-                defer { part.discard() }
+                try await part.resume()
                 // The bandwidth limit counts from here.
                 let begin = ContinuousClock.now
                 let transfer = try DownloadTransfer(
@@ -55,11 +73,10 @@ extension NetworkSubsystem {
                 let received = try await transfer.run()
                 let duration = ContinuousClock.now - begin
                 let sha256 = try await verified(part, checks, isInOnePiece: received.resumed == 0)
-                try await context.confirmClaim()
                 do {
-                    try await part.commit(replacing: ifExists == .replace, mark: checks.mark)
+                    try await part.commit(replacing: ifExists == .replace)
                 } catch let error as FileError where error.reason == .exists && ifExists == .keep {
-                    if let present = try await present(target, .keep, checks) { return present }
+                    if let present = try await present(target, in: files, .keep, checks) { return present }
                     throw FileError(
                         .busy, "\(target)", "was created and deleted again while the download was being saved")
                 }
@@ -78,13 +95,12 @@ extension NetworkSubsystem {
         _ part: PartialFile, _ checks: DownloadChecks, isInOnePiece: Bool
     ) async throws -> String {
         do {
-            try checks.check(size: part.state.offset)
+            try checks.check(size: await part.state.offset)
             let sha256 = try await part.digest(.sha256)
-            if let algorithm = checks.checksum?.algorithm {
-                try await checks.check(digest: algorithm == .sha256 ? sha256 : part.digest(algorithm))
-            }
+            if let algorithm = checks.checksum?.algorithm { try checks.check(digest: try await part.digest(algorithm)) }
             return sha256
         } catch let failure as JobFailure where failure.kind == .permanent && !isInOnePiece {
+            await part.discard()
             throw JobFailure(
                 .transient, code: failure.code, message: "\(failure.message); the next attempt starts again")
         }
@@ -92,29 +108,22 @@ extension NetworkSubsystem {
 
     /// The output if the file already exists and no download is needed; nil otherwise.
     private func present(
-        _ target: RootedPath, _ ifExists: DownloadParameters.ExistingFile, _ checks: DownloadChecks
+        _ target: RootedPath, in files: JobFiles, _ ifExists: DownloadParameters.ExistingFile, _ checks: DownloadChecks
     ) async throws -> DownloadOutput? {
-        if ifExists == .replace { return nil }
-        let found = try await threads.run { [roots] () throws -> (isOurs: Bool, bytes: Int64)? in
-            guard try roots.status(target) != nil else { return nil }
-            let file = try roots.file(target)
-            return (file.hasMark(checks.mark), try file.status().bytes)
-        }
-        guard let found else { return nil }
-        guard ifExists == .keep || found.isOurs else {
+        guard ifExists != .replace, try await files.status(target, followingLast: true) != nil else { return nil }
+        let file = try await files.open(target)
+        let isOurs = try await file.hasMark(checks.mark)
+        guard ifExists == .keep || isOurs else {
             throw FileError(
                 .exists, "\(target)", "already exists; delete it, or set 'if_exists' to 'replace' or 'keep'")
         }
-        try checks.check(size: found.bytes)
-        let sha256 = try await digest(of: target, .sha256)
-        if let checksum = checks.checksum { try checks.check(digest: try await digest(of: target, checksum.algorithm)) }
+        try checks.check(size: file.bytes)
+        let sha256 = try await file.digest(.sha256)
+        if let algorithm = checks.checksum?.algorithm {
+            try checks.check(digest: algorithm == .sha256 ? sha256 : try await file.digest(algorithm))
+        }
         metrics.downloaded(.kept)
-        return DownloadOutput(target, sha256, bytes: found.bytes, status: found.isOurs ? "repeated" : "kept")
-    }
-
-    private func digest(of target: RootedPath, _ algorithm: Digest.Algorithm) async throws -> String {
-        let file = try await threads.run { [roots] in try FileDigest(try roots.file(target), algorithm) }
-        return try await file.read(on: threads).digest
+        return DownloadOutput(target, sha256, bytes: file.bytes, status: isOurs ? "repeated" : "kept")
     }
 }
 
@@ -182,9 +191,11 @@ extension DownloadOutput {
             path: "\(target)", bytes: received.bytes, sha256: sha256, status: "downloaded",
             resumedBytes: received.resumed, requests: received.requests, finalURL: received.head?.finalURL,
             etag: received.head?.header("ETag"), lastModified: received.head?.header("Last-Modified"),
+            contentEncoding: received.head?.header("Content-Encoding").flatMap { $0 == "identity" ? nil : $0 },
             transferMilliseconds: duration.milliseconds,
-            bytesPerSecond: Int64(Double(received.bytes) / max(duration / .seconds(1), 1e-6)))
+            bytesPerSecond: Int64(Double(received.transferred) / max(duration / .seconds(1), 1e-6)))
         try secrets.remove(&finalURL, as: "final_url", in: &withheld)
+        try secrets.remove(&contentEncoding, as: "content_encoding", in: &withheld)
         try secrets.remove(&etag, as: "etag", in: &withheld)
         try secrets.remove(&lastModified, as: "last_modified", in: &withheld)
     }

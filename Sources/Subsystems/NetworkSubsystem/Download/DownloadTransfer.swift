@@ -18,11 +18,15 @@ actor DownloadTransfer {
         var bytes: Int64 = 0
         /// Bytes that were already there when a request resumed the download.
         var resumed: Int64 = 0
+        /// Bytes that this attempt has received.
+        var transferred: Int64 = 0
         var requests = 0
     }
 
     /// The partial file does not match the server's response.
     private struct Mismatch: Error { let reason: String }
+    /// The body of a redirect is too long to read it only to keep the connection.
+    private struct StopReading: Error {}
 
     private let subsystem: NetworkSubsystem
     private let parameters: DownloadParameters
@@ -35,16 +39,21 @@ actor DownloadTransfer {
     private let isRedirectable: Bool
     private let checks: DownloadChecks
     private let bandwidth: Bandwidth
-    /// Also the longest wait for a limit: a download that is postponed must start again from its first byte.
+    /// Also the longest wait for a limit: not every download can be resumed after it was postponed.
     private let timeout: Duration
     private let deadline: ContinuousClock.Instant
     private var received = Received()
     /// Where the current response must end to complete the file, if that is known.
     private var end: Int64?
+    /// Whether the current response is a range that does not say whether the file goes on after it.
+    private var isOpenEnded = false
+    /// Set if the current response is a redirect to follow, with the size of its body so far.
+    private var redirect: (next: CurlHop, bytes: Int)?
 
     /// How many bytes a download buffers while it waits for bandwidth; sometimes twice as many. A thousand downloads then need
     /// about 130 MB.
     static let receiveWindow = 64 << 10
+    private static let redirectsMax = 5
 
     init(
         _ subsystem: NetworkSubsystem, _ parameters: DownloadParameters, _ credentials: JobCredentials,
@@ -67,21 +76,27 @@ actor DownloadTransfer {
 
     func run() async throws -> Received {
         let retryLoop = RetryLoop(initial: .milliseconds(200), cap: .seconds(5))
-        var triesWithoutData = 0
-        while !part.state.isComplete {
-            let before = part.state
+        // Data that arrives does not reset `restarts`, because the next restart throws that data away.
+        var (triesWithoutData, restarts) = (0, 0)
+        received.resumed = await part.state.offset
+        while await !part.state.isComplete {
+            let before = await part.state
             do {
                 try await credentials.renewingTokens { try await ask() }
-                break
+                if !isOpenEnded { break }
             } catch let mismatch as Mismatch {
-                part.discard()
+                await part.discard()
                 received.resumed = 0
-                triesWithoutData += 1
-                guard triesWithoutData <= subsystem.settings.resumeTriesMax else {
+                restarts += 1
+                guard restarts <= subsystem.settings.resumeTriesMax else {
                     throw JobFailure(.transient, code: "network.range-mismatch", message: mismatch.reason)
                 }
             } catch let error as CurlError where error.isTransient {
-                let isProgress = part.state.validator != nil && part.state.offset > before.offset
+                let after = await part.state
+                if before.offset > 0, received.resumed == 0 { restarts += 1 }
+                let isProgress =
+                    after.validator != nil && after.offset > before.offset
+                    && restarts <= subsystem.settings.resumeTriesMax
                 triesWithoutData = isProgress ? 0 : triesWithoutData + 1
                 let pause = retryLoop.pause(afterFailure: triesWithoutData + 1)
                 guard .now + pause < deadline, triesWithoutData <= subsystem.settings.resumeTriesMax else {
@@ -90,64 +105,87 @@ actor DownloadTransfer {
                 try await Task.sleep(for: pause)
             }
         }
-        received.bytes = part.state.offset
+        received.bytes = await part.state.offset
         return received
     }
 
     private func ask() async throws {
-        let state = part.state
+        let state = await part.state
         // The first request was counted before the download began.
-        if received.requests > 0 {
-            try await context.limits.spend(1, of: "network.host.\(host)", within: timeout)
-        }
+        if received.requests > 0 { try await spend(host) }
         received.requests += 1
-        end = nil
-        var headers = (parameters.headers ?? [:]).sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
+        (end, isOpenEnded) = (nil, false)
+        var headers = (parameters.headers?.pairs ?? []) + [(name: "Accept-Encoding", value: "identity")]
         if state.isResumable, let validator = state.validator {
             headers.append(("Range", "bytes=\(state.offset)-"))
             headers.append(("If-Range", validator.text))
         }
-        // The time that is left for the attempt. Waiting for bandwidth counts too.
-        let left = max(.milliseconds(1), deadline - .now)
         var request = CurlRequest(
-            url: parameters.url, headers: headers, timeout: left, idleTimeout: subsystem.settings.idleTimeout,
+            url: parameters.url, headers: headers, idleTimeout: subsystem.settings.idleTimeout,
             maxResponseBytes: Int(subsystem.settings.downloadBytesMax), receiveWindow: Self.receiveWindow,
-            followRedirects: isRedirectable ? 5 : 0, acceptEncoding: false,
+            followRedirects: isRedirectable ? Self.redirectsMax : 0, acceptEncoding: false,
             caFile: subsystem.settings.caFile)
         try await credentials.authorize(&request, with: parameters.credentials, key: context.idempotencyKey)
-        _ = try await subsystem.curl.perform(request) { [self] piece in
-            switch piece {
-            case .head(var head):
-                try credentials.checkTokens(status: head.status, from: head.finalURL)
-                // The URL of the request has the credential.
-                if !isRedirectable { head.finalURL = parameters.url }
-                try await take(head, asked: state)
-            case .bytes(let bytes): try await take(bytes)
-            }
+        var hop = try CurlHop(request)
+        while let next = try await perform(hop, asked: state) {
+            if next.url.host != hop.url.host { try await spend(next.url.limitHost) }
+            hop = next
         }
         // Did the server send as much as it announced? libcurl checks only Content-Length, not Content-Range.
-        guard let end, part.state.offset != end else { return }
-        if part.state.offset > end {
-            throw Mismatch(reason: "the server sent more than the \(end) bytes that it announced")
-        }
-        throw CurlError(
-            .interrupted,
-            "\(host): the response ended at byte \(part.state.offset) of \(end)")
+        let offset = await part.state.offset
+        guard let end, offset < end else { return }
+        throw CurlError(.interrupted, "\(host): the response ended at byte \(offset) of \(end)")
     }
 
-    private func take(_ head: CurlResponse, asked state: PartialState) async throws {
+    private func spend(_ host: String) async throws {
+        try await context.limits.spend(1, of: "network.host.\(host)", within: timeout)
+    }
+
+    /// - Returns: the next hop, if the response is a redirect.
+    private func perform(_ hop: CurlHop, asked state: PartialState) async throws -> CurlHop? {
+        var request = hop.step
+        // The time that is left for the attempt. Waiting for bandwidth counts too.
+        request.timeout = max(.milliseconds(1), deadline - .now)
+        let hasProxy = subsystem.settings.addresses.proxy != nil
+        try await subsystem.resolver.addAddresses(to: &request, for: hop.url, hasProxy: hasProxy)
+        redirect = nil
+        do {
+            _ = try await subsystem.curl.perform(request) { [self] piece in
+                switch piece {
+                case .head(let head): try await take(head, of: hop, asked: state)
+                case .bytes(let bytes): try await take(bytes)
+                }
+            }
+        } catch is StopReading {}
+        return redirect?.next
+    }
+
+    private func take(_ response: CurlResponse, of hop: CurlHop, asked state: PartialState) async throws {
+        var head = response
+        if let next = try hop.next(status: head.status, location: head.header("Location"), headers: head.headers) {
+            redirect = (next, 0)
+            return
+        }
+        try credentials.checkTokens(status: head.status, from: head.finalURL)
+        // The URL of the request has the credential.
+        if !isRedirectable { head.finalURL = parameters.url }
+        let source = SourceURL(head)
         switch DownloadAnswer.judge(head, state, retried: parameters.retryStatus) {
         case .whole(let validator, let total):
             received.resumed = 0
             if let total { try checks.check(size: total) }
-            try await part.begin(validator, total: total)
+            let isStorable = !credentials.used.occur(in: validator?.text ?? "")
+            try await part.begin(validator, total: total, from: source, isStorable: isStorable)
             end = total
         case .rest(let last, let total):
+            try check(source, continues: state)
             received.resumed = state.offset
-            end = total ?? last
+            (end, isOpenEnded) = (total ?? last, total == nil)
             subsystem.metrics.downloadResumed()
             if let total { try checks.check(size: total) }
-        case .complete: received.resumed = state.offset
+        case .complete:
+            try check(source, continues: state)
+            received.resumed = state.offset
         case .mismatch(let reason): throw Mismatch(reason: reason)
         case .failed(let failure):
             if let pause = head.hostPause { context.limits.close("network.host.\(host)", for: pause) }
@@ -156,15 +194,36 @@ actor DownloadTransfer {
         received.head = head
     }
 
+    private func check(_ source: SourceURL, continues state: PartialState) throws {
+        if state.source?.hasEncoding(of: source) == false {
+            throw Mismatch(reason: "the server sent a range in another Content-Encoding than before")
+        }
+        // With a checksum, a mixture of two files is found at the end. So such a download can go on at another mirror.
+        guard checks.checksum == nil, let validator = state.validator,
+            state.source?.shares(validator, with: source) == false
+        else { return }
+        throw Mismatch(reason: "the URL redirects to another file than before")
+    }
+
     private func take(_ bytes: [UInt8]) async throws {
+        if let before = redirect?.bytes {
+            guard before <= Self.receiveWindow else { throw StopReading() }
+            redirect?.bytes = before + bytes.count
+            return
+        }
         // Ignore the body of a 416, which is not part of the file.
         guard let head = received.head, head.status != 416, !bytes.isEmpty else { return }
-        try checks.check(atLeast: part.state.offset + Int64(bytes.count))
+        let state = await part.state
+        let offset = state.offset + Int64(bytes.count)
+        if let end, offset > end {
+            throw Mismatch(reason: "the server sent more than the \(end) bytes that it announced")
+        }
+        try checks.check(atLeast: offset)
         try await bandwidth.spend(bytes.count)
         try await part.append(bytes)
+        received.transferred += Int64(bytes.count)
         subsystem.metrics.received(bytes.count)
-        let state = part.state
-        let done = state.total.map { Double(state.offset) / Double(max($0, 1)) } ?? 0
-        context.progress(done, "\(state.offset) bytes" + (state.total.map { " of \($0)" } ?? ""))
+        let done = state.total.map { Double(offset) / Double(max($0, 1)) } ?? 0
+        context.progress(done, "\(offset) bytes" + (state.total.map { " of \($0)" } ?? ""))
     }
 }

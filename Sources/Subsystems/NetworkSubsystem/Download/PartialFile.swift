@@ -1,94 +1,122 @@
 import Digests
+import FleetModel
+import FoundationEssentials
 import RootedFiles
-import SubsystemKit
-import Synchronization
+import Roots
 
-/// The temporary file of one download attempt. It also records how many bytes have arrived, and which version of the remote file they
-/// belong to. Use it from one task, and await each call.
-final class PartialFile: Sendable {
-    private struct Parts: ~Copyable {
-        /// Nil until a response begins. Releasing it deletes the temporary file.
-        var file: AtomicFile?
-        var state = PartialState()
+/// The unfinished file of a download. It knows how many bytes have arrived, and which version of the remote file they belong to.
+///
+/// ```
+///  attempt 1: begin ──▶ append ──▶ suspend, or a kill
+///  attempt 2:                      resume ──▶ append ──▶ commit
+///                                                └──▶ the job fails for good: remove
+/// ```
+///
+/// The root keeps it between attempts. If a job ends without its handler knowing that, as after its last attempt or a cancellation,
+/// the sweep of the root removes it. Use it from one task, and await each call.
+actor PartialFile {
+    /// What the root stores with the bytes.
+    private struct Note: Codable {
+        let request: String
+        let validator: Validator
+        let source: SourceURL?
+        let total: Int64?
     }
 
-    private let parts = Mutex(Parts())
+    private(set) var state = PartialState()
+    /// Nil until a response begins, or the part of an earlier attempt is taken over.
+    private var sink: FileSink?
+    private var isCommitted = false
     private let target: RootedPath
-    private let writer: FileWriter
-    private let roots: FileRoots
-    private let threads: FileThreads
+    private let files: JobFiles
+    private let context: JobContext
+    private let options: WriteOptions
+    /// A hash of what the job asks for. An operator can retry a job with another payload.
+    private let request: String
 
-    init(target: RootedPath, writer: FileWriter, roots: FileRoots, threads: FileThreads) {
+    /// - Parameter mark: stored with the file, so that a repeat of the job recognises it.
+    init(_ parameters: DownloadParameters, target: RootedPath, mark: FileMark, files: JobFiles, _ context: JobContext) {
         self.target = target
-        self.writer = writer
-        self.roots = roots
-        self.threads = threads
+        self.files = files
+        self.context = context
+        options = WriteOptions(mark: mark)
+        let headers = (parameters.headers?.pairs ?? []).map { "\($0.name): \($0.value)" }
+        request = Digest.sha256(([parameters.url] + headers + (parameters.credentials ?? [])).joined(separator: "\n"))
     }
 
-    var state: PartialState { parts.withLock { $0.state } }
+    /// Takes over what an earlier attempt has downloaded, if it has made the same request.
+    func resume() async throws {
+        guard let found = try await files.resume(target, options) else { return }
+        sink = found.sink
+        let bytes = await found.sink.bytes
+        // A note that cannot be read only means that the download starts again.
+        guard let note = try? JSONDecoder().decode(Note.self, from: Data(found.note.utf8)), note.request == request,
+            bytes <= note.total ?? .max
+        else { return await discard() }
+        state = PartialState(offset: bytes, validator: note.validator, total: note.total, source: note.source)
+        if let total = note.total { try await found.sink.reserve(total) }
+    }
 
     /// Starts a new file for another version, and deletes the previous one.
-    func begin(_ validator: Validator?, total: Int64?) async throws {
-        try await run { [self] parts in
-            guard let name = target.name else {
-                throw FileError(.isDirectory, "\(target)", "is the root itself, not a file")
-            }
-            // The new temporary file gets the same name, so the old one must be deleted first.
-            parts.file = nil
-            let directory = try roots.parent(of: target, for: .writing, creating: true)
-            try AtomicFile.checkTarget(name, in: directory, .any)
-            parts.file = .some(try AtomicFile.open(name, in: directory, writer: writer))
-            parts.state = PartialState(offset: 0, validator: validator, total: total)
-            // Reserve disk space for the whole file, so that a full disk is detected now.
-            if let total { try parts.file?.reserve(total) }
-        }
-    }
-
-    /// Appends bytes, without syncing them to the disk.
-    func append(_ bytes: [UInt8]) async throws {
-        try await run { parts in
-            try bytes.withUnsafeBytes { try parts.file?.write($0) }
-            parts.state.offset += Int64(bytes.count)
-        }
-    }
-
-    /// The digest of the file as read back from the disk.
-    func digest(_ algorithm: Digest.Algorithm) async throws -> String {
-        let reading: FileDigest? = try await run { parts in
-            try parts.file?.sync()
-            return try parts.file?.digest(algorithm)
-        }
-        guard let reading else { preconditionFailure("a finished transfer has begun its file") }
-        return try await reading.read(on: threads).digest
-    }
-
-    /// Renames the file to its target. Confirm the claim right before you call this.
     ///
-    /// - Parameter mark: stored with the file, so that a repeat of the job recognises it.
-    func commit(replacing: Bool, mark: FileMark) async throws {
-        try await run { parts in
-            _ = try parts.file?.setMark(mark)
-            try parts.file?.commit(replacing ? .any : .absent)
+    /// - Parameter isStorable: false if the validator has a secret. Then only this attempt can resume the download.
+    func begin(_ validator: Validator?, total: Int64?, from source: SourceURL, isStorable: Bool) async throws {
+        await discard()
+        var options = options
+        if let validator, isStorable {
+            let note = Note(request: request, validator: validator, source: source, total: total)
+            options.resumable = try PayloadCoding.encode(note)
+        }
+        let created = try await files.create(target, options)
+        sink = created
+        state = PartialState(offset: 0, validator: validator, total: total, source: source)
+        // Reserve disk space for the whole file, so that a full disk is detected now.
+        if let total { try await created.reserve(total) }
+    }
+
+    func append(_ bytes: [UInt8]) async throws {
+        try await begun.write(bytes)
+        state.offset += Int64(bytes.count)
+    }
+
+    func digest(_ algorithm: Digest.Algorithm) async throws -> String { try await begun.digest(algorithm) }
+
+    /// Confirms the claim, and makes the file visible.
+    func commit(replacing: Bool) async throws {
+        try await begun.commit(replacing ? .any : .absent)
+        isCommitted = true
+    }
+
+    private var begun: FileSink {
+        guard let sink else { preconditionFailure("a transfer that has received a file has begun it") }
+        return sink
+    }
+
+    /// Deletes the bytes, so that the next request asks for the whole file. This works in a cancelled task too.
+    func discard() async {
+        await sink?.abandon()
+        (sink, state) = (nil, PartialState())
+    }
+
+    /// Keeps the bytes for the next attempt, if it can resume from them. This works in a cancelled task too.
+    func suspend() async {
+        guard state.isResumable else { return await discard() }
+        do { try await sink?.suspend() } catch {
+            context.log(
+                "the next attempt downloads the last bytes again, because they were not saved: \(error)",
+                level: .warning)
         }
     }
 
-    /// Deletes the file unless it was committed. The next request asks for the whole file. This works in a cancelled task too.
-    func discard() {
-        parts.withLock { parts in
-            parts.file = nil
-            parts.state = PartialState()
+    /// Deletes what this attempt or an earlier one has not committed. Call it when the job ends.
+    func remove() async {
+        if isCommitted { return }
+        await discard()
+        // A job's first claim has nothing before it.
+        guard context.token > 1 else { return }
+        do { try await files.discardEarlierWrites(to: target) } catch {
+            context.log(
+                "if an earlier attempt has left a part of the file, the sweep removes it: \(error)", level: .warning)
         }
-    }
-
-    private func run<Value: Sendable>(
-        _ body: @Sendable @escaping (inout Parts) throws -> Value
-    ) async throws -> Value {
-        try await threads.run { [self] in try parts.withLock { parts in try body(&parts) } }
-    }
-}
-
-extension AtomicFile {
-    fileprivate func digest(_ algorithm: Digest.Algorithm) throws -> FileDigest {
-        try FileDigest(try openForReading(), algorithm)
     }
 }

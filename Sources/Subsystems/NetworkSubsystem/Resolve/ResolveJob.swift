@@ -1,4 +1,6 @@
+import CurlClient
 import FleetModel
+import Outbound
 
 /// The parameters of `network.resolve.v1`.
 package struct ResolveParameters: JobParameters {
@@ -50,7 +52,12 @@ extension NetworkSubsystem {
             timeout: .seconds(60)
         ) { [resolver] (parameters: ResolveParameters, _: JobContext) -> ResolveOutput in
             let begin = ContinuousClock.now
-            let answer = try await resolver.resolve(parameters.name, fresh: parameters.fresh ?? false)
+            let answer: Resolver.Answer
+            do {
+                answer = try await resolver.resolve(parameters.name, fresh: parameters.fresh ?? false)
+            } catch let error as CurlError {
+                throw JobFailure(error)
+            }
             return ResolveOutput(
                 name: parameters.name, addresses: answer.addresses.map(\.description), cached: answer.isCached,
                 durationMilliseconds: (ContinuousClock.now - begin).milliseconds)

@@ -8,8 +8,8 @@ import RootedFiles
 
 extension GrantKind {
     static let ofNames: [GrantKind] = [
-        .files("read-file", "Send jobs that read these files or directories.", isForReading: true),
-        .files("write-file", "Send jobs that read, create, change or delete them.", isForReading: false),
+        .files("read-file", "Get these files, and send jobs that read these files or directories.", isForReading: true),
+        .files("write-file", "Also put them, and send jobs that create, change or delete them.", isForReading: false),
         .names("credential", "Send jobs that use these credentials.", users: .onlyByName),
         .names("command", "Send jobs that run these commands.", users: .onlyByName),
         .names("key", "Use keys with a '/', which can belong to the children of other jobs."),
@@ -83,6 +83,14 @@ extension Caller {
     /// - Parameter otherwise: what the caller can do without the grant.
     package func require(name grant: Grant, otherwise: @autoclosure () -> String? = nil) throws(Problem) {
         if !has(grant) { throw missing([grant.grantable.description], otherwise: otherwise()) }
+    }
+
+    package var hasAllFiles: Bool { has(Grant("write-file", "*")) }
+
+    /// The producer of the jobs that it sends. If a job follows a symbolic link, its worker finds the caller's grants by this text: see
+    /// senders.functions.sql. The ledger must not name a user, and has no grants of users, so their jobs follow no links.
+    package var producer: String {
+        (["gaia http"] + (hasAllFiles ? [] : [user == nil ? principal : "user"])).joined(separator: " ")
     }
 
     /// Whether no name of a job can be refused for lack of a grant.

@@ -152,6 +152,8 @@ class Handler(BaseHTTPRequestHandler):
         url = urlsplit(self.path)
         body = self.rfile.read(int(self.headers.get('Content-Length', '0')))
         kind = self.headers.get('Content-Type', '')
+        if url.path == '/slow-submit':
+            time.sleep(0.5)
         fields = {}
         if kind.startswith('multipart/form-data'):
             message = BytesParser(policy=HTTP).parsebytes(b'Content-Type: ' + kind.encode() + b'\r\n\r\n' + body)

@@ -7,12 +7,14 @@ cut=N           the connection closes after N bytes of body, for the first `cuts
 stall=N         the first request stops after N bytes and stays open
 change=1        from the second request on, the file has other content and another ETag
 range=half      the second request gets half of the announced range
+range=open      the same, but it announces only that half, and no size of the file
 range=ignore    ignores Range; =blind: ignores If-Range; =early, =short, =silent, =gone: a wrong 206 or a 416
 etag=none|weak  no ETag, or a weak one; modified=old adds a usable Last-Modified, modified=now one that is too recent
-nolength=1      no Content-Length; the body ends with the connection
+nolength=1      no Content-Length; the body ends with the connection. =chunked: its one chunk has the size
 hold=N          sends nothing before N connections are open
 status=N&after=S  this status, with Retry-After
-redirect=URL    302
+fail=N          this status for the `fails` (1) requests after the first
+redirect=URL    302; then=URL: another one from the second request on; cookie=C: with this cookie
 
 /stats returns the requests and the number of connections. The server listens on the address in its argument and prints the port.
 """
@@ -54,7 +56,9 @@ def head(status, headers):
 async def serve_file(writer, size, options, headers):
     name = options.get("id")
     turn = seen[name] = seen.get(name, 0) + 1
-    log.append({"id": name, "range": headers.get("range"), "if_range": headers.get("if-range")})
+    log.append({"id": name, "range": headers.get("range"), "if_range": headers.get("if-range"), "cookie": headers.get("cookie")})
+    if "fail" in options and 1 < turn <= 1 + int(options.get("fails", 1)):
+        options["status"] = options["fail"]
     if "hold" in options:
         async with changed:
             changed.notify_all()
@@ -64,7 +68,9 @@ async def serve_file(writer, size, options, headers):
         writer.write(head(options["status"], after + [("Content-Length", "5")]) + b"sorry")
         return
     if "redirect" in options:
-        writer.write(head(302, [("Location", options["redirect"]), ("Content-Length", "0")]))
+        location = options["then"] if "then" in options and turn > 1 else options["redirect"]
+        cookies = [("Set-Cookie", options["cookie"])] if "cookie" in options else []
+        writer.write(head(302, [("Location", location), ("Content-Length", "5")] + cookies) + b"there")
         return
     is_other = "change" in options and turn > 1
     block = OTHER if is_other else BLOCK
@@ -86,12 +92,15 @@ async def serve_file(writer, size, options, headers):
         if first >= size or how == "gone":
             writer.write(head(416, [("Content-Range", f"bytes */{size}"), ("Content-Length", "4")]) + b"none")
             return
+        end = (first + size) // 2 if how in ("half", "open") and turn == 2 else size
         told = {"early": f"bytes {first - 1}-{size - 1}/{size}", "short": f"bytes {first}-{size - 2}/{size}"}
+        told["open"] = f"bytes {first}-{end - 1}/*"
         if how != "silent":
             answer.append(("Content-Range", told.get(how, f"bytes {first}-{size - 1}/{size}")))
-        end = (first + size) // 2 if how == "half" and turn == 2 else size
         writer.write(head(206, answer + [("Content-Length", end - first)]))
         size = end
+    elif options.get("nolength") == "chunked":
+        writer.write(head(200, answer + [("Transfer-Encoding", "chunked")]) + b"%x\r\n" % size)
     elif "nolength" in options:
         writer.write(head(200, answer))
     else:

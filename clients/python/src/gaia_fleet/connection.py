@@ -5,6 +5,7 @@ import logging
 import os
 import random
 import re
+import shutil
 import threading
 import time
 import uuid
@@ -12,7 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import copy_context
 from decimal import Decimal
-from typing import Any, TypeVar
+from typing import Any, BinaryIO, TypeVar
 
 import urllib3
 
@@ -107,20 +108,38 @@ class Connection:
         # If our clock is wrong, the request may only have seemed late.
         return self._repeat(method, url, data, headers | _request_id(sent_at + self._clock_offset), wait + timeout, retry_while)
 
+    def transfer(self, path: str, *, source: BinaryIO | None = None, target: BinaryIO | None = None) -> Any:
+        """Puts the bytes of `source`, or gets bytes into `target`. Each repeat starts from the beginning of the file."""
+        if self._process != os.getpid():
+            self._open()
+        headers = {"Authorization": f"Bearer {self.token}"}
+        if source:
+            headers["Content-Length"] = str(source.seek(0, os.SEEK_END))
+        return self._repeat("PUT" if source else "GET", self._prefix + path, source, headers, 120, None, target)
+
     def _repeat(
         self,
         method: str,
         url: str,
-        data: bytes | None,
+        data: bytes | BinaryIO | None,
         headers: dict[str, str],
         timeout: float,
         retry_while: Callable[[], bool] | None,
+        target: BinaryIO | None = None,
     ) -> Any:
         started, backoff = time.monotonic(), 0.05
         while True:
             pause = backoff * random.uniform(0.5, 1)
             try:
-                response = self._pool.urlopen(method, url, data, headers, _NO_RETRY, redirect=False, timeout=timeout)
+                if not isinstance(data, bytes | None):
+                    data.seek(0)
+                response = self._pool.urlopen(
+                    method, url, data, headers, _NO_RETRY, redirect=False, timeout=timeout, preload_content=target is None
+                )
+                if target and response.status == 200 and "X-Gaia-Fleet" in response.headers:
+                    with response:
+                        target.truncate(target.seek(0))
+                        return shutil.copyfileobj(response, target)
                 # A 429 is about our token, also if a proxy sends it.
                 seconds = response.headers.get("Retry-After", "")
                 if seconds.isdecimal() and (response.status == 429 or "X-Gaia-Fleet" in response.headers):

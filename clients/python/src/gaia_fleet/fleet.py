@@ -1,13 +1,17 @@
 """Declares job types, sends jobs, and waits for their results."""
 
 import asyncio
+import hashlib
 import inspect
 import math
+import os
+import secrets
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import WRAPPER_ASSIGNMENTS, update_wrapper
+from pathlib import Path
 from typing import Any, Generic, Literal, ParamSpec, Protocol, TypeVar, Unpack, get_type_hints, overload
 from urllib.parse import quote
 
@@ -154,6 +158,24 @@ class Fleet:
     def close_limit(self, limit: str, duration: timedelta) -> None:
         """Stops all use of a limit for a while, for example because a server asks for a pause. It needs the grant `operate`."""
         self.connection.request("POST", f"/v1/limits/{quote(limit, safe='')}/close", {"for_ms": milliseconds(duration)})
+
+    def get_file(self, path: str, target: str | os.PathLike[str]) -> None:
+        """Saves the file ROOT:PATH as `target`, which changes only when all of it has arrived. It needs the grant `read-file`."""
+        part = Path(target).with_name(f".gaia-{secrets.token_hex(8)}")
+        try:
+            with part.open("xb") as file:
+                self.connection.transfer(f"/v1/files/{quote(path, safe='')}", target=file)
+                file.flush()
+                os.fsync(file.fileno())
+            part.replace(target)
+        finally:
+            part.unlink(missing_ok=True)
+
+    def put_file(self, source: str | os.PathLike[str], path: str) -> None:
+        """Creates or replaces the file ROOT:PATH. Jobs see all of it or none. It needs the grant `write-file`."""
+        with open(source, "rb") as file:
+            digest = hashlib.file_digest(file, "sha256").hexdigest()
+            self.connection.transfer(f"/v1/files/{quote(path, safe='')}?sha256={digest}", source=file)
 
     def send(self, jobs: Sequence[NewJob]) -> "list[Handle[Any]]":
         """Sends up to 1,000 jobs in one request. After a FleetError some can be enqueued; it is safe to send all again."""

@@ -1,0 +1,39 @@
+import FleetModel
+import RootedFiles
+import Roots
+
+/// Shows the roots of the built-in subsystems to their worker.
+struct BuiltInRoots: WorkerRoots {
+    let roots: Roots
+
+    var subsystems: Set<String> { Set(BuiltInSubsystem.allCases.map(\.rawValue)) }
+
+    var descriptions: [RootDescription] {
+        roots.roots.map { root in
+            var description: RootDescription
+            switch root.location {
+            case .directory(let path): description = RootDescription(name: root.name, location: path)
+            case .bucket(let name, let prefix):
+                description = RootDescription(name: root.name, location: "s3://\(name)/\(prefix)")
+                description.unsupported = [.append, .mode]
+            }
+            (description.isWritable, description.isLocal) = (root.isWritable, root.isLocal)
+            description.isDefault = root == roots.defaultRoot
+            return description
+        }
+    }
+
+    func identity(of root: String) async throws -> String? {
+        try await roots.fingerprint(of: roots.root(of: RootedPath("\(root):")))
+    }
+
+    func exclude(_ names: Set<String>) { roots.exclude(names) }
+
+    func sweep(_ root: String, hasEnded: ([JobIdentity]) async throws -> [JobIdentity: Bool]) async throws {
+        try await roots.sweep(root) { jobs in
+            let identities = jobs.map { JobIdentity(subsystem: $0.subsystem, key: $0.key) }
+            let ended = try await hasEnded(identities)
+            return zip(jobs, identities).reduce(into: [:]) { $0[$1.0] = ended[$1.1] }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+import FleetModel
+import PostgresClient
+
+/// What a worker has found in one of its roots. See `gaia.reported_roots`.
+package struct RootReport: Encodable, Sendable, Equatable {
+    package let name: String
+    package let identity: String?
+    /// Why the worker cannot read the identity.
+    package let problem: String?
+    private let location: String
+    private let unsupported: [String]
+    private let isLocal, isDefault: Bool
+
+    package init(_ root: RootDescription, identity: String?, problem: String? = nil) {
+        (name, location, isLocal, isDefault) = (root.name, root.location, root.isLocal, root.isDefault)
+        (self.identity, self.problem) = (identity, problem?.repaired(lengthMax: 300))
+        // The other workers can have another kind of storage under the name of a local root.
+        unsupported = root.isLocal ? [] : root.unsupported.map(\.rawValue)
+    }
+}
+
+/// How a worker's root compares with that of the fleet.
+package enum RootState: String, Codable, Sendable, CaseIterable {
+    case same, local, different, unreadable
+    /// It is not in the worker's settings.
+    case absent
+}
+
+/// What the ledger tells a worker about one root of the fleet.
+package struct RootComparison: Decodable, Sendable, Equatable {
+    package let name: String
+    package let state: RootState
+    /// Whether the worker must leave its jobs to others.
+    package let isLacking: Bool
+    package let isDefault: Bool
+}
+
+/// A row of `gaia.root`.
+package struct RootRecord: Codable, Sendable, Equatable {
+    package let name: String
+    package let identity: String?
+    package let location: String
+    /// Names of ``RootAbility``.
+    package let unsupported: [String]
+    package let since: String
+
+    package init(name: String, identity: String?, location: String, unsupported: [String] = [], since: String = "") {
+        (self.name, self.identity, self.location) = (name, identity, location)
+        (self.unsupported, self.since) = (unsupported, since)
+    }
+}
+
+/// The live workers that report the same about a root.
+package struct RootWorkers: Codable, Sendable, Equatable {
+    package let root: String
+    package let state: RootState
+    package let identity: String?
+    /// Of one of them.
+    package let location, problem: String?
+    package let count: Int
+    /// The first ten.
+    package let names: [String]
+
+    package init(root: String, state: RootState, location: String?, names: [String]) {
+        (self.root, self.state, self.location, self.names, count) = (root, state, location, names, names.count)
+        (identity, problem) = (nil, nil)
+    }
+}
+
+extension FleetStore {
+    /// Notified when a root is recorded, changed or removed.
+    package static let rootsChannel = "gaia_roots"
+    /// The most roots, and groups of their workers, to read.
+    package static let rootsMax = 1_000
+
+    /// Stores the reports of a worker, and compares them with all roots of the fleet.
+    package func report(_ reports: [RootReport], by worker: Int64) async throws -> [RootComparison] {
+        let document = PostgresValue.text(try PayloadCoding.encode(reports, snakeCase: true))
+        let rows = try await pool.pipeline([
+            (SQL.rootsReport, [.int64(worker), document]), (SQL.rootsCompare, [document]),
+        ])
+        return try rows[1].records(RootComparison.self)
+    }
+
+    /// Sorted by name.
+    package func roots() async throws -> [RootRecord] {
+        try await pool.execute(SQL.rootList, [.limit(Self.rootsMax)]).records(RootRecord.self)
+    }
+
+    package func rootWorkers() async throws -> [RootWorkers] {
+        try await pool.execute(SQL.rootWorkers, [.limit(Self.rootsMax)]).records(RootWorkers.self)
+    }
+
+    /// Makes a worker's root that of the fleet.
+    ///
+    /// - Returns: its location. Nil if no live worker with this name has read such a root.
+    package func setRoot(_ name: String, asOn worker: String) async throws -> String? {
+        try await pool.execute(SQL.rootSet, [.text(name), .text(worker)]).first?.get(0, as: String.self)
+    }
+
+    /// - Returns: false if there was no such root.
+    package func removeRoot(_ name: String) async throws -> Bool {
+        try await !pool.execute(SQL.rootRemove, [.text(name)]).isEmpty
+    }
+
+    /// Removes the roots that no live worker has.
+    package func removeUnusedRoots() async throws {
+        let used = Set(try await rootWorkers().filter { $0.state == .same || $0.state == .local }.map(\.root))
+        for root in try await roots() where !used.contains(root.name) { _ = try await removeRoot(root.name) }
+    }
+
+    /// Whether each of these jobs has ended. A job that the ledger does not have is left out.
+    package func haveEnded(_ jobs: [JobIdentity]) async throws -> [JobIdentity: Bool] {
+        // The names come from files. One that no job can have must not fail the statement.
+        let jobs = jobs.filter { !$0.subsystem.utf8.contains(0) && !$0.key.utf8.contains(0) }
+        var answers: [JobIdentity: Bool] = [:]
+        for row in try await pool.execute(
+            SQL.jobsEnded, [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))])
+        {
+            answers[try row.identity()] = try row.get(2, as: Bool.self)
+        }
+        return answers
+    }
+
+    /// Those of these roots that the caller must sweep now, because no worker has begun to in the last `interval`.
+    package func takeSweeps(of roots: [String], interval: Duration) async throws -> [String] {
+        let values: [PostgresValue] = [.textArray(roots), .int64(interval.milliseconds)]
+        return try await pool.pipeline([(SQL.commitLazily, []), (SQL.rootsToSweep, values)])[1]
+            .map { try $0.get(0, as: String.self) }
+    }
+}

@@ -1,0 +1,49 @@
+-- Compares the roots that workers report with those in gaia.root.
+
+-- The members of `gaia.worker.roots`.
+create or replace function gaia.reported_roots(reports jsonb)
+returns table (name text, identity text, location text, problem text, unsupported text[], is_local boolean, is_default boolean)
+language sql immutable as $$
+    select * from jsonb_to_recordset(reports)
+        as report (name text, identity text, location text, problem text, unsupported text[], is_local boolean, is_default boolean)
+$$;
+
+-- For each root of the fleet, whether a worker with these reports can run its jobs. A worker without reports opens no roots, so it lacks none.
+create or replace function gaia.compare_roots(reports jsonb)
+returns table (name text, state text, is_lacking boolean, identity text, location text, problem text)
+language sql stable as $$
+    select root.name, compared.state, compared.state not in ('same', 'local'), report.identity, report.location, report.problem
+    from gaia.root
+    left join gaia.reported_roots(reports) report on report.name = root.name
+    cross join lateral (
+        select case when report.name is null then 'absent'
+            when report.is_local then 'local'
+            when report.problem is not null then 'unreadable'
+            when report.identity is not distinct from root.identity then 'same'
+            else 'different' end as state
+    ) compared
+    where reports is not null
+$$;
+
+-- Stores what a worker has found in its roots, and records those that are new. If two workers start at once, the first insert wins. It
+-- writes nothing unless something has changed.
+create or replace function gaia.report_roots(the_worker bigint, reports jsonb) returns void
+language plpgsql as $$
+begin
+    insert into gaia.root (name, identity, location, unsupported, is_default)
+    select name, identity, location, unsupported, is_default from gaia.reported_roots(reports) report
+    where not exists (
+        select from gaia.root
+        where name = report.name and (identity is not null or report.identity is null) and (is_default or not report.is_default))
+    order by name
+    on conflict (name) do update
+    set is_default = root.is_default or excluded.is_default, (identity, location, unsupported, since) = (
+        select excluded.identity, excluded.location, excluded.unsupported, now() where root.identity is null and excluded.identity is not null
+        union all
+        select root.identity, root.location, root.unsupported, root.since where root.identity is not null or excluded.identity is null);
+    if found then
+        -- Workers that lack the new root must stop taking its jobs now.
+        perform pg_notify('gaia_roots', '');
+    end if;
+    update gaia.worker set roots = reports where id = the_worker and roots is distinct from reports;
+end $$;

@@ -1,0 +1,229 @@
+import FleetModel
+import FleetStore
+import Logging
+import Synchronization
+import SystemThreads
+
+/// Keeps a worker from the jobs of roots that it does not share with the fleet, and sweeps those that it shares.
+///
+/// ```
+///  identity ── every 5 s ──▶ gaia.report_roots ──▶ the roots that this worker lacks
+///
+///  a job that needs one:  its message ──▶ backlog ──▶ picked here, once ──▶ gaia.leave ──▶ picked by a worker that has the root
+/// ```
+///
+/// The job is never claimed here, so it uses no attempt. A worker that lacks no root does not look at payloads at all.
+final class RootWatch: Sendable {
+    private struct State {
+        var reports: [String: RootReport] = [:]
+        /// The roots whose last reading has failed. One failure is not reported, because it may only have been slow.
+        var failing: Set<String> = []
+        var comparisons: [RootComparison] = []
+        var lacking: Set<String> = []
+    }
+
+    /// How often the identities are read, and how often after a failure.
+    static let interval: Duration = .seconds(5)
+    private static let retryInterval: Duration = .seconds(1)
+    private static let readLimit: Duration = .seconds(5)
+    /// How often the fleet sweeps each root, and how long one sweep can take. The next one continues its work.
+    static let sweepInterval: Duration = .seconds(10)
+    private static let sweepLimit: Duration = .seconds(120)
+
+    /// Notify it to compare the roots again now.
+    let changed = AsyncSignal()
+    private let roots: any WorkerRoots
+    private let descriptions: [RootDescription]
+    private let marks: [JobType: PayloadMarks]
+    private let store: FleetStore
+    private let logger: Logger
+    private let state = Mutex(State())
+
+    init(_ roots: any WorkerRoots, definitions: [JobDefinition], store: FleetStore, logger: Logger) {
+        (self.roots, self.store, self.logger, descriptions) = (roots, store, logger, roots.descriptions)
+        // `try?`: this program has just written the schema, so it is valid JSON.
+        marks = definitions.reduce(into: [:]) { $0[$1.type] = try? PayloadMarks(schemas: [JobTypeRecord($1).schema]) }
+    }
+
+    // MARK: Jobs
+
+    var lacking: Set<String> { state.withLock(\.lacking) }
+
+    /// The roots of a job that this worker must leave to others. Nil if it can run the job.
+    func rootsIfLacking(for arrival: Arrival) -> Set<String>? {
+        let lacking = lacking
+        if lacking.isEmpty { return nil }
+        let needed = neededRoots(of: arrival)
+        return needed.isDisjoint(with: lacking) ? nil : needed
+    }
+
+    /// A root that the fleet does not know is left out. No worker could do better, so the handler reports it.
+    private func neededRoots(of arrival: Arrival) -> Set<String> {
+        let known = state.withLock(\.comparisons)
+        let names = marks[arrival.job.type]?.names(in: RawJSON(unchecked: arrival.payload)) ?? []
+        var needed = Set(names.filter { $0.mark == .readPath || $0.mark == .writePath }.map(\.text.rootOfPath))
+        if arrival.run.rootParameters?.writesToDefaultRoot == true,
+            let name = descriptions.first(where: \.isDefault)?.name ?? known.first(where: \.isDefault)?.name
+        {
+            needed.insert(name)
+        }
+        let opensPaths = roots.subsystems.contains(arrival.identity.subsystem)
+        return needed.intersection(known.filter { opensPaths || $0.state != .absent }.map(\.name))
+    }
+
+    /// Whether a root of this job has been replaced since it was last read. The job has then failed for a reason that is not its own.
+    func findsReplacedRoot(of arrival: Arrival) async -> Bool {
+        let needed = neededRoots(of: arrival)
+        for root in descriptions where needed.contains(root.name) && !root.isLocal {
+            let report = await read(root)
+            let isReplaced = state.withLock { state in
+                guard report.problem == nil else { return false }
+                if report.identity != state.reports[root.name]?.identity { state.lacking.insert(root.name) }
+                return state.lacking.contains(root.name)
+            }
+            if isReplaced {
+                changed.notify()
+                return true
+            }
+        }
+        return false
+    }
+
+    /// What is wrong with the roots in this worker's settings, for the health of a subsystem.
+    func problems(of subsystem: String) -> [String] {
+        guard roots.subsystems.contains(subsystem) else { return [] }
+        return state.withLock { state in state.comparisons.compactMap { Self.problem($0, state.reports[$0.name]) } }
+    }
+
+    private static func problem(_ root: RootComparison, _ report: RootReport?) -> String? {
+        let consequence = "Its jobs are left to other workers; see: gaia root list"
+        return switch root.state {
+        case .different: "the root '\(root.name)' is not that of the fleet. \(consequence)"
+        case .unreadable: "the root '\(root.name)' cannot be read: \(report?.problem ?? ""). \(consequence)"
+        case .same, .local, .absent: nil
+        }
+    }
+
+    // MARK: Comparing
+
+    /// Reads all identities, and compares them with those of the fleet.
+    ///
+    /// - Returns: whether the worker has a root now that it has lacked.
+    @discardableResult
+    func compare(as worker: Int64) async throws -> Bool {
+        await withDiscardingTaskGroup { group in
+            for root in descriptions { group.addTask { self.note(await self.read(root)) } }
+        }
+        try Task.checkCancellation()
+        let reports = state.withLock(\.reports)
+        let comparisons = try await store.report(descriptions.compactMap { reports[$0.name] }, by: worker)
+        let lacking = Set(comparisons.filter(\.isLacking).map(\.name))
+        roots.exclude(Set(comparisons.filter { $0.state == .different }.map(\.name)))
+        let (before, lackedBefore) = state.withLock {
+            (exchange(&$0.comparisons, with: comparisons), exchange(&$0.lacking, with: lacking))
+        }
+        for root in comparisons where before.first(where: { $0.name == root.name })?.state != root.state {
+            if let problem = Self.problem(root, reports[root.name]) {
+                logger.warning("\(problem)")
+            } else if lackedBefore.contains(root.name), !root.isLacking {
+                logger.notice("the root '\(root.name)' is that of the fleet now")
+            }
+        }
+        return !lackedBefore.isSubset(of: lacking)
+    }
+
+    private func read(_ root: RootDescription) async -> RootReport {
+        if root.isLocal { return RootReport(root, identity: nil) }
+        do {
+            let identity = try await limited(to: Self.readLimit) { try await self.roots.identity(of: root.name) }
+            return RootReport(root, identity: identity)
+        } catch {
+            return RootReport(root, identity: nil, problem: "\(error)")
+        }
+    }
+
+    private func note(_ report: RootReport) {
+        state.withLock { state in
+            if report.problem == nil {
+                state.failing.remove(report.name)
+            } else if state.failing.insert(report.name).inserted, state.reports[report.name] != nil {
+                return
+            }
+            let before = state.reports.updateValue(report, forKey: report.name)
+            // Until the ledger has compared the new storage, no job must start on it.
+            if let before, before.identity != report.identity { state.lacking.insert(report.name) }
+        }
+    }
+
+    /// Compares the roots until the task is cancelled.
+    ///
+    /// - Parameter onGain: called when the worker can run jobs that it has left to others.
+    func follow(as worker: Int64, onGain: () -> Void) async {
+        while true {
+            await changed.wait(atMost: state.withLock(\.failing).isEmpty ? Self.interval : Self.retryInterval)
+            if Task.isCancelled { return }
+            do {
+                if try await compare(as: worker) { onGain() }
+            } catch {
+                // Compare again in the next round. The pool logs outages.
+                logger.debug("the roots could not be compared: \(error)")
+            }
+        }
+    }
+
+    // MARK: Sweeping
+
+    /// Removes the unfinished writes of ended jobs, until the task is cancelled. A job can end without a worker, for example if it is
+    /// cancelled while it waits for its next attempt. So only the ledger knows of all ends.
+    func keepSweeping() async {
+        var lastErrors: [String: String] = [:]
+        // Some worker must ask soon after a turn is due, also if there is only one.
+        while (try? await Task.sleep(for: Self.sweepInterval / 2)) != nil {
+            for root in await takeSweeps() {
+                do {
+                    try await limited(to: Self.sweepLimit) {
+                        try await self.roots.sweep(root) { try await self.store.haveEnded($0) }
+                    }
+                    lastErrors[root] = nil
+                } catch  where !Task.isCancelled {
+                    guard lastErrors.updateValue("\(error)", forKey: root) != "\(error)" else { continue }
+                    logger.warning("unfinished writes in the root '\(root)' cannot be removed now: \(error)")
+                } catch { return }
+            }
+        }
+    }
+
+    /// A root that is not ours can belong to another fleet, whose jobs our ledger does not know. So we never sweep it.
+    private func takeSweeps() async -> [String] {
+        let lacking = lacking
+        let ours = descriptions.filter { $0.isWritable && !lacking.contains($0.name) }
+        let (local, shared) = (ours.filter(\.isLocal).map(\.name), ours.filter { !$0.isLocal }.map(\.name))
+        if shared.isEmpty { return local }
+        do {
+            return try await local + store.takeSweeps(of: shared, interval: Self.sweepInterval)
+        } catch {
+            logger.debug("the roots could not be swept: \(error)")
+            return []
+        }
+    }
+
+    private struct TimedOut: Error, CustomStringConvertible {
+        let limit: Duration
+        var description: String { "it did not answer within \(limit.components.seconds) s" }
+    }
+
+    private func limited<Value: Sendable>(to limit: Duration, _ body: @escaping @Sendable () async throws -> Value)
+        async throws -> Value
+    {
+        try await withThrowingTaskGroup(of: Value.self) { group in
+            group.addTask(operation: body)
+            group.addTask {
+                try await awaitTimeout(limit)
+                throw TimedOut(limit: limit)
+            }
+            defer { group.cancelAll() }
+            guard let value = try await group.next() else { throw CancellationError() }
+            return value
+        }
+    }
+}

@@ -1,0 +1,89 @@
+import FleetModel
+import FleetStore
+
+/// The rules that decide whether all workers mean the same storage by a root.
+extension Rules {
+    func roots() {
+        guard let ledger else { return }
+        for root in ledger.roots {
+            let groups = ledger.rootWorkers.filter { $0.root == root.name }
+            // With another worker that has the root, its jobs still run.
+            let level: Alarm.Level = groups.contains { $0.state == .same || $0.state == .local } ? .warning : .bad
+            if let (text, remedy) = root.difference(among: groups) {
+                add(
+                    level, text, remedy.advice, command: remedy.command, link: .workers, fault: .rootDifferent,
+                    place: "root \(root.name)")
+            }
+            if let (text, remedy) = root.unreadability(among: groups) {
+                add(level, text, remedy.advice, link: .workers, fault: .rootUnreadable, place: "root \(root.name)")
+            }
+        }
+        for backlog in ledger.backlogs where !backlog.unservedRoots.isEmpty {
+            let (name, roots) = (backlog.subsystem.name, RootRecord.phrase(backlog.unservedRoots))
+            add(
+                .bad, "Jobs wait in the backlog of \(name), but no live worker for them has the fleet's \(roots).",
+                RootRecord.adviceForWaitingJobs, command: "see gaia root list",
+                link: .init("Show the backlog", "/backlog"), fault: .rootUnserved, place: "backlog \(name)")
+        }
+    }
+}
+
+extension RootRecord {
+    private static let guide = "docs/how-to/sharing-files.md"
+    static let adviceForWaitingJobs = "start a worker that has it in file.roots (\(guide))"
+
+    static func phrase(_ names: [String]) -> String { "root\(names.count == 1 ? "" : "s") \(Format.list(names))" }
+
+    /// Which workers have another storage under its name, and what to do.
+    func difference(among groups: [RootWorkers]) -> (text: String, remedy: Remedy)? {
+        let others = groups.filter { $0.root == name && $0.state == .different }
+        guard let first = others.first, let example = first.names.first else { return nil }
+        let text =
+            "The root \(name) of \(others.workers) (\(first.location ?? "")) is not the same storage as the fleet's "
+            + "(\(location)), so its jobs are left to other workers."
+        let share =
+            "share the root: give all workers the same bucket (\(name)=s3://BUCKET/PREFIX), or mount the same volume; "
+            + "add :local if it has only scratch files (\(Self.guide))"
+        if groups.contains(where: { $0.root == name && $0.state == .same }) { return (text, Remedy(share)) }
+        return (
+            text,
+            Remedy(
+                "\(share). If the files have moved there, record that",
+                command: "\(shell: "gaia root set \(name) --worker \(example)")")
+        )
+    }
+
+    /// Which workers cannot read it, and what to do.
+    func unreadability(among groups: [RootWorkers]) -> (text: String, remedy: Remedy)? {
+        let failing = groups.filter { $0.root == name && $0.state == .unreadable }
+        guard let first = failing.first else { return nil }
+        return (
+            "\(failing.workers) cannot read the root \(name), so its jobs are left to other workers: \(first.problem ?? "").",
+            Remedy("check \(first.location ?? location), and the worker's permissions or keys for it")
+        )
+    }
+}
+
+extension [RootWorkers] {
+    /// Their names, as a list for people.
+    package var workers: String {
+        let (names, total) = (flatMap(\.names).sorted(by: Format.precedes), reduce(0) { $0 + $1.count })
+        guard total > 3 else { return Format.list(names) }
+        return "\(names.prefix(2).joined(separator: ", ")) and \(Format.count(total - 2)) more"
+    }
+}
+
+extension JobExplainer {
+    /// For a ready job whose roots no live worker of its type has.
+    func lacking(_ names: [String], type: String) async throws -> Verdict {
+        let (roots, groups) = (
+            try await store.roots().filter { names.contains($0.name) }, try await store.rootWorkers()
+        )
+        let start =
+            "It is ready in the backlog, but no live worker for \(type) has the fleet's \(RootRecord.phrase(names))."
+        let cause = roots.compactMap { $0.difference(among: groups) ?? $0.unreadability(among: groups) }.first
+        let remedy = cause?.remedy ?? Remedy(RootRecord.adviceForWaitingJobs)
+        let advice = "To go on, \(namesCommands ? remedy.description : remedy.advice)"
+        return ("no-root", Self.joined([start, cause?.text ?? "", advice]))
+    }
+}

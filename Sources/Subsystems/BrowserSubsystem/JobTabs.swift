@@ -1,0 +1,350 @@
+import BrowserPool
+import DevTools
+import EgressProxy
+import FleetModel
+import Outbound
+import SystemThreads
+
+/// The tabs of one job. Every action passes through here, and so is compared with what the job has asked for.
+///
+/// ```
+///  allow a download, expect a new tab ──▶ the action ──▶ wait for them ──▶ anything else happened? ──▶ browser.unexpected-…
+/// ```
+///
+/// Only the job's own task uses it.
+final class JobTabs {
+    /// The first tab, and those that the job has followed. Steps run in the last one.
+    private var pages: [OpenPage]
+    /// Also those that are closed, for the report.
+    private var watches: [PageWatch]
+    private var subscriptions: [EventSubscription] = []
+    private let trusted: TrustedRequests
+    private let changed: AsyncSignal
+    /// What had happened when the last page was opened. A page can open tabs and dialogs while it loads, and that fails no step.
+    private var atLoad: TabActivity?
+    private var hasActedSinceLoad = false
+    /// The document in which the last action ran, unless the step has got its download.
+    private var watchedDocument: (tab: String, number: Int)?
+    private var usedChoosers = 0
+    private var choosersAtLoad = 0
+    /// Set from an action until the script waits for something: the requests that ran before it, and when the last action ended.
+    private var unawaited: (documents: Int, earlier: Set<String>, since: ContinuousClock.Instant)?
+
+    /// The most tabs that a job can have open at once.
+    static let countMax = 5
+
+    /// The job's time limit starts now.
+    init(_ tab: BrowserTab, _ use: TabRequirements, _ credentials: JobCredentials) {
+        let changed = AsyncSignal()
+        let page = OpenPage(tab, use, credentials, until: Deadline(in: use.limit), changed: changed)
+        (pages, watches, trusted, self.changed) = ([page], [page.watch], TrustedRequests(urls: use.urls), changed)
+        tab.onActivity { changed.notify() }
+    }
+
+    var page: OpenPage { pages[pages.count - 1] }
+    private var first: OpenPage { pages[0] }
+    private var tab: BrowserTab { first.tab }
+    private var options: PageOptions { first.use.options }
+
+    func setUp() async throws {
+        try await page.setUp()
+        if let saved = page.use.savedSignIn { try await page.restore(saved) }
+        try await page.applyCookies()
+        if let subscription = try await page.interceptRequests(trusted) { subscriptions.append(subscription) }
+    }
+
+    func end() {
+        for watch in watches { watch.end() }
+        for subscription in subscriptions { subscription.cancel() }
+    }
+
+    // MARK: Actions
+
+    /// Opens a URL in the current tab.
+    ///
+    /// - Returns: false if it is a download that the job has allowed.
+    func open(_ url: String, until condition: VisitParameters.WaitCondition, selector: String?, in page: OpenPage)
+        async throws -> Bool
+    {
+        hasActedSinceLoad = false
+        return try await page.open(url, until: condition, selector: selector)
+    }
+
+    /// Runs a click, a key or a script, and waits for the page that it opens.
+    func act(in frame: OpenPage.Frame, of page: OpenPage, expectsDownload: Bool, _ body: () async throws -> Void)
+        async throws
+    {
+        if !hasActedSinceLoad {
+            let activity = tab.activity
+            (hasActedSinceLoad, atLoad, choosersAtLoad) = (true, activity, activity.fileChoosers.count - usedChoosers)
+        }
+        let before = page.watch.page
+        let earlier = unawaited?.documents == before.documents ? unawaited?.earlier : nil
+        let effects = try await page.waitingForNavigation(in: frame, body)
+        unawaited = (before.documents, earlier ?? Set(before.scriptRequests.keys), .now)
+        // An action in an inner frame does not reset what the page itself has noted.
+        watchedDocument = frame.id == page.mainFrame ? (page.mainFrame, before.documents) : nil
+        if effects.startsDownload, !expectsDownload, !ignores(.downloads) { throw unexpectedDownload(nil) }
+        if let field = effects.invalidField, !ignores(.invalidForms) {
+            throw JobFailure(
+                .permanent, code: "browser.invalid-form",
+                message:
+                    "the browser has not sent the form, because \(field) is not valid (\(effects.invalidReason ?? "unknown"))"
+            )
+        }
+    }
+
+    /// Call it when an upload has answered a file chooser.
+    func noteUsedChooser() { usedChoosers += 1 }
+
+    /// Call it after a step `wait`. The script has then said itself how long its actions take.
+    func noteWait() { unawaited = nil }
+
+    /// Call it before the current document is left or closed. A click often only starts a request, which would be cut off.
+    func finishActions(in page: OpenPage) async throws {
+        try await waitForRequests(in: page)
+        if let surprise { throw surprise }
+        // The browser would report the download of a link only after the page is gone.
+        guard let watched = watchedDocument.take(), watched.tab == page.mainFrame,
+            watched.number == page.watch.page.documents, !ignores(.downloads)
+        else { return }
+        if try await page.callOnce("hasStartedDownload", [], in: page.top, as: Bool.self) == true {
+            throw unexpectedDownload(nil)
+        }
+    }
+
+    private func waitForRequests(in page: OpenPage) async throws {
+        guard let (documents, earlier, since) = unawaited.take(), page.use.watchesRequests else { return }
+        func running(_ state: PageState) -> [PageState.ScriptRequest] {
+            state.documents == documents ? state.scriptRequests.filter { !earlier.contains($0.key) }.map(\.value) : []
+        }
+        // A page can wait for news with a request that never ends. So only a request that sends something must end.
+        try await page.watch.wait(atMost: .seconds(2), within: page.deadline) { state in
+            if state.documents != documents || surprise != nil { return .reached }
+            guard running(state).isEmpty else { return .notYet }
+            // The response can start the next request, or a download.
+            return PageWatch.pause(until: max(since, state.lastScriptResponse ?? since) + .milliseconds(150))(state)
+        }
+        try await page.watch.wait(
+            until: page.deadline, for: "the page is still sending a request; add a step that waits for its result"
+        ) { running($0).contains(.sending) ? .notYet : .reached }
+    }
+
+    // MARK: Surprises
+
+    /// The failure for something that a page has done although the job has not asked for it.
+    var surprise: JobFailure? {
+        let now = tab.activity
+        if let name = now.deniedDownloads.last, !ignores(.downloads) { return unexpectedDownload(name) }
+        guard hasActedSinceLoad, let atLoad else { return nil }
+        if now.popupCount > atLoad.popupCount, !ignores(.newTabs) {
+            return Self.unexpected(
+                "tab", "opened a new tab, which was closed", "add 'new_tab' to the step of a script", .newTabs)
+        }
+        if now.fileChoosers.count - usedChoosers > choosersAtLoad, !ignores(.fileChoosers) {
+            return Self.unexpected("file-chooser", "asked for a file", "use the step upload of a script", .fileChoosers)
+        }
+        if now.dismissedQuestions.count > atLoad.dismissedQuestions.count, options.dialogs == nil,
+            let dialog = now.dismissedQuestions.last
+        {
+            return JobFailure(
+                .permanent, code: "browser.unexpected-dialog",
+                message: "the page asked '\(page.secrets.prefix(200, of: dialog.message))', and got the answer Cancel; "
+                    + "set 'page.dialogs' to accept or dismiss")
+        }
+        return nil
+    }
+
+    private func ignores(_ surprise: PageOptions.Surprise) -> Bool { options.ignore?.contains(surprise) == true }
+
+    private func unexpectedDownload(_ name: String?) -> JobFailure {
+        let file = name.map { " of '\(page.secrets.prefix(100, of: $0))'" } ?? ""
+        return Self.unexpected(
+            "download", "started a download\(file), which was not saved", "add 'download', which saves one file",
+            .downloads)
+    }
+
+    private static func unexpected(_ code: String, _ event: String, _ advice: String, _ option: PageOptions.Surprise)
+        -> JobFailure
+    {
+        JobFailure(
+            .permanent, code: "browser.unexpected-\(code)",
+            message: "the page \(event); \(advice), or add \(option.rawValue) to 'page.ignore'")
+    }
+
+    // MARK: Downloads and new tabs
+
+    /// Where the browser saves a download, and how long that can take.
+    struct DownloadPlan {
+        let directory: ExchangeDirectory
+        let bytesMax: Int
+        let deadline: Deadline
+    }
+
+    /// A new tab with the job's options.
+    private struct Popup: Sendable {
+        let page: OpenPage
+        let subscription: EventSubscription?
+    }
+
+    /// Runs the actions of a step, and waits for the download and the new tab that the step has asked for.
+    ///
+    /// - Parameter page: the current page, with the deadline of the step.
+    /// - Returns: the complete download.
+    func expecting(download plan: DownloadPlan?, newTab: Bool, in page: OpenPage, _ body: () async throws -> Void)
+        async throws -> TabDownload?
+    {
+        guard plan != nil || newTab else {
+            try await body()
+            return nil
+        }
+        let tab = self.tab
+        if let plan { try await tab.allowDownload(into: plan.directory, bytesMax: Int64(plan.bytesMax)) }
+        let failureCount = tab.egress.failureCount
+        // A link with a target opens a new tab even if it leads to a download.
+        let popup = try await takingPopup(in: page) { hasPopup in
+            try await body()
+            if newTab {
+                try await page.watch.wait(until: page.deadline, for: "the page has opened no new tab") { _ in
+                    try hasPopup() ? .reached : .notYet
+                }
+            }
+            if plan != nil { try await waitForStartOfDownload(in: page, hasPopup) }
+        }
+        var download: TabDownload?
+        if let plan {
+            download = try await waitForEndOfDownload(plan)
+            watchedDocument = nil
+        }
+        if let popup {
+            if newTab { try await follow(popup.page, failureCount) } else { popup.page.tab.closePopup() }
+        }
+        return download
+    }
+
+    /// Sets up the first tab that the page opens while `body` runs. That needs another task, because `window.open` blocks meanwhile.
+    ///
+    /// - Parameter body: gets a function that says whether the tab is there, or throws why it could not be set up.
+    private func takingPopup(in page: OpenPage, _ body: (() throws -> Bool) async throws -> Void) async throws -> Popup?
+    {
+        let (wanted, ready) = (tab.expectPopup(), OneShot<Result<Popup, any Error>>())
+        let (trusted, changed) = (self.trusted, self.changed)
+        let deadline = first.deadline
+        var failure: (any Error)?
+        await withTaskGroup(of: Void.self) { group in
+            group.addTask {
+                guard let tab = await wanted.wait() else { return }
+                let popup = OpenPage(tab, page.use, page.credentials, until: deadline, changed: changed)
+                do {
+                    try await popup.until(page.deadline).setUp()
+                    let subscription = try await popup.until(page.deadline).interceptRequests(trusted)
+                    try await tab.resume()
+                    ready.set(.success(Popup(page: popup, subscription: subscription)))
+                } catch {
+                    ready.set(.failure(error))
+                    tab.closePopup()
+                }
+                changed.notify()
+            }
+            do { try await body { try ready.value?.get() != nil } } catch { failure = error }
+            page.tab.expectNoPopup()
+            if wanted.value == nil || failure != nil { group.cancelAll() }
+        }
+        if let failure { throw failure }
+        guard let popup = try ready.value?.get() else { return nil }
+        watches.append(popup.page.watch)
+        if let subscription = popup.subscription { subscriptions.append(subscription) }
+        return popup
+    }
+
+    private func waitForStartOfDownload(in page: OpenPage, _ hasPopup: () throws -> Bool) async throws {
+        let words =
+            "no download has begun. If the browser shows the file, or the site shows a form to sign in, there is none"
+        try await page.watch.wait(until: page.deadline, for: words) { _ in
+            _ = try hasPopup()
+            if let surprise { throw surprise }
+            return tab.activity.download == nil ? .notYet : .reached
+        }
+    }
+
+    private func waitForEndOfDownload(_ plan: DownloadPlan) async throws -> TabDownload {
+        let tab = self.tab
+        try await first.watch.wait(
+            until: plan.deadline, for: "the download is still running, after \(tab.activity.download?.bytes ?? 0) bytes"
+        ) { _ in tab.activity.download?.phase == .running ? .notYet : .reached }
+        guard let download = tab.activity.download, download.phase != .interrupted else {
+            if tab.egress.failures.last?.reason == .limit { throw BrowserFailure.trafficLimit }
+            throw JobFailure(
+                .transient, code: "browser.download",
+                message: "the server has refused the download, or it was interrupted")
+        }
+        guard download.phase == .complete else {
+            throw JobFailure(
+                .permanent, code: "browser.too-large",
+                message: "the download is larger than \(plan.bytesMax) bytes; raise browser.file_bytes")
+        }
+        try await tab.denyDownloads()
+        return download
+    }
+
+    /// Makes a new tab the current one, when its page has loaded.
+    private func follow(_ popup: OpenPage, _ failureCount: Int) async throws {
+        let (page, before) = (popup.until(first.deadline.capped(Self.popupLoadTime)), tab.activity)
+        pages.append(popup)
+        unawaited = nil
+        // A script can open an empty tab, and fill it or give it a URL afterwards.
+        let isBlank = before.popupURL?.hasPrefix("about:blank") ?? true
+        let hasBegun = try await page.watch.wait(
+            atMost: isBlank ? .seconds(1) : Self.popupLoadTime, within: page.deadline
+        ) { state in
+            state.documents > 0 || state.emptyNavigations > 0 || isBlank && state.isNavigating ? .reached : .notYet
+        }
+        if isBlank, !page.watch.page.isNavigating { return }
+        guard hasBegun else { throw page.deadline.timeout("the page of the new tab has not loaded") }
+        try await page.waitForPage(after: 0, failureCount: failureCount)
+        guard page.watch.page.documents == 0 else { return }
+        try await page.waitForDownload(since: before)
+        throw JobFailure(.permanent, code: "browser.no-page", message: "the new tab has no page; remove 'new_tab'")
+    }
+
+    private static let popupLoadTime = Duration.milliseconds(VisitParameters.timeoutMillisecondsDefault)
+
+    /// Closes the current tab, and returns to the one before it.
+    func closeTab() {
+        precondition(pages.count > 1, "the parameters were checked")
+        pages.removeLast().tab.closePopup()
+        unawaited = nil
+        // The script of its frames starts again, and so gets the passwords that were typed meanwhile.
+        page.forgetWorlds()
+    }
+
+    // MARK: The report
+
+    var report: PageReport {
+        let (activity, secrets) = (tab.activity, page.secrets)
+        var report = PageReport()
+        report.dialogs = activity.dialogs.prefix(PageReport.dialogsMax).map { dialog in
+            PageReport.Dialog(
+                type: dialog.type, message: secrets.prefix(PageReport.textCharactersMax, of: dialog.message),
+                accepted: dialog.type == "beforeunload" || options.dialogs == .accept)
+        }
+        report.dialogsTotal = activity.dialogCount
+        report.popups = activity.popupCount
+        report.deniedDownloads = activity.deniedDownloads.count
+        report.ignoredFileChoosers = activity.fileChoosers.count - usedChoosers
+        for failure in tab.egress.failures where report.refusedHosts.count < PageReport.refusedHostsMax {
+            switch failure.reason {
+            case .refused, .blocked: break
+            case .proxy(let failure) where failure.kind == .refused: break
+            default: continue
+            }
+            let host = String(failure.host.prefix(PageReport.textCharactersMax))
+            if !report.refusedHosts.contains(host) { report.refusedHosts.append(host) }
+        }
+        let errors = watches.compactMap(\.page.consoleErrors)
+        guard !errors.isEmpty else { return report }
+        report.consoleErrors = Array(errors.flatMap(\.first).prefix(PageReport.consoleErrorsMax))
+        report.consoleErrorsTotal = errors.reduce(0) { $0 + $1.total }
+        return report
+    }
+}

@@ -1,0 +1,260 @@
+import BrowserPool
+import DevTools
+import FleetModel
+import FoundationEssentials
+import Outbound
+
+/// Keeps saved sign-ins where all workers find them. Their content is a secret, so it must appear in no error or log.
+package protocol SignInStore: Sendable {
+    /// Nil if there is none, or if it has expired.
+    func content(of name: String) async throws -> [UInt8]?
+
+    /// Replaces an earlier sign-in with this name.
+    ///
+    /// - Parameter origins: only for operators; the content has them too.
+    /// - Returns: when it expires, in the format of RFC 3339; nil if the store is full.
+    func save(_ content: [UInt8], as name: String, origins: [String], seconds: Int) async throws -> String?
+}
+
+/// The cookies and the storage of some origins. Whoever has them is signed in there, so they are a credential.
+///
+/// - No job can read them: one that saves or uses them cannot evaluate, and its output loses the members that have one of ``secrets``.
+/// - They go only to their origins. A browser also sends a cookie to other ports and subdomains, so the tab cannot connect to those.
+struct SavedSignIn: Codable, Sendable {
+    /// As DevTools reports it and takes it.
+    struct Cookie: Codable, Sendable {
+        struct Partition: Codable, Sendable {
+            var topLevelSite: String
+            var hasCrossSiteAncestor: Bool
+        }
+
+        var name: String
+        var value: String
+        /// With a dot in front, it also goes to subdomains.
+        var domain: String
+        var path: String
+        /// In seconds since 1970; negative or nil if it lasts until the browser is closed.
+        var expires: Double?
+        var httpOnly: Bool
+        var secure: Bool
+        var sameSite: String?
+        var partitionKey: Partition?
+
+        func goes(to host: String) -> Bool {
+            domain.hasPrefix(".") ? ".\(host)".hasSuffix(domain) : domain == host || domain == "[\(host)]"
+        }
+
+        /// A site hides a cookie from scripts because it is a secret.
+        var isSecret: Bool { httpOnly && value.utf8.count >= 8 || SavedSignIn.isToken(value, named: name) }
+    }
+
+    var origins: [String]
+    var cookies: [Cookie]
+    /// The local and session storage by origin, as `Actions.js` writes it.
+    var storage: [String: String] = [:]
+    /// The values of the cookies and the storage that look like tokens. If all values counted, a page that shows a stored name or
+    /// setting would be withheld.
+    var secrets: [String] = []
+
+    static let bytesMax = 1 << 20
+    /// Each one makes the search of a result slower.
+    static let secretsMax = 200
+
+    /// - Parameter isNested: whether the value is inside stored JSON, where applications also keep the ids of their data.
+    static func isToken(_ value: String, named name: String, isNested: Bool = false) -> Bool {
+        let (count, name) = (value.utf8.count, name.lowercased())
+        if count >= 8,
+            ["token", "secret", "sess", "sid", "auth", "jwt", "apikey", "api_key", "passw"].contains(where: {
+                name.contains($0)
+            })
+        {
+            return true
+        }
+        // A JWT begins with `eyJ`.
+        return count >= 16 && (value.hasPrefix("eyJ") || !isNested && !value.contains { "/@ ".contains($0) })
+    }
+
+    /// Whether a host and port that is none of the origins could get one of the cookies.
+    func leaks(to host: String, port: Int) -> Bool {
+        let host = host.lowercased()
+        if origins.contains(where: { PageURL.host($0) == host && PageURL.port($0) == port }) { return false }
+        // The site can set further cookies while the job runs.
+        return cookies.contains { $0.goes(to: host) } || origins.contains { PageURL.host($0) == host }
+    }
+
+    static func notBound(to target: String) -> JobFailure {
+        JobFailure(
+            .permanent, code: "credential.not-allowed",
+            message:
+                "the sign-in is not bound to \(target); to allow it, sign in again with that in 'save_sign_in.origins'")
+    }
+}
+
+/// The member `sign_in` of a script's output.
+struct SignInReceipt: Codable, Sendable {
+    let name: String
+    let origins: [String]
+    let expiresAt: String
+    /// The origins that also have data in IndexedDB, which is not saved.
+    let unsavedDatabases: [String]?
+
+    enum CodingKeys: String, CodingKey {
+        case name, origins
+        case expiresAt = "expires_at"
+        case unsavedDatabases = "unsaved_databases"
+    }
+}
+
+extension BrowserAccess {
+    var signInStore: any SignInStore {
+        get throws {
+            guard let signIns else {
+                throw JobFailure(.permanent, code: "browser.setting", message: "this worker has no store for sign-ins")
+            }
+            return signIns
+        }
+    }
+
+    /// - Parameter urls: those that the job opens.
+    func signIn(named name: String, for urls: [String]) async throws -> SavedSignIn {
+        // `try?`: an error could quote the content. A sign-in that cannot be read must be saved again, like a missing one.
+        guard let content = try await signInStore.content(of: name),
+            let saved = try? JSONDecoder().decode(SavedSignIn.self, from: Data(content))
+        else {
+            throw JobFailure(
+                .permanent, code: "browser.no-sign-in",
+                message: "there is no sign-in '\(name)', or it has expired; run a script with 'save_sign_in' first")
+        }
+        let origins = urls.compactMap(PageURL.origin)
+        let others = origins.filter { !saved.origins.contains($0) }
+        // A job can also open another site, which gets nothing. But if it opens none of the origins, the sign-in has no effect.
+        for other in others {
+            let host = PageURL.host(other) ?? ""
+            // Without a port, this also finds another scheme on the port of an origin.
+            if others.count == origins.count || saved.leaks(to: host, port: 0) { throw SavedSignIn.notBound(to: other) }
+        }
+        return saved
+    }
+
+    /// Saves what the tab has for some origins. It can leave the current page.
+    ///
+    /// - Parameter url: that of the current page.
+    func saveSignIn(_ options: SignInOptions, of page: OpenPage, at url: String, _ context: JobContext) async throws
+        -> SignInReceipt
+    {
+        let urls = page.use.savedSignIn?.origins ?? options.origins ?? page.use.urls + [url]
+        let origins = Set(urls.compactMap(PageURL.origin)).sorted()
+        let (saved, databases) = try await page.signIn(for: origins, current: PageURL.origin(url))
+        for secret in saved.secrets { page.credentials.protect(secret) }
+        func refusal(_ message: String) -> JobFailure {
+            JobFailure(.permanent, code: "browser.not-saved", message: message)
+        }
+        guard !saved.cookies.isEmpty || !saved.storage.isEmpty else {
+            throw refusal(
+                "\(origins.joined(separator: ", ")) has no cookies and nothing in its local or session storage")
+        }
+        let content = Array(try JSONEncoder().encode(saved))
+        guard content.count <= SavedSignIn.bytesMax else {
+            throw refusal("the cookies and storage have \(content.count) bytes; the limit is \(SavedSignIn.bytesMax)")
+        }
+        try await context.confirmClaim()
+        let seconds = options.ttlSeconds ?? SignInOptions.ttlSecondsDefault
+        guard let end = try await signInStore.save(content, as: options.name, origins: origins, seconds: seconds) else {
+            throw refusal("the fleet has too many saved sign-ins; use fewer names, or a shorter 'ttl_seconds'")
+        }
+        return SignInReceipt(
+            name: options.name, origins: origins, expiresAt: end, unsavedDatabases: databases.isEmpty ? nil : databases)
+    }
+}
+
+extension OpenPage {
+    private struct Cookies: DevToolsAnswer, Decodable { var cookies: [SavedSignIn.Cookie] }
+
+    private struct Storage: Decodable {
+        struct Token: Decodable {
+            var name: String
+            var value: String
+            var isNested: Bool
+        }
+
+        var items: String?
+        var tokens: [Token]
+        var hasDatabases: Bool
+    }
+
+    private func cookies() async throws -> [SavedSignIn.Cookie] {
+        try await tab.browser.send(
+            "Storage.getCookies", ["browserContextId": tab.contextID], as: Cookies.self,
+            within: try deadline.remaining()
+        ).cookies
+    }
+
+    /// Adds the present cookies to the job's secrets. Call it before a page is read, because a site sets and renews them at any time.
+    ///
+    /// - Parameter known: the values that were added before.
+    func protectCookies(beside known: inout Set<String>) async throws {
+        for cookie in try await cookies() where cookie.isSecret && known.count < SavedSignIn.secretsMax {
+            if known.insert(cookie.value).inserted { credentials.protect(cookie.value) }
+        }
+    }
+
+    /// - Returns: the sign-in, and the origins that have data in IndexedDB.
+    fileprivate func signIn(for origins: [String], current: String?) async throws -> (SavedSignIn, [String]) {
+        let hosts = origins.compactMap(PageURL.host)
+        var saved = SavedSignIn(
+            origins: origins, cookies: try await cookies().filter { hosts.contains(where: $0.goes) })
+        var secrets = saved.cookies.filter(\.isSecret).map(\.value)
+        var databases: [String] = []
+        func readStorage(of origin: String) async throws {
+            let storage = try await call("readStorage", [], in: top, as: Storage.self)
+            saved.storage[origin] = storage.items
+            secrets += storage.tokens.filter { SavedSignIn.isToken($0.value, named: $0.name, isNested: $0.isNested) }
+                .map(\.value)
+            if storage.hasDatabases { databases.append(origin) }
+        }
+        if let current, origins.contains(current) { try await readStorage(of: current) }
+        try await inEmptyPages(of: origins.filter { $0 != current }, readStorage)
+        saved.secrets = Array(secrets.prefix(SavedSignIn.secretsMax))
+        return (saved, databases)
+    }
+
+    /// Call it before the tab's first request.
+    func restore(_ saved: SavedSignIn) async throws {
+        tab.blockConnections { saved.leaks(to: $0, port: Int($1)) }
+        let cookies = saved.cookies.map { cookie in
+            var cookie = cookie
+            if cookie.expires ?? 0 <= 0 { cookie.expires = nil }
+            return cookie
+        }
+        try await send("Network.setCookies", ["cookies": cookies])
+        try await inEmptyPages(of: saved.storage.keys.sorted()) { origin in
+            _ = try await call("writeStorage", [.string(saved.storage[origin] ?? "")], in: top, as: Bool.self)
+        }
+    }
+
+    /// Only a document of an origin can use its storage. So this opens one for each origin, and answers the request itself.
+    private func inEmptyPages(of origins: [String], _ body: (String) async throws -> Void) async throws {
+        if origins.isEmpty { return }
+        let own = try await session.connection.attach(to: tab.targetID, within: try deadline.remaining())
+        let subscription = own.observe([RequestStopped.method]) { message in
+            // `try?`: without its id, the request cannot be answered, and the job times out.
+            guard let stopped = try? message.decode(RequestStopped.self) else { return }
+            let headers = [HeaderInjector.Header(name: "Content-Type", value: "text/html")]
+            own.post(
+                "Fetch.fulfillRequest",
+                ["requestId": stopped.requestId, "responseCode": 200, "responseHeaders": headers, "body": ""])
+        }
+        defer { subscription.cancel() }
+        // A service worker of the site would get the request before us.
+        own.post("Network.enable", ["maxTotalBufferSize": 0, "maxResourceBufferSize": 0])
+        own.post("Network.setBypassServiceWorker", ["bypass": true])
+        try await own.send("Fetch.enable", ["patterns": [["urlPattern": "*"]]], within: try deadline.remaining())
+        for origin in origins {
+            // With a URL that the site has, a later `goto` that differs only in its fragment would stay on the empty page.
+            try await open("\(origin)/.gaia-storage", until: .load, selector: nil)
+            try await body(origin)
+        }
+        try await open("about:blank", until: .load, selector: nil)
+        try await tab.browser.send("Target.detachFromTarget", ["sessionId": own.id], within: try deadline.remaining())
+    }
+}

@@ -1,0 +1,132 @@
+import FleetModel
+import Outbound
+import ProcessRunner
+import RootedFiles
+import Roots
+import SubsystemKit
+
+/// One run of a program: from the copies of its inputs to the commit of its outputs.
+struct ProgramRun: Sendable {
+    let job: RunParameters
+    let run: RunFiles
+    let files: JobFiles
+    let settings: ProcessSettings
+    let exitPolicy: ExitPolicy
+    let secrets: UsedSecrets
+    let context: JobContext
+    /// Whether the program's changes to its working directory are saved.
+    let savesDirectory: Bool
+
+    /// The files that are open before the program starts.
+    private struct Sinks {
+        var stdout, stderr: FileSink?
+        var outputs: [String: FileSink] = [:]
+    }
+
+    func perform(_ process: ProcessCommand, on runner: ProcessRunner, _ metrics: ProcessMetrics) async throws
+        -> RunOutput
+    {
+        let snapshot = try await Staging(run: run, files: files, settings: settings).copyIn(
+            createsDirectory: savesDirectory)
+        var sinks = Sinks()
+        do {
+            try await open(&sinks, bytesMax: process.limits.fileBytes)
+            return try await metrics.measuring { [sinks] in
+                do {
+                    let end = try await execute(process, sinks) { try await metrics.run($0, on: runner) }
+                    return try await save(end, sinks, savesDirectory ? snapshot : nil)
+                } catch let error as FileError {
+                    throw exitPolicy.failure(afterRun: JobFailure(error))
+                }
+            }
+        } catch {
+            for sink in [sinks.stdout, sinks.stderr].compactMap(\.self) + Array(sinks.outputs.values) {
+                await sink.abandon()
+            }
+            throw error
+        }
+    }
+
+    /// So a full disk, a missing permission or a wrong path is found before the program runs.
+    private func open(_ sinks: inout Sinks, bytesMax: Int?) async throws {
+        func sink(_ path: RootedPath) async throws -> FileSink {
+            let sink = try await files.create(path, WriteOptions(bytesMax: Int64(bytesMax ?? .max)))
+            try await sink.reserve(ResultFiles.reservedBytes)
+            return sink
+        }
+        if let path = job.stdoutFile { sinks.stdout = try await sink(try RootedPath(path)) }
+        if let path = job.stderrFile { sinks.stderr = try await sink(try RootedPath(path)) }
+        for (name, copy) in run.outputFiles { sinks.outputs[name] = try await sink(copy.original) }
+        for copy in run.outputDirectories.values {
+            guard let status = try await files.status(copy.original, followingLast: true), status.kind != .directory
+            else { continue }
+            throw FileError(.notDirectory, "\(copy.original)", "is not a directory, which '\(copy.member)' needs")
+        }
+    }
+
+    /// How many bytes of stdout and of stderr the result keeps.
+    private var outputBytes: Int { min(job.outputBytes ?? .max, settings.outputBytesMax) }
+
+    /// - Throws: unless the program has ended as expected.
+    private func execute(
+        _ process: ProcessCommand, _ sinks: Sinks, _ start: (ProcessCommand) async throws -> ProcessEnd
+    ) async throws -> ProcessEnd {
+        var process = process
+        // The capture is longer than the limit, because a secret that is cut would not be found.
+        let capture = OutputPlan.capture(bytesMax: outputBytes == 0 ? 0 : outputBytes + secrets.bytesMax)
+        process.output = sinks.stdout.map { sink in .stream { try await sink.write($0) } } ?? capture
+        process.error = sinks.stderr.map { sink in .stream { try await sink.write($0) } } ?? capture
+        // A job keeps secrets out of the ledger with a file, or with `output_bytes` of 0. Its log must not have them either.
+        let lines = (
+            output: OutputLines(.stdout, without: secrets, context),
+            error: OutputLines(.stderr, without: secrets, context)
+        )
+        if case .capture(1...) = process.output { process.onOutput = { lines.output.take($0) } }
+        if case .capture(1...) = process.error { process.onError = { lines.error.take($0) } }
+        defer { for output in [lines.output, lines.error] { output.finish() } }
+        let end = try await start(process)
+        if end.cause == .cancelled { throw CancellationError() }
+        var quoted = end
+        quoted.output.bytes = secrets.redacting(end.output.bytes, keeping: outputBytes)
+        quoted.error.bytes = secrets.redacting(end.error.bytes, keeping: outputBytes)
+        if let failure = exitPolicy.failure(quoted) { throw failure }
+        return end
+    }
+
+    private func save(_ end: ProcessEnd, _ sinks: Sinks, _ snapshot: Staging.Snapshot?) async throws -> RunOutput {
+        do { return try await saveFiles(end, sinks, snapshot) } catch let failure as JobFailure {
+            throw exitPolicy.failure(afterRun: failure)
+        }
+    }
+
+    private func saveFiles(_ end: ProcessEnd, _ sinks: Sinks, _ snapshot: Staging.Snapshot?) async throws -> RunOutput {
+        var (saved, directory) = ([String: SavedOutput](), SavedOutput?.none)
+        if snapshot != nil || job.outputs?.isEmpty == false {
+            let left = try await files.roots.threads.run { try LeftFiles(run, job, snapshot, settings) }
+            let saving = Saving(run: run, files: files, settings: settings)
+            for (name, entry) in left.files {
+                try await sinks.outputs[name]?.write(contentsOf: try await saving.source(entry))
+            }
+            if let snapshot {
+                let changes = Saving.Changes(left.workingDirectory, since: snapshot)
+                try await saving.checkConflicts(changes)
+                directory = try await saving.save(changes)
+            }
+            for (name, entries) in left.directories { saved[name] = try await saving.save(directory: entries) }
+            if !left.unsaved.isEmpty {
+                let names = secrets.redacting(left.unsaved.sorted().joined(separator: ", "))
+                context.withLog {
+                    $0.append(
+                        "files beside an output are not saved: \(names); make the output a directory", level: .warning)
+                }
+            }
+        }
+        for (name, sink) in sinks.outputs {
+            let file = try await sink.finish()
+            saved[name] = SavedOutput(path: file.path, bytes: file.bytes, sha256: file.sha256)
+        }
+        return RunOutput(
+            end, keeping: outputBytes, without: secrets, stdoutFile: try await sinks.stdout?.finish(),
+            stderrFile: try await sinks.stderr?.finish(), outputs: saved, directory: directory)
+    }
+}
