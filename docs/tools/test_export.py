@@ -258,7 +258,7 @@ def test_the_demo_prints_a_link_to_its_run_and_removes_its_files(tmp_path: Path)
 
 
 class LargeFile(http.server.BaseHTTPRequestHandler):
-    """Sends a file in which each megabyte differs. Answers a PUT with the SHA-256 of its body."""
+    """Sends a file whose megabytes all differ. Answers a PUT with the SHA-256 of its body."""
 
     megabytes, block, sent = size("LARGE_MEGABYTES", 2_000), secrets.token_bytes(1_000_000 - 8), hashlib.sha256()
 

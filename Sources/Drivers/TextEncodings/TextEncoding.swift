@@ -101,7 +101,7 @@ package struct TextEncoding: Sendable, Hashable, CustomStringConvertible {
     }
 
     /// Converts a part of a text for a reader that checks UTF-8 itself. Bytes that are invalid here are also invalid in the result.
-    /// So that reader can say in which row they are, and continue with the next one.
+    /// So that reader can name their row, and continue with the next one.
     ///
     /// - Parameter bytesMax: where to stop in the result. With it, you can find the place in `part` that belongs to a place there.
     /// - Returns: the result, and how many bytes of `part` it covers.

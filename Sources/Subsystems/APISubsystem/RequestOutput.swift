@@ -8,7 +8,7 @@ import Roots
 /// The output of `api.request.v1`.
 package struct RequestOutput: Codable, Sendable {
     package let status: Int
-    /// Names are in lower case. Each has its values in the order in which they came.
+    /// Names are in lower case. Each has its values in the order of arrival.
     package private(set) var headers: [String: [String]]
     /// The body, if it is text.
     package private(set) var body: String?

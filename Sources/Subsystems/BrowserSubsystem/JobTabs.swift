@@ -23,7 +23,7 @@ final class JobTabs {
     /// What had happened when the last page was opened. A page can open tabs and dialogs while it loads, and that fails no step.
     private var atLoad: TabActivity?
     private var hasActedSinceLoad = false
-    /// The document in which the last action ran, unless the step has got its download.
+    /// The document where the last action ran, unless the step has its download.
     private var watchedDocument: (tab: String, number: Int)?
     private var usedChoosers = 0
     private var choosersAtLoad = 0

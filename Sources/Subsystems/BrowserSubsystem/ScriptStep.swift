@@ -58,7 +58,7 @@ package struct ScriptStep: Codable, Sendable, Hashable {
     package var timeoutMilliseconds: Int?
     /// Set if the step must start a download.
     package var download: DownloadOptions?
-    /// Whether the step must open a new tab, in which the script goes on.
+    /// Whether the step must open a new tab. The script continues there.
     package var followsNewTab = false
     /// For `type`: what the field must have afterwards, if the page reformats the text.
     package var expected: String?

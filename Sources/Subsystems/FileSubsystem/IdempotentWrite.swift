@@ -9,7 +9,7 @@ extension JobFiles {
     ///   - options: its mark identifies this write of this job.
     ///   - fill: writes the content.
     /// - Returns: false if an earlier attempt of the job had already written the file.
-    /// - Throws: ``FileError`` if the path does not meet the placement; `ClaimLost`, in which case nothing was changed.
+    /// - Throws: ``FileError`` if the path does not meet the placement, or `ClaimLost`. Then nothing was changed.
     func writeOnce(
         _ path: RootedPath, _ options: WriteOptions, _ context: JobContext, fill: (FileSink) async throws -> Void
     ) async throws -> Bool {

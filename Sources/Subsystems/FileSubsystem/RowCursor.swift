@@ -4,7 +4,7 @@ import RootedFiles
 import Roots
 import SubsystemKit
 
-/// Where the next page of a document starts, and in which version of its file.
+/// Where the next page of a document starts, and the version of its file.
 struct RowCursor: Sendable {
     /// In the file. It differs from that of `position` unless the file is UTF-8.
     let offset: Int64

@@ -51,7 +51,7 @@ struct Saving: Sendable {
     struct Changes: Sendable {
         fileprivate let top: RootedPath
         fileprivate let snapshot: Staging.Snapshot
-        /// In the order in which the program wrote them. So a crash in between leaves a state that the program could have left too.
+        /// In the order that the program wrote them. So a crash in between leaves a state that the program could have left too.
         fileprivate let written: [LeftFiles.Entry]
         fileprivate let emptyDirectories: [RootedPath]
         /// Also what has become a file instead of a directory, or the reverse.

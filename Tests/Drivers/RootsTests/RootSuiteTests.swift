@@ -219,7 +219,7 @@ let job = Writer.Job(subsystem: "network", key: "job")
 
 func path(_ text: String) throws -> RootedPath { try RootedPath("data:\(text)") }
 
-/// Bytes in which a part at a wrong place is noticed, because their period is a prime.
+/// These bytes repeat with a prime period, so a misplaced part changes them.
 func pattern(_ count: Int, seed: Int = 0) -> [UInt8] {
     let block = (0..<min(count, 65_521)).map { UInt8(truncatingIfNeeded: ($0 &* 31 &+ $0 >> 8) &+ seed) }
     var bytes: [UInt8] = []
