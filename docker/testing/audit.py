@@ -30,6 +30,12 @@ def audit(system: System, client: Client, database: str) -> None:
     last = f"{client.run}-{len(client.published)}"
     check("lines of jobs that were never published", lines.keys() - wanted - {last})
 
+    # The store was killed too. A sample is enough, because each file needs a process.
+    written = [key for number, key in enumerate(client.published) if client.writes(number)]
+    for key in written[:: len(written) // 20 + 1]:
+        path = f"data:{client.run}/{key.rpartition('-')[2]}"
+        check("files in the bucket with another content", {system.inside("worker", "gaia", "file", "get", path, "-")} - {key})
+
     visits = sum(client.visits(number) for number in range(len(client.published)))
     if flaws:
         raise Failure("the audit failed:\n  " + "\n  ".join(flaws))

@@ -70,6 +70,10 @@ class Client:
         """Every fourth job appends a line to a file, so that its effects can be counted."""
         return number % 4 == 0
 
+    def writes(self, number: int) -> bool:
+        """Every twentieth job writes its key to a file in the bucket."""
+        return number % 20 == 2
+
     def visits(self, number: int) -> bool:
         """Every hundredth job opens a page, if there are browsers."""
         return self.system.has_browser and number % 100 == 1
@@ -81,7 +85,7 @@ class Client:
         if self.appends(number):
             path = f"logs:{self.run}/{number % self.files}.log"
             return key, "file.append.v1", {"path": path, "content": f"{key}\n", "parents": True}
-        if number % 20 == 2:
+        if self.writes(number):
             return key, "file.write.v1", {"path": f"data:{self.run}/{number}", "content": key, "parents": True}
         # The payload must depend only on the key. The same key with another payload would be a conflict.
         return key, "gaia.noop.v1", {"ms": number * 37 % 100}

@@ -70,7 +70,14 @@ package struct CurlHop: Sendable {
             next.request.method = "GET"
             next.request.body = nil
             next.request.upload = nil
+            next.request.hasSecretBody = false
             next.request.headers.removeAll { HeaderRules.describesBody($0.name) }
+        }
+        guard !next.request.hasSecretBody else {
+            throw CurlError(
+                .badURL,
+                "the server has answered \(status), which asks to send the body again to another URL. The body has a secret "
+                    + "that goes only to the credential's 'url'; change that to the URL that the server wants")
         }
         if next.url.origin != url.origin {
             next.request.headers.removeAll { HeaderRules.staysWithOrigin($0.name) }

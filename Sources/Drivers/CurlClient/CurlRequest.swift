@@ -35,6 +35,8 @@ package struct CurlRequest: Sendable {
     /// Decides whether a redirect is followed. If not, the request fails with ``CurlError/Kind/badURL``. It can run on the client's
     /// thread, so it must not block.
     package var allowsRedirect: (@Sendable (_ from: CurlURL, _ to: CurlURL) -> Bool)?
+    /// If true, a redirect that would send the body again fails the request with ``CurlError/Kind/badURL``.
+    package var hasSecretBody = false
     /// Decides whether a cookie that a redirect sets goes only to that origin, whatever its attributes say. It must not block either.
     package var confinesCookie: (@Sendable (_ from: CurlURL, _ cookie: String) -> Bool)?
     /// Offers gzip and deflate, and decodes them. Other encodings are refused, since those with large windows need memory that no

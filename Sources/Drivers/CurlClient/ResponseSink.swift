@@ -160,7 +160,9 @@ package struct ResponseSink {
                 return refuse(.badAnswer, "the response has a transfer encoding that was not offered")
             }
         } else if equalIgnoringCase(name, "Content-Encoding"), limits.decodes {
-            for coding in codings(value) where !equalIgnoringCase(coding, "identity") {
+            // Some servers put a charset or another word there, and compress nothing.
+            for coding in codings(value)
+            where !["identity", "none", "binary", "utf-8", "utf8"].contains(coding.lowercased()) {
                 let isGzip = equalIgnoringCase(coding, "gzip") || equalIgnoringCase(coding, "x-gzip")
                 guard decoder == nil, isGzip || equalIgnoringCase(coding, "deflate") else {
                     return refuse(.badAnswer, "the response has a content encoding that was not offered, or several")

@@ -31,6 +31,8 @@ final class LaunchRequest {
         guard let control = pair(gaia_control_pair), let output = pair(gaia_pipe), let error = pair(gaia_pipe),
             // Only the reading ends. The program's own ends stay blocking, as programs expect.
             fcntl(output.ours, F_SETFL, O_NONBLOCK) == 0, fcntl(error.ours, F_SETFL, O_NONBLOCK) == 0,
+            // A program with a user of its own could not open /dev/stdout. Only processes that can trace it reach these pipes.
+            fchmod(output.theirs, 0o622) == 0, fchmod(error.theirs, 0o622) == 0,
             let request = file(JobRequest.file(command, watch: watch)),
             let input = file(Self.input(of: command)),
             let written = command.channel == nil ? output.theirs : file(fcntl(input, F_DUPFD_CLOEXEC, 0))

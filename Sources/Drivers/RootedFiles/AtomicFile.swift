@@ -57,8 +57,8 @@ package struct AtomicFile: ~Copyable, Sendable {
         case usual
         /// The job has asked for this mode.
         case mode(UInt32)
-        /// As usual, but those who can read it can also execute it, or nobody can.
-        case executable(Bool)
+        /// As usual, but the group and others get no right that this mode denies them. If its owner can execute, so can all readers.
+        case within(UInt32)
         /// It is a copy of a file with these permissions, and gets no more readers than that file. It stays executable.
         case copy(of: FilePermissions)
         /// It is moved from a file with these permissions, and keeps them. It gets no more readers than the file that it replaces.
@@ -72,8 +72,9 @@ package struct AtomicFile: ~Copyable, Sendable {
             switch self {
             case .usual: break
             case .mode(let mode): usual.mode = mode
-            case .executable(let isExecutable):
-                usual.mode = usual.mode & 0o666 | (isExecutable ? (usual.mode & 0o444) >> 2 : 0)
+            case .within(let mode):
+                usual.mode &= 0o600 | mode & 0o066
+                if mode & 0o100 != 0 { usual.mode |= (usual.mode & 0o444) >> 2 }
             case .copy(let source):
                 // No mode keeps out the owner, who can change it.
                 if let owner = replaced?.user, !source.isSurelyReadable(by: owner) {
@@ -92,7 +93,8 @@ package struct AtomicFile: ~Copyable, Sendable {
         /// The mode of the temporary file, if no file is replaced. Otherwise that is private until the commit.
         fileprivate var firstMode: UInt32 {
             switch self {
-            case .usual, .executable: 0o640
+            case .usual: 0o640
+            case .within(let mode): 0o600 | mode & 0o040
             case .copy(let source): 0o600 | source.mode & 0o040
             case .mode, .moved: 0o600
             }

@@ -55,9 +55,13 @@ package final class FileRoots: Sendable {
     }
 
     /// Opens a regular file for reading. It never blocks, as opening a FIFO would.
-    package func file(_ path: RootedPath) throws(FileError) -> RegularFile {
+    ///
+    /// - Parameter links: how many hard links of the file the caller has found under the root.
+    package func file(_ path: RootedPath, links: Int = 1) throws(FileError) -> RegularFile {
         // Open the whole path at once, so that the kernel checks links against the root.
-        RegularFile(try regular(try resolve(path, O_RDONLY | O_NONBLOCK | O_NOCTTY | O_NOFOLLOW), "\(path)"), path)
+        let descriptor = try resolve(path, O_RDONLY | O_NONBLOCK | O_NOCTTY | O_NOFOLLOW)
+        try FileStatus(of: descriptor, "\(path)").checkRegular("\(path)", links: links)
+        return RegularFile(descriptor, path)
     }
 
     /// Opens a directory.
@@ -215,23 +219,18 @@ package final class FileRoots: Sendable {
         }
         throw FileError(errno: EAGAIN, "\(path)")
     }
-
-    private func regular(_ descriptor: consuming Descriptor, _ subject: String) throws(FileError) -> Descriptor {
-        try FileStatus(of: descriptor, subject).checkRegular(subject)
-        return descriptor
-    }
 }
 
 extension FileStatus {
-    /// - Throws: unless it is a regular file with a single hard link.
-    func checkRegular(_ subject: String) throws(FileError) {
+    /// - Throws: unless it is a regular file with at most so many hard links.
+    func checkRegular(_ subject: String, links: Int = 1) throws(FileError) {
         switch kind {
         case .file: break
         case .directory: throw FileError(errno: EISDIR, subject)
         case .symlink: throw FileError(errno: ELOOP, subject)
         case .other: throw FileError(errno: ENXIO, subject)
         }
-        if linkCount > 1 {
+        if linkCount > links {
             throw FileError(
                 .hardLinked, subject, "has \(linkCount) hard links, and another may be outside of the root; copy it")
         }

@@ -50,6 +50,20 @@ package struct RootedPath: Sendable, Hashable, CustomStringConvertible {
         self.components = components
     }
 
+    /// Reads the path of a file. With a slash at its end, people mean "into this directory", and would get a file with the directory's name.
+    package init(file text: String) throws(FileError) {
+        try self.init(text)
+        if isRoot { throw FileError(.invalidPath, text, "is the root itself; give a path under it") }
+        if Self.namesDirectory(text) {
+            throw FileError(.invalidPath, text, "ends with a slash, so it names a directory; add the name of the file")
+        }
+    }
+
+    /// Whether the text of a path ends with `/` or `/.`, which only that of a directory can.
+    package static func namesDirectory(_ text: String) -> Bool {
+        ["/", "/."].contains { text.utf8.suffix($0.utf8.count).elementsEqual($0.utf8) }
+    }
+
     /// The top of a root.
     package init(_ root: FileRoot) { self.init(root: root.name, components: []) }
 

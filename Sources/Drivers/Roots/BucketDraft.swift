@@ -175,10 +175,10 @@ actor BucketDraft: Draft {
     // MARK: Ending
 
     func commit(_ placement: AtomicFile.Placement) async throws {
-        var metadata = [BucketFile.writeName: content.attempt]
+        var metadata = [BucketFile.writeName: content.attempt, BucketFile.timeName: "\(nanosecondsNow())"]
         metadata[BucketFile.markName] = options.mark?.digits
         switch options.access {
-        case .executable(true): metadata[BucketFile.executableName] = "true"
+        case .within(let mode) where mode & 0o100 != 0: metadata[BucketFile.executableName] = "true"
         case .moved(let source), .copy(let source):
             metadata[BucketFile.executableName] = source.isExecutable ? "true" : nil
         default: break

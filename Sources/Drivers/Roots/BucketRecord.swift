@@ -176,7 +176,11 @@ extension BucketRoot {
             let page = try await bucket.list(try recordsPrefix, isOneLevel: true, page: after, limit: limit)
             let writes = try await page.prefixes.map(width: 8) { [self] prefix -> UnfinishedWrite? in
                 let record = try await BucketRecord(bucket, prefix: prefix).reread()
-                if record.version == nil, try await record.objects().isEmpty { return nil }
+                if record.version == nil, try await record.objects().isEmpty {
+                    // The write has ended, and the store has kept its folder.
+                    try await bucket.delete(prefix)
+                    return nil
+                }
                 // Without a record its time is 0, so it is removed at once.
                 return UnfinishedWrite(job: record.content?.job, changedSeconds: record.changedSeconds) {
                     try await self.explaining(self.top) { try await record.remove(as: randomDigits()) }

@@ -70,7 +70,24 @@ final class BucketRoot: Root {
     }
 
     private func isDirectory(_ path: RootedPath) async throws -> Bool {
-        try await !bucket.list(try prefix(under: path), limit: 1).objects.isEmpty || path.isRoot
+        try await isDirectory(prefix: try prefix(under: path))
+    }
+
+    /// SeaweedFS keeps a folder when its last file is deleted, and lists it in its parent. So that is an empty directory. A listing
+    /// of all levels would not do: it stops at such folders, and then misses the files beside them.
+    private func isDirectory(prefix: String) async throws -> Bool {
+        let page = try await bucket.list(prefix, isOneLevel: true, limit: 1)
+        if prefix == self.prefix || !page.objects.isEmpty || !page.prefixes.isEmpty { return true }
+        return try await bucket.head(prefix) != nil
+    }
+
+    func checkName(of path: RootedPath, isDirectory: Bool) throws(FileError) {
+        _ = try key(path)
+        // SeaweedFS would store the files and never list them, so a copy of their folder would lack them.
+        if isDirectory, let name = path.name, name == ".uploads" || name.hasSuffix(".versions") {
+            throw FileError(
+                .invalidPath, "\(path)", "has a name that stores reserve for their own directories; rename it")
+        }
     }
 
     /// Checks that a file can be put at this path.
@@ -85,12 +102,8 @@ final class BucketRoot: Root {
     }
 
     private func checkParents(of path: RootedPath) async throws {
-        guard let parent = path.parent, let name = parent.name, try await !isDirectory(parent) else { return }
-        // SeaweedFS would store the files and never list them, so a copy of their folder would lack them.
-        if name == ".uploads" || name.hasSuffix(".versions") {
-            throw FileError(
-                .invalidPath, "\(parent)", "has a name that stores reserve for their own directories; rename it")
-        }
+        guard let parent = path.parent, !parent.isRoot, try await !isDirectory(parent) else { return }
+        try checkName(of: parent, isDirectory: true)
         if try await object(at: parent) != nil {
             throw FileError(.notDirectory, "\(parent)", "is a file, not a directory")
         }
@@ -137,7 +150,7 @@ final class BucketRoot: Root {
                 let name = String(decoding: last[..<end], as: UTF8.self)
                 guard after.map({ precedes($0, name) }) ?? true,
                     !found.contains(where: { $0.name.utf8.elementsEqual(name.utf8) }),
-                    try await !bucket.list("\(prefix)\(name)/", limit: 1).objects.isEmpty
+                    try await isDirectory(prefix: "\(prefix)\(name)/")
                 else { continue }
                 found.append((name, .prefix))
             }
@@ -175,33 +188,35 @@ final class BucketRoot: Root {
                 try await bucket.delete(object.key)
                 return 1
             }
-            let prefix = try prefix(under: path)
-            var (files, directories, token) = (0, Set<[UInt8]>(), String?.none)
-            repeat {
-                let left = options.bounds.entriesMax - files
-                guard left > 0 else { throw FileError.tooManyToDelete(path, options.bounds.entriesMax) }
-                let page = try await bucket.list(prefix, page: token, limit: min(left, 1_000))
-                let keys = page.objects.map(\.key)
-                guard options.isRecursive || page.next == nil && keys.allSatisfy({ $0.utf8.count == prefix.utf8.count })
-                else {
-                    throw FileError(.notEmpty, "\(path)", "is a directory that is not empty")
+            guard try await isDirectory(path) else { return nil }
+            var removed = 0
+            func count(_ entries: Int) throws {
+                removed += entries
+                if removed > options.bounds.entriesMax {
+                    throw FileError.tooManyToDelete(path, options.bounds.entriesMax)
                 }
-                try await keys.filter { $0.utf8.last != UInt8(ascii: "/") }.map(width: 8) {
-                    try await self.bucket.delete($0)
-                }
-                for key in keys.map({ Array($0.utf8) }) {
-                    if key.last != UInt8(ascii: "/") { files += 1 }
-                    for end in key.indices.dropFirst(prefix.utf8.count - 1) where key[end] == UInt8(ascii: "/") {
-                        directories.insert(Array(key[...end]))
-                    }
-                }
-                token = page.next
-            } while token != nil
-            // Some stores keep real directories, so each one is deleted, the deepest first.
-            for key in directories.sorted(by: { $0.count > $1.count }) {
-                try await bucket.delete(String(decoding: key, as: UTF8.self))
             }
-            return directories.isEmpty ? nil : files + directories.count
+            // Some stores keep real directories, so each one is deleted, after its entries.
+            func remove(under prefix: String) async throws {
+                var token: String?
+                repeat {
+                    let page = try await bucket.list(
+                        prefix, isOneLevel: true, page: token,
+                        limit: min(max(2, options.bounds.entriesMax - removed), 1_000))
+                    let files = page.objects.map(\.key).filter { $0.utf8.count > prefix.utf8.count }
+                    guard options.isRecursive || files.isEmpty && page.prefixes.isEmpty else {
+                        throw FileError(.notEmpty, "\(path)", "is a directory that is not empty")
+                    }
+                    try await files.map(width: 8) { try await self.bucket.delete($0) }
+                    try count(files.count)
+                    for inner in page.prefixes { try await remove(under: inner) }
+                    token = page.next
+                } while token != nil
+                try await bucket.delete(prefix)
+                try count(1)
+            }
+            try await remove(under: try prefix(under: path))
+            return removed
         }
     }
 
@@ -270,6 +285,8 @@ struct BucketFile: OpenFile {
     /// The names of metadata: the file's mark, and a random text that tells apart writes with the same content.
     static let (markName, writeName) = ("gaia-job", "gaia-write")
     static let executableName = "gaia-executable"
+    /// When it was written, in nanoseconds since 1970. The store's own time has only whole seconds.
+    static let timeName = "gaia-time"
 
     var status: EntryStatus { EntryStatus(object) }
 

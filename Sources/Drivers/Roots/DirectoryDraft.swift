@@ -277,15 +277,15 @@ extension DirectoryRoot {
         switch options.access {
         case .usual: break
         case .mode(let mode): access = .mode(mode)
-        case .executable(let isExecutable): access = .executable(isExecutable)
+        case .within(let mode): access = .within(mode)
         case .copy(let source):
             access =
                 try permissions(of: source, goingTo: path).map { .copy(of: $0) }
-                ?? (source.isExecutable ? .executable(true) : .usual)
+                ?? (source.isExecutable ? .within(0o777) : .usual)
         case .moved(let source):
             access =
                 try permissions(of: source, goingTo: path).map { .moved($0) }
-                ?? (source.isExecutable ? .executable(true) : .usual)
+                ?? (source.isExecutable ? .within(0o777) : .usual)
         }
         let directory = try directories.parent(of: path, for: .writing, creating: options.parents)
         try AtomicFile.checkTarget(name, in: directory, options.placement)

@@ -34,6 +34,9 @@ struct DirectoryRoot: Root {
         try await threads.run { try DirectoryFile(try directories.file(path), in: directories, threads: threads) }
     }
 
+    /// A directory takes every name that a job can write.
+    func checkName(of path: RootedPath, isDirectory: Bool) {}
+
     func makeDirectory(_ path: RootedPath) async throws {
         try await threads.run { _ = try directories.makeDirectory(path) }
     }

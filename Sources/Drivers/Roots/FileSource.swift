@@ -29,6 +29,14 @@ package struct FileSource: Sendable {
             ?? ((file as? BucketFile)?.object.metadata[BucketFile.executableName] != nil)
     }
 
+    /// When it was last written, since 1970. Of an object that another program has written, we know only the second. Then this is the
+    /// end of that second, so that `make` does not take the file for older than it is.
+    package var modifiedNanoseconds: Int64 {
+        guard let object = (file as? BucketFile)?.object else { return status.onDisk?.modifiedNanoseconds ?? 0 }
+        return object.metadata[BucketFile.timeName].flatMap { Int64($0) }
+            ?? min(nanosecondsNow(), Int64(clamping: (Int128(object.modifiedSeconds) + 1) * 1_000_000_000 - 1))
+    }
+
     /// Reads `count` bytes, or fewer at the end of the file. In a bucket each call is a request, so ask for a megabyte or more.
     package func read(at offset: Int64, count: Int) async throws -> [UInt8] {
         guard offset < bytes, count > 0 else { return [] }

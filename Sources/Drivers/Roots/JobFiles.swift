@@ -48,6 +48,8 @@ package struct JobFiles: Sendable {
         /// Where to open it; it has no links.
         package let path: RootedPath
         package let status: EntryStatus
+        /// Whether the entry itself is a link. The other members then describe its target.
+        package var isLink = false
     }
 
     /// Lists all files and directories under a directory, each directory before its entries. A link stands for its target.
@@ -88,7 +90,7 @@ package struct JobFiles: Sendable {
             guard let status = try await self.status(target) else {
                 throw FileError(.notFound, "\(path)", "is a link to '\(target)', which does not exist")
             }
-            entry = TreeEntry(names: names, path: target, status: status)
+            entry = TreeEntry(names: names, path: target, status: status, isLink: true)
         }
         guard [.file, .directory].contains(entry.status.kind) else {
             throw FileError(.notRegular, "\(path)", "is neither a regular file nor a directory")
@@ -132,6 +134,13 @@ package struct JobFiles: Sendable {
         if path.isRoot {
             throw FileError(.isDirectory, "\(path)", "is the root itself; give the path of a file under it")
         }
+    }
+
+    /// Checks that the root can hold an entry with this name, and that a job can name it. It reads nothing. A job that writes many
+    /// entries calls it for all before its first change.
+    package func checkName(of path: RootedPath, isDirectory: Bool) throws(FileError) {
+        _ = try RootedPath("\(path)")
+        try roots.backend(of: path).checkName(of: path, isDirectory: isDirectory)
     }
 
     /// Creates a directory and its missing parents. In a bucket, only a directory that stays empty needs this.

@@ -61,8 +61,8 @@ package struct WriteOptions: Sendable {
         case usual
         /// A bucket refuses it with ``FileError/Reason/unsupported``.
         case mode(UInt32)
-        /// As usual, but those who can read it can also execute it, or nobody can. A bucket keeps that as metadata.
-        case executable(Bool)
+        /// As usual, but no wider than this mode, and executable if that is. A bucket keeps only the latter, as metadata.
+        case within(UInt32)
         case copy(of: FileSource)
         case moved(FileSource)
     }
@@ -102,10 +102,12 @@ package struct RemoveOptions: Sendable {
     /// Whether to remove a directory with its contents. An empty directory is always removed.
     let isRecursive: Bool
     let bounds: TreeBounds
-    /// The name of a hidden file beside a file, which is removed with it.
-    let companion: String?
+    let companion: Companion?
 
-    package init(isRecursive: Bool, _ bounds: TreeBounds, companion: String? = nil) {
+    /// The name of a hidden file beside a file, which is removed with it, and what all such names begin with.
+    package typealias Companion = (name: String, prefix: String)
+
+    package init(isRecursive: Bool, _ bounds: TreeBounds, companion: Companion? = nil) {
         (self.isRecursive, self.bounds, self.companion) = (isRecursive, bounds, companion)
     }
 }

@@ -5,7 +5,7 @@ struct Removal: ~Copyable, Sendable {
     private let parent: RootedDirectory
     private let name: String
     private let isRecursive: Bool
-    private let companion: String?
+    private let companion: RemoveOptions.Companion?
     private let depthMax: Int
     private let entriesMax: Int
     private var removed = 0
@@ -42,7 +42,7 @@ struct Removal: ~Copyable, Sendable {
         guard status.kind == .directory else {
             try directory.remove(name)
             removed += 1
-            if depth == 0, let companion { try directory.removeIfPresent(companion) }
+            if depth == 0, let companion { try directory.removeIfPresent(companion.name) }
             return true
         }
         if isRecursive {
@@ -65,9 +65,22 @@ struct Removal: ~Copyable, Sendable {
             }
             // There can be more names than were read.
             if names.count == Self.stepEntries { return false }
+        } else if let companion {
+            try Self.removeOrphans(startingWith: companion.prefix, in: try directory.directory(name))
         }
         try directory.removeDirectory(name)
         removed += 1
         return true
+    }
+
+    /// A companion stays when its file is moved. No job sees it, so a directory that has nothing else counts as empty.
+    private static func removeOrphans(startingWith prefix: String, in directory: borrowing RootedDirectory) throws {
+        var names: [String] = []
+        try directory.names(reserved: true) { (name) throws(FileError) in
+            names.append(name)
+            return name.hasPrefix(prefix)
+        }
+        guard names.last?.hasPrefix(prefix) == true else { return }
+        for name in names { try directory.removeIfPresent(name) }
     }
 }

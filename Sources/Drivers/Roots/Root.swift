@@ -15,6 +15,7 @@ protocol Root: Sendable {
     func create(_ path: RootedPath, _ options: WriteOptions, by writer: Writer) async throws -> any Draft
     func resume(_ path: RootedPath, _ options: WriteOptions, by writer: Writer) async throws -> ResumedDraft?
     func discardEarlierWrites(to path: RootedPath, by writer: Writer) async throws
+    func checkName(of path: RootedPath, isDirectory: Bool) throws(FileError)
     func makeDirectory(_ path: RootedPath) async throws
     func remove(_ path: RootedPath, _ options: RemoveOptions) async throws -> Int?
 
@@ -101,6 +102,9 @@ extension FileError {
         )
     }
 }
+
+/// Since 1970.
+func nanosecondsNow() -> Int64 { Int64(Date().timeIntervalSince1970 * 1e9) }
 
 /// Whether one name comes before another. It compares bytes, so the order is the same on every machine.
 func precedes(_ left: String, _ right: String) -> Bool { left.utf8.lexicographicallyPrecedes(right.utf8) }

@@ -19,6 +19,7 @@ final class RootWatch: Sendable {
         /// The roots whose last reading has failed. One failure is not reported, because it may only have been slow.
         var failing: Set<String> = []
         var comparisons: [RootComparison] = []
+        /// Each is a ``RootNeed``.
         var lacking: Set<String> = []
     }
 
@@ -61,14 +62,16 @@ final class RootWatch: Sendable {
     private func neededRoots(of arrival: Arrival) -> Set<String> {
         let known = state.withLock(\.comparisons)
         let names = marks[arrival.job.type]?.names(in: RawJSON(unchecked: arrival.payload)) ?? []
-        var needed = Set(names.filter { $0.mark == .readPath || $0.mark == .writePath }.map(\.text.rootOfPath))
+        var written = Set(names.filter { $0.mark == .writePath }.map(\.text.rootOfPath))
         if arrival.run.rootParameters?.writesToDefaultRoot == true,
             let name = descriptions.first(where: \.isDefault)?.name ?? known.first(where: \.isDefault)?.name
         {
-            needed.insert(name)
+            written.insert(name)
         }
         let opensPaths = roots.subsystems.contains(arrival.identity.subsystem)
-        return needed.intersection(known.filter { opensPaths || $0.state != .absent }.map(\.name))
+        let needed = written.union(names.filter { $0.mark == .readPath }.map(\.text.rootOfPath))
+            .intersection(known.filter { opensPaths || $0.state != .absent }.map(\.name))
+        return needed.union(opensPaths ? written.intersection(needed).map(RootNeed.writing) : [])
     }
 
     /// Whether a root of this job has been replaced since it was last read. The job has then failed for a reason that is not its own.
@@ -100,7 +103,7 @@ final class RootWatch: Sendable {
         return switch root.state {
         case .different: "the root '\(root.name)' is not that of the fleet. \(consequence)"
         case .unreadable: "the root '\(root.name)' cannot be read: \(report?.problem ?? ""). \(consequence)"
-        case .same, .local, .absent: nil
+        case .same, .local, .absent, .readOnly: nil
         }
     }
 
@@ -117,7 +120,7 @@ final class RootWatch: Sendable {
         try Task.checkCancellation()
         let reports = state.withLock(\.reports)
         let comparisons = try await store.report(descriptions.compactMap { reports[$0.name] }, by: worker)
-        let lacking = Set(comparisons.filter(\.isLacking).map(\.name))
+        let lacking = Set(comparisons.compactMap(\.lacks))
         roots.exclude(Set(comparisons.filter { $0.state == .different }.map(\.name)))
         let (before, lackedBefore) = state.withLock {
             (exchange(&$0.comparisons, with: comparisons), exchange(&$0.lacking, with: lacking))
@@ -125,7 +128,7 @@ final class RootWatch: Sendable {
         for root in comparisons where before.first(where: { $0.name == root.name })?.state != root.state {
             if let problem = Self.problem(root, reports[root.name]) {
                 logger.warning("\(problem)")
-            } else if lackedBefore.contains(root.name), !root.isLacking {
+            } else if lackedBefore.contains(root.name), root.state.isUsable {
                 logger.notice("the root '\(root.name)' is that of the fleet now")
             }
         }

@@ -8,7 +8,7 @@ extension Rules {
         for root in ledger.roots {
             let groups = ledger.rootWorkers.filter { $0.root == root.name }
             // With another worker that has the root, its jobs still run.
-            let level: Alarm.Level = groups.contains { $0.state == .same || $0.state == .local } ? .warning : .bad
+            let level: Alarm.Level = groups.contains(where: \.state.isUsable) ? .warning : .bad
             if let (text, remedy) = root.difference(among: groups) {
                 add(
                     level, text, remedy.advice, command: remedy.command, link: .workers, fault: .rootDifferent,
@@ -19,9 +19,10 @@ extension Rules {
             }
         }
         for backlog in ledger.backlogs where !backlog.unservedRoots.isEmpty {
-            let (name, roots) = (backlog.subsystem.name, RootRecord.phrase(backlog.unservedRoots))
+            let name = backlog.subsystem.name
+            let lack = RootRecord.lack(of: backlog.unservedRoots, among: ledger.rootWorkers)
             add(
-                .bad, "Jobs wait in the backlog of \(name), but no live worker for them has the fleet's \(roots).",
+                .bad, "Jobs wait in the backlog of \(name), but no live worker for them \(lack).",
                 RootRecord.adviceForWaitingJobs, command: "see gaia root list",
                 link: .init("Show the backlog", "/backlog"), fault: .rootUnserved, place: "backlog \(name)")
         }
@@ -30,9 +31,27 @@ extension Rules {
 
 extension RootRecord {
     private static let guide = "docs/how-to/sharing-files.md"
-    static let adviceForWaitingJobs = "start a worker that has it in file.roots (\(guide))"
+    static let adviceForWaitingJobs = "start a worker that has it in file.roots, without :ro if jobs write (\(guide))"
 
-    static func phrase(_ names: [String]) -> String { "root\(names.count == 1 ? "" : "s") \(Format.list(names))" }
+    /// Completes "no live worker", for jobs with these needs (``RootNeed``).
+    static func lack(of needs: [String], among groups: [RootWorkers]) -> String {
+        let isWriting = groups.contains { $0.state == .readOnly && needs.contains(RootNeed.writing($0.root)) }
+        let names = RootNeed.roots(of: isWriting ? needs.filter { $0 != $0.rootOfPath } : needs)
+        return
+            "\(isWriting ? "can write to" : "has") the fleet's root\(names.count == 1 ? "" : "s") \(Format.list(names))"
+    }
+
+    /// Which workers cannot write to it, and what to do.
+    func readOnlyUse(among groups: [RootWorkers]) -> (text: String, remedy: Remedy)? {
+        let readers = groups.filter { $0.root == name && $0.state == .readOnly }
+        guard let example = readers.first?.names.first else { return nil }
+        return (
+            "\(readers.workers) can only read it.",
+            Remedy(
+                "start a worker that has \(name) without :ro. If no job may write there any more, record that, and such jobs are discarded",
+                command: "\(shell: "gaia root set \(name) --worker \(example)")")
+        )
+    }
 
     /// Which workers have another storage under its name, and what to do.
     func difference(among groups: [RootWorkers]) -> (text: String, remedy: Remedy)? {
@@ -44,7 +63,9 @@ extension RootRecord {
         let share =
             "share the root: give all workers the same bucket (\(name)=s3://BUCKET/PREFIX), or mount the same volume; "
             + "add :local if it has only scratch files (\(Self.guide))"
-        if groups.contains(where: { $0.root == name && $0.state == .same }) { return (text, Remedy(share)) }
+        if groups.contains(where: { $0.root == name && [.same, .readOnly].contains($0.state) }) {
+            return (text, Remedy(share))
+        }
         return (
             text,
             Remedy(
@@ -80,8 +101,11 @@ extension JobExplainer {
             try await store.roots().filter { names.contains($0.name) }, try await store.rootWorkers()
         )
         let start =
-            "It is ready in the backlog, but no live worker for \(type) has the fleet's \(RootRecord.phrase(names))."
-        let cause = roots.compactMap { $0.difference(among: groups) ?? $0.unreadability(among: groups) }.first
+            "It is ready in the backlog, but no live worker for \(type) \(RootRecord.lack(of: names, among: groups))."
+        let written = roots.filter { names.contains(RootNeed.writing($0.name)) }
+        let cause =
+            written.compactMap { $0.readOnlyUse(among: groups) }.first
+            ?? roots.compactMap { $0.difference(among: groups) ?? $0.unreadability(among: groups) }.first
         let remedy = cause?.remedy ?? Remedy(RootRecord.adviceForWaitingJobs)
         let advice = "To go on, \(namesCommands ? remedy.description : remedy.advice)"
         return ("no-root", Self.joined([start, cause?.text ?? "", advice]))

@@ -16,7 +16,7 @@ struct RootCommand: AsyncParsableCommand {
             discussion: """
                 The first line of a root is what the fleet has recorded. Workers run its jobs if their STATE is 'same' or \
                 'local'. The others leave those jobs to them: 'different' is another directory or bucket, 'unreadable' does not \
-                answer, and 'absent' is not in the worker's file.roots.
+                answer, and 'absent' is not in the worker's file.roots. A worker with 'read-only' leaves only the jobs that write.
                 """)
 
         @OptionGroup var settings: SettingsOptions

@@ -50,12 +50,18 @@ package struct FormPart: Codable, Sendable {
         self.contentType = contentType
     }
 
+    /// The bytes of `value` or `base64`.
+    func content(at place: String = "multipart") throws(InvalidParameters) -> [UInt8] {
+        if let bytes = try [UInt8](base64: base64, "\(place).base64") { return bytes }
+        return try [UInt8](value ?? "", "\(place).value", as: contentType)
+    }
+
     /// - Parameter place: where the part is in the payload.
     fileprivate func validate(at place: String) throws(InvalidParameters) {
         guard [value, base64, file].count(where: { $0 != nil }) == 1 else {
             throw InvalidParameters("'\(place)' must have exactly one of 'value', 'base64' and 'file'")
         }
-        _ = try [UInt8](base64: base64, "\(place).base64")
+        _ = try content(at: place)
         try ParameterCheck.path(file, "\(place).file")
         // Servers drop a part with an empty name, and take one with an empty filename for a file that was not chosen.
         for (member, text) in [("name", Optional(name)), ("filename", filename), ("content_type", contentType)] {
@@ -108,17 +114,8 @@ extension RequestParameters {
         return Array(fields.joined(separator: "&").utf8)
     }
 
-    /// A text in the charset that the job's `Content-Type` declares, because the server reads it in that one.
     private func encoded(_ text: String, _ member: String) throws(InvalidParameters) -> [UInt8] {
-        guard let label = contentType.flatMap({ ContentType($0)["charset"] }) else { return Array(text.utf8) }
-        guard let encoding = TextEncoding(named: label) else {
-            if text.utf8.allSatisfy({ $0 < 0x80 }) { return Array(text.utf8) }
-            throw InvalidParameters(
-                "the worker does not know the charset of the header Content-Type; send the bytes in 'body_base64'")
-        }
-        do throws(TextError) { return try encoding.encode(text) } catch {
-            throw InvalidParameters("'\(member)' does not fit the charset of the header Content-Type: \(error)")
-        }
+        try [UInt8](text, member, as: contentType)
     }
 
     /// As ``FormEncoding``, for bytes in any charset.
@@ -130,6 +127,20 @@ extension RequestParameters {
 }
 
 extension [UInt8] {
+    /// A text in the charset that its `Content-Type` declares, because the server reads it in that one.
+    fileprivate init(_ text: String, _ member: String, as type: String?) throws(InvalidParameters) {
+        self.init(text.utf8)
+        guard let label = type.flatMap({ ContentType($0)["charset"] }) else { return }
+        guard let encoding = TextEncoding(named: label) else {
+            if allSatisfy({ $0 < 0x80 }) { return }
+            throw InvalidParameters(
+                "the worker does not know the charset of the Content-Type of '\(member)'; send its bytes in Base64")
+        }
+        do throws(TextError) { self = try encoding.encode(text) } catch {
+            throw InvalidParameters("'\(member)' does not fit the charset of its Content-Type: \(error)")
+        }
+    }
+
     /// Nil if the member is absent.
     init?(base64 text: String?, _ member: String) throws(InvalidParameters) {
         guard let text else { return nil }

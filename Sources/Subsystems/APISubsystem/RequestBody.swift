@@ -43,8 +43,7 @@ struct RequestBody: Sendable {
                 if let path = part.file {
                     contents.append(.file(try await open(path)))
                 } else {
-                    contents.append(
-                        .bytes(try [UInt8](base64: part.base64, "base64") ?? Array((part.value ?? "").utf8)))
+                    contents.append(.bytes(try part.content()))
                 }
             }
             let boundary = Self.boundary(of: contents, key: key)

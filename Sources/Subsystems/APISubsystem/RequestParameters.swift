@@ -69,7 +69,11 @@ package struct RequestParameters: JobParameters {
     package static let timeoutMillisecondsMax = 3_600_000
     /// The default time limit allows for an upload at this speed.
     private static let uploadBytesPerSecond: Int64 = 256 << 10
-    static let methods = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
+    /// The second line has those of WebDAV, of searches and of caches. Only POST and PATCH are not idempotent.
+    static let methods = [
+        "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS",
+        "PROPFIND", "PROPPATCH", "MKCOL", "COPY", "MOVE", "REPORT", "SEARCH", "QUERY", "PURGE",
+    ]
 
     package static let schema = JSONSchema.object(
         [
@@ -189,7 +193,12 @@ package struct RequestParameters: JobParameters {
         }
         // The same parser that the call uses.
         do throws(CurlError) { _ = try CurlURL(url) } catch {
-            throw InvalidParameters("'url' is not valid: \(error.message); write it as http://host/path")
+            throw InvalidParameters(
+                "'url' is not valid: \(error.message); write it as http://host/path, with %20 for a space")
         }
     }
+}
+
+extension RequestParameters: RootParameters {
+    package var writesToDefaultRoot: Bool { destination == .file && file == nil }
 }

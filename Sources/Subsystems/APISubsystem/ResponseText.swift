@@ -48,7 +48,8 @@ struct ResponseText {
                 problem = "the body is not in its declared charset, utf-8"
             }
         }
-        text = String(validating: bytes, as: UTF8.self)
+        // A byte order mark is not part of the text, and parsers of JSON refuse it.
+        text = String(validating: bytes.dropFirst(bytes.starts(with: [0xEF, 0xBB, 0xBF]) ? 3 : 0), as: UTF8.self)
     }
 
     /// Decodes the body from the encoding that the job has named.
@@ -70,6 +71,7 @@ struct ResponseText {
         if let label = type["charset"] { return label }
         guard type.isMarkup, bytes.contains(where: { $0 > 0x7F }) else { return nil }
         let start = String(decoding: bytes.prefix(declarationBytes), as: UTF8.self).lowercased()
+            .replacing(/(?s)<!--.*?(?:-->|$)/, with: "")
         let declaration = /<(?:\?xml\s[^>]*?encoding|meta\s[^>]*?charset)\s*=\s*["']?([a-z0-9_-]+)/
         return start.firstMatch(of: declaration).map { String($0.1) }
     }

@@ -21,6 +21,8 @@ struct TabRequirements: Sendable {
     var signIn: SignIn?
     /// That of `page.sign_in`.
     var savedSignIn: SavedSignIn?
+    /// That of `save_sign_in`.
+    var newSignIn: SignInOptions?
 }
 
 /// Gives a job a new page with its options, and reports what the page did.

@@ -17,6 +17,16 @@ enum BrowserFailure {
         .permanent, code: "browser.egress-limit",
         message: "the page exceeded the limit on connections, or browser.traffic_bytes")
 
+    static let frameGone = JobFailure(
+        .transient, code: "browser.not-ready", message: "the page has removed or replaced the iframe")
+
+    static func emptied(_ field: String) -> JobFailure {
+        JobFailure(
+            .permanent, code: "browser.not-typed",
+            message: "\(field) has dropped the typed text when it lost the focus; if it offers suggestions, click one. "
+                + "If it should drop the text, set 'verify' to false")
+    }
+
     static func tooLarge(_ what: String, _ bytesMax: Int) -> JobFailure {
         JobFailure(
             .permanent, code: "browser.too-large",

@@ -1,4 +1,5 @@
 import FleetModel
+import SubsystemKit
 
 /// The options of a screenshot.
 package struct ScreenshotOptions: Codable, Sendable, Hashable {
@@ -20,9 +21,25 @@ package struct ScreenshotOptions: Codable, Sendable, Hashable {
         "full_page": .boolean(
             description: "capture the whole page, up to \(heightMax) pixels, instead of the viewport"),
         "file": .string(
-            description: "the file, as root:path; when absent, a path derived from the job's key",
+            description:
+                "the file, as root:path; a JPEG if it ends with .jpg or .jpeg; when absent, a path derived from the job's key",
             format: JSONSchema.Mark.writePath.rawValue),
     ]
+
+    var isJPEG: Bool { ["jpg", "jpeg"].contains(formatEnding(of: file)) }
+
+    func validate(_ name: String) throws(InvalidParameters) {
+        try ParameterCheck.path(file, "\(name).file")
+        guard let ending = formatEnding(of: file), ending != "png", !isJPEG else { return }
+        throw InvalidParameters("'\(name).file' ends with .\(ending), but a screenshot is a .png or a .jpg")
+    }
+}
+
+/// The ending of a path in lower case, if it names a format for pictures or documents.
+private func formatEnding(of path: String?) -> String? {
+    ["png", "jpg", "jpeg", "webp", "gif", "bmp", "tif", "tiff", "avif", "heic", "svg", "pdf", "html"].first {
+        path?.lowercased().hasSuffix(".\($0)") == true
+    }
 }
 
 /// The options of a PDF.
@@ -42,7 +59,7 @@ package struct PDFOptions: Codable, Sendable, Hashable {
         }
     }
 
-    /// `a4` when absent. A size in the page's own style sheet (`@page`) has priority.
+    /// `a4` when absent. Without this and `landscape`, a size in the page's own style sheet (`@page`) has priority.
     package var paper: Paper?
     package var landscape: Bool?
     /// Whether to print background colours and images; true when absent.
@@ -51,11 +68,19 @@ package struct PDFOptions: Codable, Sendable, Hashable {
     package var file: String?
 
     static let members: [String: JSONSchema] = [
-        "paper": .string(description: "a4 when absent", values: Paper.allCases.map(\.rawValue)),
+        "paper": .string(
+            description: "when this and landscape are absent, the page's own size, or else a4",
+            values: Paper.allCases.map(\.rawValue)),
         "landscape": .boolean(),
         "background": .boolean(description: "print background colours and images; true when absent"),
         "file": .string(
             description: "the file, as root:path; when absent, a path derived from the job's key",
             format: JSONSchema.Mark.writePath.rawValue),
     ]
+
+    func validate(_ name: String) throws(InvalidParameters) {
+        try ParameterCheck.path(file, "\(name).file")
+        guard let ending = formatEnding(of: file), ending != "pdf" else { return }
+        throw InvalidParameters("'\(name).file' ends with .\(ending), but gets a PDF; let it end with .pdf")
+    }
 }

@@ -76,44 +76,58 @@ extension OpenPage {
     }
 
     struct Picture: Sendable {
-        var png: [UInt8]
+        var bytes: [UInt8]
         var width: Int
         var height: Int
         /// Whether the page is larger than the screenshot.
         var isCut: Bool
     }
 
-    func screenshot(fullPage: Bool) async throws -> Picture {
-        var clip: DevToolsParameters?
-        var isCut = false
-        if fullPage {
+    /// - Parameter frame: the selector of an `<iframe>`, to capture only that.
+    func screenshot(_ capture: ScreenshotOptions, frame: String?) async throws -> Picture {
+        var box: FrameBox?
+        if let frame {
+            try await wait(for: frame, .visible, in: top)
+            box = try await reveal(frame: frame)
+        } else if capture.fullPage == true {
             let extent = try await call("extent", [], in: top, as: Extent.self)
-            let most = Double(ScreenshotOptions.heightMax) / (use.options.viewport?.scale ?? 1)
-            isCut = extent.height > most || extent.width > most
-            let (width, height) = (min(extent.width, most).rounded(.down), min(extent.height, most).rounded(.down))
-            clip = ["x": 0, "y": 0, "scale": 1, "width": width, "height": height]
+            box = FrameBox(x: 0, y: 0, width: extent.width, height: extent.height, isInView: false)
+        }
+        let most = Double(ScreenshotOptions.heightMax) / (use.options.viewport?.scale ?? 1)
+        let clip = box.map { box -> DevToolsParameters in
+            let (width, height) = (min(box.width, most).rounded(.down), min(box.height, most).rounded(.down))
+            return ["x": box.x, "y": box.y, "scale": 1, "width": max(1, width), "height": max(1, height)]
         }
         // Better compression would make files a fifth smaller, but take a third more processor time.
         let parameters: DevToolsParameters = [
-            "format": "png", "optimizeForSpeed": true, "clip": clip, "captureBeyondViewport": fullPage,
+            "format": capture.isJPEG ? "jpeg" : "png", "optimizeForSpeed": true, "clip": clip,
+            "captureBeyondViewport": box?.isInView == false,
         ]
-        let png = Array(try await send("Page.captureScreenshot", parameters, as: CapturedScreenshot.self).data)
-        guard let size = PNGHeader(png) else {
+        let bytes = Array(try await send("Page.captureScreenshot", parameters, as: CapturedScreenshot.self).data)
+        let size =
+            capture.isJPEG
+            ? JPEGHeader(bytes).map { ($0.width, $0.height) } : PNGHeader(bytes).map { ($0.width, $0.height) }
+        guard let (width, height) = size else {
             throw JobFailure(
-                .transient, code: "browser.protocol", message: "the browser returned a screenshot that is not a PNG")
+                .transient, code: "browser.protocol", message: "the browser returned a screenshot in another format")
         }
-        return Picture(png: png, width: size.width, height: size.height, isCut: isCut)
+        return Picture(
+            bytes: bytes, width: width, height: height, isCut: box.map { max($0.width, $0.height) > most } ?? false)
     }
 
     /// Prints the page.
     func pdf(_ capture: PDFOptions, to sink: FileSink) async throws {
         let size = (capture.paper ?? .a4).size
         let (isLandscape, hasBackground) = (capture.landscape ?? false, capture.background ?? true)
+        let hasOwnSize = capture.paper != nil || capture.landscape != nil
         let parameters: DevToolsParameters = [
             "transferMode": "ReturnAsStream", "landscape": isLandscape, "printBackground": hasBackground,
-            "paperWidth": size.width, "paperHeight": size.height, "preferCSSPageSize": true,
+            "paperWidth": size.width, "paperHeight": size.height,
+            "preferCSSPageSize": !hasOwnSize,
         ]
+        if hasOwnSize { _ = try await call("overridePaper", [.bool(true)], in: top, as: Bool.self) }
         let stream = try await send("Page.printToPDF", parameters, as: PrintedPDF.self).stream
+        if hasOwnSize { _ = try await call("overridePaper", [.bool(false)], in: top, as: Bool.self) }
         try await session.read(stream: stream, within: try deadline.remaining()) { piece in
             try await sink.write(Array(piece))
         }
@@ -132,6 +146,22 @@ struct PNGHeader {
         }
         func number(_ offset: Int) -> Int { bytes[offset..<(offset + 4)].reduce(0) { $0 << 8 | Int($1) } }
         (width, height) = (number(16), number(20))
+    }
+}
+
+/// The width and height of a JPEG, from its segment "start of frame".
+struct JPEGHeader {
+    let width: Int
+    let height: Int
+
+    init?(_ bytes: [UInt8]) {
+        func number(_ offset: Int) -> Int { Int(bytes[offset]) << 8 | Int(bytes[offset + 1]) }
+        guard bytes.starts(with: [0xff, 0xd8]) else { return nil }
+        // Each segment has a marker and its length.
+        var at = 2
+        while at + 9 <= bytes.count, !(0xffc0...0xffc2).contains(number(at)) { at += 2 + number(at + 2) }
+        guard at + 9 <= bytes.count else { return nil }
+        (height, width) = (number(at + 5), number(at + 7))
     }
 }
 

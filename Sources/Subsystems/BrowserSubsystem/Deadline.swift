@@ -25,6 +25,9 @@ struct Deadline: Sendable {
     /// A later deadline, so that an answer sent at the deadline can still arrive.
     func extended(by grace: Duration) -> Deadline { Deadline(instant + grace, limit) }
 
+    /// Half of the time that is left, for a wait that can end without success.
+    func half(atMost limit: Duration) -> Duration { min(limit, max(.zero, instant - .now) / 2) }
+
     var isOver: Bool { instant <= .now }
 
     /// - Throws: if the deadline has passed.

@@ -38,17 +38,23 @@ extension OpenPage {
         else {
             throw JobFailure(.permanent, code: "browser.no-frame", message: "'\(selector.prefix(80))' is not an iframe")
         }
-        let frame = Frame(id: id, selector: selector)
-        // Scroll the frame into view, because elements outside the viewport cannot be clicked.
-        _ = try await origin(of: frame, scrolls: true)
-        return frame
+        // A frame outside the viewport may not be loaded or drawn.
+        _ = try await reveal(frame: selector)
+        return Frame(id: id, selector: selector)
     }
 
-    /// The current position of a frame's content in the page's viewport.
-    private func origin(of frame: Frame, scrolls: Bool) async throws -> Point {
-        guard let selector = frame.selector else { return Point(x: 0, y: 0) }
-        return try await call(
-            "frameOffset", [.string(selector), .object(["scrolls": .bool(scrolls)])], in: top, as: Point.self)
+    /// The box of an `<iframe>`, in CSS pixels from the page's upper left corner.
+    struct FrameBox: Decodable, Sendable {
+        var x: Double
+        var y: Double
+        var width: Double
+        var height: Double
+        var isInView: Bool
+    }
+
+    /// Scrolls an `<iframe>` into view.
+    func reveal(frame selector: String) async throws -> FrameBox {
+        try await call("revealFrame", [.string(selector)], in: top, as: FrameBox.self)
     }
 
     /// Waits until an element has the given state.
@@ -70,16 +76,32 @@ extension OpenPage {
         }
     }
 
-    /// Scrolls an element into view, waits until it can be used, and returns its middle.
+    /// Scrolls an element into view, and waits until it can be used.
+    ///
+    /// - Returns: for ``Need/click``, the point to click in the page's viewport.
     func ready(_ selector: String, _ need: Need, in frame: Frame) async throws -> Point {
         let flags = JSONValue.object(["enabled": .bool(need.isEnabled), "hit": .bool(need.isHit)])
-        let answer = try await waiting("ready", [.string(selector), flags], in: frame)
-        guard let x = answer.x, let y = answer.y else {
-            throw failure(selector, answer.why ?? "missing", answer.by)
+        var outside: Readiness?
+        for attempt in 0... {
+            let answer = try await waiting("ready", [.string(selector), flags], in: frame)
+            guard let x = answer.x, let y = answer.y else {
+                outside = answer.why == "moving" ? outside ?? answer : answer
+                break
+            }
+            guard let iframe = frame.selector, need.isHit else { return Point(x: x, y: y) }
+            // The page around a frame can move, scale or cover it.
+            let patient = until(deadline.extended(by: Self.answerGrace))
+            let through = try await patient.call(
+                "throughFrame", [.string(iframe), .number(x), .number(y)], in: top, as: Readiness.self)
+            if let x = through.x, let y = through.y { return Point(x: x, y: y) }
+            outside = through
+            if through.why != "moving" {
+                _ = try await patient.call(
+                    "scrollAgain", [.string(selector), .number(Double(attempt))], in: frame, as: Bool.self)
+            }
+            if deadline.instant - .now < .milliseconds(50) { break }
         }
-        // Get this last, because scrolling the element into view may have moved its frame.
-        let origin = try await origin(of: frame, scrolls: false)
-        return Point(x: origin.x + x, y: origin.y + y)
+        throw failure(selector, outside?.why ?? "missing", outside?.by)
     }
 
     /// Calls a function that waits in the page until the deadline, even if the document changes.
@@ -105,6 +127,7 @@ extension OpenPage {
             case "visible": "\(name) is still visible"
             case "disabled": "\(name) is disabled"
             case "moving": "\(name) does not stop moving"
+            case "outside": "\(name) cannot be scrolled into view"
             case "covered": "\(name) is covered by \(by ?? "something")"
             default: "\(name): \(why)"
             }
@@ -115,23 +138,32 @@ extension OpenPage {
 
     // MARK: Mouse and keyboard
 
-    /// Clicks an element, and never another one. If the page moves something else there before the click, the click is
-    /// suppressed, and repeated when the element is ready again.
+    /// Clicks an element, and never another one. If the page moves, covers or replaces the element before the mouse button is
+    /// released, the click is suppressed, and repeated when the element is ready again. The page gets only one press.
     ///
     /// - Parameters:
-    ///   - point: the position from ``ready(_:_:in:_:)``.
+    ///   - point: the position from ``ready(_:_:in:)``.
     ///   - count: 2 for a double click.
     func click(_ selector: String, at point: Point, count: Int = 1, in frame: Frame) async throws {
-        var point = point
-        var misses = 0
+        var (point, attempts, isPressed) = (point, 0, false)
         do {
-            while try await press(selector, at: point, in: frame) == .missed {
-                misses += 1
-                _ = try await call("endGuard", [], in: frame, as: Bool.self)
+            while true {
+                let click = try await attemptClick(selector, at: point, isPressed: isPressed, in: frame)
+                if click.verdict == .arrived { break }
+                if let field = click.emptied { throw BrowserFailure.emptied(field) }
+                guard click.verdict != .lost else {
+                    throw JobFailure(
+                        .permanent, code: "browser.not-clicked",
+                        message:
+                            "the click has not reached '\(selector.prefix(80))'; if the page hides it when a field "
+                            + "loses the focus, choose it with the step press")
+                }
+                attempts += 1
+                isPressed = isPressed || click.verdict == .interrupted
                 point = try await ready(selector, .click, in: frame)
             }
-        } catch  where misses > 0 && deadline.isOver {
-            throw failure(selector, "moving", nil)
+        } catch  where attempts > 0 && deadline.isOver {
+            throw attempts == 1 && error is JobFailure ? error : failure(selector, "moving", nil)
         }
         for number in 1..<count {
             try await mouse(.mousePressed, at: point, count: number + 1)
@@ -139,17 +171,29 @@ extension OpenPage {
         }
     }
 
-    private enum Press { case arrived, missed }
+    /// The result of `endGuard` in `Clicks.js`.
+    private struct Click: Decodable {
+        enum Verdict: String, Decodable { case arrived, missed, interrupted, lost, emptied }
+
+        var verdict: Verdict
+        var emptied: String?
+    }
 
     /// Moves the mouse, presses and releases.
-    private func press(_ selector: String, at point: Point, in frame: Frame) async throws -> Press {
-        _ = try await call("guard", [.string(selector)], in: frame, as: Bool.self)
+    private func attemptClick(_ selector: String, at point: Point, isPressed: Bool, in frame: Frame) async throws
+        -> Click
+    {
+        if let iframe = frame.selector { _ = try await call("guardFrame", [.string(iframe)], in: top, as: Bool.self) }
+        _ = try await call("guard", [.string(selector), .bool(isPressed)], in: frame, as: Bool.self)
         try await mouse(.mouseMoved, at: point, count: 0)
         try await mouse(.mousePressed, at: point, count: 1)
-        // Check this before the release, which can open another page.
-        let isMissed = try await call("isMissed", [], in: frame, as: Bool.self)
         try await mouse(.mouseReleased, at: point, count: 1)
-        return isMissed ? .missed : .arrived
+        // If the document is gone, the click has opened another one.
+        let click = try await callOnce("endGuard", [], in: frame, as: Click.self) ?? Click(verdict: .arrived)
+        guard frame.selector != nil, try await callOnce("endFrameGuard", [], in: top, as: Bool.self) == true else {
+            return click
+        }
+        return Click(verdict: .missed)
     }
 
     private enum MouseEvent: String { case mouseMoved, mousePressed, mouseReleased }
@@ -184,4 +228,13 @@ extension OpenPage {
         }
     }
 
+    /// Keys go to the frame that has the focus. A frame that gets it only now has no field that would take a character.
+    func focus(_ frame: Frame, for stroke: KeyStroke) async throws {
+        guard let iframe = frame.selector else { return }
+        let hadFocus = try await call("focusFrame", [.string(iframe)], in: top, as: Bool.self)
+        guard !hadFocus, stroke.text != nil else { return }
+        throw JobFailure(
+            .permanent, code: "browser.no-focus",
+            message: "nothing in '\(iframe.prefix(80))' has the focus; add a 'selector', or click in the frame first")
+    }
 }

@@ -6,7 +6,7 @@ import FleetModel
 extension OpenPage {
     /// How long a page can take to show a change.
     private var updateTime: JSONValue {
-        .number(Double(min(.seconds(2), max(.zero, deadline.instant - .now) / 2).milliseconds))
+        .number(Double(deadline.half(atMost: .seconds(2)).milliseconds))
     }
 
     // MARK: Typing
@@ -19,9 +19,12 @@ extension OpenPage {
         /// What the field must have afterwards, if the page changes the text.
         let expected: String?
         let isVerified: Bool
+        /// Whether the whole text is inserted at once, without keys.
+        let pastes: Bool
 
         /// Tab and Enter can move the focus or send the form, so each text between them is checked on its own.
         var pieces: [(text: String, key: Character?)] {
+            if pastes { return [(text, nil)] }
             var pieces: [(text: String, key: Character?)] = [("", nil)]
             for character in text {
                 if ["\t", "\n", "\r\n"].contains(character) {
@@ -68,25 +71,49 @@ extension OpenPage {
         }
         let pieces = typing.pieces
         let last = pieces.lastIndex { !$0.text.isEmpty } ?? 0
+        // The last text is checked before the line breaks that follow it.
+        var expected = typing.expected
+        for piece in pieces[last...] where piece.key?.isNewline == true && expected?.last?.isNewline == true {
+            expected?.removeLast()
+        }
+        var isNextLine = false
         for (index, piece) in pieces.enumerated() {
-            let exact = (index == last ? typing.expected : nil) ?? (index == 0 && typing.clears ? piece.text : nil)
-            if !piece.text.isEmpty || exact != nil { try await enter(piece.text, becoming: exact, typing, in: frame) }
+            let exact = (index == last ? expected : nil) ?? (index == 0 && typing.clears ? piece.text : nil)
+            // `expect` has all lines, as the page has reformatted them.
+            let isCheckedLater = expected != nil && index < last && piece.key?.isNewline == true
+            if !piece.text.isEmpty || exact != nil {
+                try await enter(piece.text, typing, isNextLine: isNextLine && expected == nil, in: frame)
+                if typing.isVerified, !isCheckedLater { try await verifyText(exact, typing, in: frame) }
+                isNextLine = true
+            }
             if let key = piece.key { try await type(key) }
+            if piece.key == "\t" { isNextLine = false }
         }
     }
 
-    /// - Parameter exact: the whole content that the field must have afterwards; nil if the text is added to what it has.
-    private func enter(_ text: String, becoming exact: String?, _ typing: Typing, in frame: Frame) async throws {
+    /// - Parameter isNextLine: whether only Enter was pressed since the last text.
+    private func enter(_ text: String, _ typing: Typing, isNextLine: Bool, in frame: Frame) async throws {
         let documents = watch.page.documents
         let field = try await call(
-            "beginText", [.string(text), .bool(typing.isVerified)], in: frame, as: Field.self, isRepeatable: false)
+            "beginText", [.string(text), .bool(typing.isVerified), .bool(isNextLine)], in: frame, as: Field.self,
+            isRepeatable: false)
         try refuse(field, typing)
-        for character in field.isSet == true ? "" : text {
+        if field.isSet == true || text.isEmpty { return }
+        if typing.pastes {
+            let hasStart = try await call(
+                "insertStart", [.string(String(text.dropLast()))], in: frame, as: Bool.self, isRepeatable: false)
+            return try await send("Input.insertText", ["text": hasStart ? String(text.suffix(1)) : text])
+        }
+        for character in text {
             if typing.isVerified, watch.page.documents != documents { try refuse(Field(why: "changed"), typing) }
             try await type(character)
         }
+    }
+
+    /// - Parameter exact: the whole content that the field must have; nil if the text was added to what it had.
+    private func verifyText(_ exact: String?, _ typing: Typing, in frame: Frame) async throws {
         // If the document is gone, the page has taken the text. Some do that at the last digit of a code.
-        guard typing.isVerified,
+        guard
             let end = try await callOnce(
                 "endText", [exact.map { .string($0) } ?? .null, updateTime], in: frame, as: Field.self)
         else { return }
@@ -119,6 +146,7 @@ extension OpenPage {
             default:
                 "does not have the typed text, but another one of \(detail) characters; "
                     + "if the page reformats it, give the result in 'expect'"
+                    + (typing.pastes ? "" : ". If an editor reacts to the keys, set 'paste' to true")
             }
         throw JobFailure(.permanent, code: "browser.not-typed", message: "'\(typing.selector.prefix(80))' \(words)")
     }
@@ -134,14 +162,17 @@ extension OpenPage {
         var values: [String]?
         var why: String?
         var missing: String?
+        var note: String?
     }
 
-    /// - Returns: the values of the selected options.
-    func choose(_ values: [String], in selector: String, in frame: Frame) async throws -> [String] {
+    /// - Returns: the values of the selected options, and a note for ``verifyChoice(_:in:in:)``.
+    func choose(_ values: [String], in selector: String, in frame: Frame) async throws -> (
+        values: [String], note: String
+    ) {
         let choice = try await call(
             "choose", [.string(selector), .array(values.map { .string($0) })], in: frame, as: Choice.self,
             isRepeatable: false)
-        if let values = choice.values { return values }
+        if let values = choice.values, let note = choice.note { return (values, note) }
         let words =
             switch choice.why {
             case "no-select": "is not a <select>"
@@ -154,23 +185,28 @@ extension OpenPage {
     private struct Checkbox: Decodable {
         var isChecked: Bool?
         var isRadio: Bool?
+        var note: String?
     }
 
-    /// Whether a checkbox needs a click to get this state.
-    func needsClick(_ selector: String, toBeChecked wanted: Bool, in frame: Frame) async throws -> Bool {
+    /// - Returns: a note for ``verifyChoice(_:in:in:)``; nil if the checkbox has this state, and so needs no click.
+    func prepareCheck(_ selector: String, toBe wanted: Bool, in frame: Frame) async throws -> String? {
         try await wait(for: selector, .attached, in: frame)
         let box = try await call("prepareCheck", [.string(selector), .bool(wanted)], in: frame, as: Checkbox.self)
-        if box.isChecked == wanted { return false }
-        if box.isChecked != nil, wanted || box.isRadio != true { return true }
+        if box.isChecked == wanted { return nil }
+        if box.isChecked != nil, wanted || box.isRadio != true { return box.note }
         let words =
             box.isChecked == nil
             ? "is no checkbox, radio button or label of one" : "is a radio button; check another one of its group"
         throw JobFailure(.permanent, code: "browser.no-option", message: "'\(selector.prefix(80))' \(words)")
     }
 
-    /// Call it after ``choose(_:in:in:)``, or after the click on a checkbox.
-    func verifyChoice(in selector: String, in frame: Frame) async throws {
-        guard try await callOnce("keepsChoice", [updateTime], in: frame, as: Bool.self) == false else { return }
+    /// Call it when the page that a choice has opened is loaded, because that page can show the element again.
+    func verifyChoice(_ note: String, in selector: String, in frame: Frame) async throws {
+        do {
+            if try await call("keepsChoice", [.string(note), updateTime], in: frame, as: Bool.self) { return }
+        } catch let failure as JobFailure where failure == BrowserFailure.frameGone {
+            return
+        }
         throw JobFailure(
             .permanent, code: "browser.not-chosen",
             message: "the page has undone the change of '\(selector.prefix(80))'; if it should, set 'verify' to false")
@@ -178,12 +214,25 @@ extension OpenPage {
 
     // MARK: Reading
 
-    private struct Reading: Decodable { var text: String? }
+    private struct Reading: Decodable {
+        var text: String?
+        var isChecked: Bool?
+        var values: [String]?
+        var isFrame: Bool?
+    }
 
-    /// The text of an element, or the value of a field.
-    func read(_ selector: String, in frame: Frame) async throws -> String {
+    /// The text of an element, the value of a field, whether a box is checked, or the values of a multiple select.
+    func read(_ selector: String, in frame: Frame) async throws -> JSONValue {
         try await wait(for: selector, .attached, in: frame)
-        if let text = try await call("read", [.string(selector)], in: frame, as: Reading.self).text { return text }
+        let reading = try await call("read", [.string(selector)], in: frame, as: Reading.self)
+        if let text = reading.text { return .string(text) }
+        if let isChecked = reading.isChecked { return .bool(isChecked) }
+        if let values = reading.values { return .array(values.map { .string($0) }) }
+        if reading.isFrame == true {
+            throw JobFailure(
+                .permanent, code: "browser.no-frame",
+                message: "'\(selector.prefix(80))' is an iframe; give it as 'frame', with the selector body")
+        }
         throw JobFailure(
             .transient, code: "browser.no-element", message: "'\(selector.prefix(80))' is gone, or is a password field")
     }

@@ -14,7 +14,7 @@ import SystemThreads
 /// Only the job's own task uses it.
 final class JobTabs {
     /// The first tab, and those that the job has followed. Steps run in the last one.
-    private var pages: [OpenPage]
+    private(set) var pages: [OpenPage]
     /// Also those that are closed, for the report.
     private var watches: [PageWatch]
     private var subscriptions: [EventSubscription] = []
@@ -27,8 +27,10 @@ final class JobTabs {
     private var watchedDocument: (tab: String, number: Int)?
     private var usedChoosers = 0
     private var choosersAtLoad = 0
-    /// Set from an action until the script waits for something: the requests that ran before it, and when the last action ended.
-    private var unawaited: (documents: Int, earlier: Set<String>, since: ContinuousClock.Instant)?
+    /// By the main frame of their tab.
+    private var unfinished: [String: UnfinishedActions] = [:]
+    /// Set if the last action has pressed keys, so that a field with new text can still have the focus.
+    private var typedIn: (frame: OpenPage.Frame, documents: Int)?
 
     /// The most tabs that a job can have open at once.
     static let countMax = 5
@@ -48,7 +50,8 @@ final class JobTabs {
 
     func setUp() async throws {
         try await page.setUp()
-        if let saved = page.use.savedSignIn { try await page.restore(saved) }
+        try await page.checkOrigins()
+        if let saved = page.use.savedSignIn { try await page.restore(saved) } else { page.confineNewSignIn() }
         try await page.applyCookies()
         if let subscription = try await page.interceptRequests(trusted) { subscriptions.append(subscription) }
     }
@@ -66,8 +69,14 @@ final class JobTabs {
     func open(_ url: String, until condition: VisitParameters.WaitCondition, selector: String?, in page: OpenPage)
         async throws -> Bool
     {
-        hasActedSinceLoad = false
+        (hasActedSinceLoad, unfinished[page.mainFrame]) = (false, nil)
         return try await page.open(url, until: condition, selector: selector)
+    }
+
+    /// Call it after a URL was opened that must be a download. A browser shows some files, such as images, and does not save them.
+    func downloadShownFile(in page: OpenPage) async throws {
+        guard tab.activity.download == nil else { return }
+        _ = try await page.callOnce("downloadShownFile", [], in: page.top, as: Bool.self)
     }
 
     /// Runs a click, a key or a script, and waits for the page that it opens.
@@ -78,10 +87,13 @@ final class JobTabs {
             let activity = tab.activity
             (hasActedSinceLoad, atLoad, choosersAtLoad) = (true, activity, activity.fileChoosers.count - usedChoosers)
         }
-        let before = page.watch.page
-        let earlier = unawaited?.documents == before.documents ? unawaited?.earlier : nil
+        let (before, now) = (page.watch.page, ContinuousClock.now)
+        typedIn = nil
         let effects = try await page.waitingForNavigation(in: frame, body)
-        unawaited = (before.documents, earlier ?? Set(before.scriptRequests.keys), .now)
+        let earlier = unfinished[page.mainFrame].flatMap { $0.documents == before.documents ? $0 : nil }
+        unfinished[page.mainFrame] = UnfinishedActions(
+            documents: before.documents, begin: earlier?.begin ?? now, end: .now, frame: frame,
+            lastWait: earlier?.lastWait)
         // An action in an inner frame does not reset what the page itself has noted.
         watchedDocument = frame.id == page.mainFrame ? (page.mainFrame, before.documents) : nil
         if effects.startsDownload, !expectsDownload, !ignores(.downloads) { throw unexpectedDownload(nil) }
@@ -97,12 +109,38 @@ final class JobTabs {
     /// Call it when an upload has answered a file chooser.
     func noteUsedChooser() { usedChoosers += 1 }
 
-    /// Call it after a step `wait`. The script has then said itself how long its actions take.
-    func noteWait() { unawaited = nil }
+    /// Call it after a step has pressed keys.
+    func noteTyping(in frame: OpenPage.Frame) { typedIn = unfinished[page.mainFrame].map { (frame, $0.documents) } }
+
+    /// Call it after a step `wait`.
+    func noteWait() { unfinished[page.mainFrame]?.lastWait = .now }
+
+    /// Throws if the current page, or the frame of its last action, has not got a document that the job can go on with.
+    func checkDocuments(failsOnStatus: Bool, of frame: OpenPage.Frame? = nil) throws(JobFailure) {
+        for frame in [page.top, frame, unfinished[page.mainFrame]?.frame].compactMap(\.self) {
+            try page.checkReached(frame)
+            if failsOnStatus, let status = page.watch.page.status(frame.id), status >= 400 {
+                throw BrowserFailure.status(status, of: page, retried: nil)
+            }
+        }
+    }
+
+    /// Call it before the job ends, for the tabs behind the current one.
+    func finishActionsOfEarlierTabs(within limit: Duration) async throws {
+        for page in pages.dropLast() {
+            unfinished[page.mainFrame]?.lastWait = .now
+            do {
+                try await waitForEffects(in: page.until(page.deadline.capped(limit)))
+            } catch let error as DevToolsError where error.isPageClosed {}
+        }
+    }
 
     /// Call it before the current document is left or closed. A click often only starts a request, which would be cut off.
-    func finishActions(in page: OpenPage) async throws {
-        try await waitForRequests(in: page)
+    func finishActions(within limit: Duration) async throws {
+        func limited() -> OpenPage { self.page.until(self.page.deadline.capped(limit)) }
+        try await leaveField(in: limited())
+        try await waitForEffects(in: limited())
+        let page = limited()
         if let surprise { throw surprise }
         // The browser would report the download of a link only after the page is gone.
         guard let watched = watchedDocument.take(), watched.tab == page.mainFrame,
@@ -113,21 +151,32 @@ final class JobTabs {
         }
     }
 
-    private func waitForRequests(in page: OpenPage) async throws {
-        guard let (documents, earlier, since) = unawaited.take(), page.use.watchesRequests else { return }
-        func running(_ state: PageState) -> [PageState.ScriptRequest] {
-            state.documents == documents ? state.scriptRequests.filter { !earlier.contains($0.key) }.map(\.value) : []
+    /// A page learns that a field has changed only when the field loses the focus.
+    private func leaveField(in page: OpenPage) async throws {
+        guard let (frame, documents) = typedIn.take(), documents == page.watch.page.documents,
+            let actions = unfinished[page.mainFrame]
+        else { return }
+        // A script that has waited for the effect of its text does not need the field to keep it.
+        let hasWaited = actions.lastWait.map { $0 > actions.end } ?? false
+        do {
+            try await act(in: frame, of: page, expectsDownload: false) {
+                _ = try await page.callOnce("leaveField", [.bool(!hasWaited)], in: frame, as: Bool.self)
+            }
+        } catch let failure as JobFailure where failure == BrowserFailure.frameGone {}
+    }
+
+    /// Waits for the requests of the last actions, and for a page that they open late.
+    private func waitForEffects(in page: OpenPage) async throws {
+        guard let actions = unfinished[page.mainFrame], page.use.watchesRequests else { return }
+        let (before, failureCount) = (page.watch.page, tab.egress.failureCount)
+        try await page.waitForRequests(of: actions, whole: first.deadline) { surprise != nil }
+        let page = page.until(first.deadline.capped(page.deadline.limit))
+        if page.watch.page.isNavigating || page.watch.page.documents > before.documents {
+            try await page.waitForPage(after: before.documents, failureCount: failureCount)
         }
-        // A page can wait for news with a request that never ends. So only a request that sends something must end.
         try await page.watch.wait(atMost: .seconds(2), within: page.deadline) { state in
-            if state.documents != documents || surprise != nil { return .reached }
-            guard running(state).isEmpty else { return .notYet }
-            // The response can start the next request, or a download.
-            return PageWatch.pause(until: max(since, state.lastScriptResponse ?? since) + .milliseconds(150))(state)
+            state.loadingFrames.contains(actions.frame.id) ? .notYet : .reached
         }
-        try await page.watch.wait(
-            until: page.deadline, for: "the page is still sending a request; add a step that waits for its result"
-        ) { running($0).contains(.sending) ? .notYet : .reached }
     }
 
     // MARK: Surprises
@@ -217,7 +266,11 @@ final class JobTabs {
             watchedDocument = nil
         }
         if let popup {
-            if newTab { try await follow(popup.page, failureCount) } else { popup.page.tab.closePopup() }
+            if newTab {
+                try await follow(popup.page, until: page.deadline, failureCount)
+            } else {
+                popup.page.tab.closePopup()
+            }
         }
         return download
     }
@@ -288,32 +341,39 @@ final class JobTabs {
     }
 
     /// Makes a new tab the current one, when its page has loaded.
-    private func follow(_ popup: OpenPage, _ failureCount: Int) async throws {
-        let (page, before) = (popup.until(first.deadline.capped(Self.popupLoadTime)), tab.activity)
+    private func follow(_ popup: OpenPage, until deadline: Deadline, _ failureCount: Int) async throws {
+        let (page, before) = (popup.until(deadline), tab.activity)
         pages.append(popup)
-        unawaited = nil
+        typedIn = nil
         // A script can open an empty tab, and fill it or give it a URL afterwards.
         let isBlank = before.popupURL?.hasPrefix("about:blank") ?? true
-        let hasBegun = try await page.watch.wait(
-            atMost: isBlank ? .seconds(1) : Self.popupLoadTime, within: page.deadline
-        ) { state in
+        func begun(_ state: PageState) -> PageWatch.Verdict {
             state.documents > 0 || state.emptyNavigations > 0 || isBlank && state.isNavigating ? .reached : .notYet
         }
-        if isBlank, !page.watch.page.isNavigating { return }
-        guard hasBegun else { throw page.deadline.timeout("the page of the new tab has not loaded") }
+        if isBlank {
+            while true {
+                try await page.watch.wait(atMost: .seconds(1), within: deadline) {
+                    $0.isNavigating ? .reached : .notYet
+                }
+                if page.watch.page.isNavigating { break }
+                if deadline.instant - .now < .milliseconds(200) { throw deadline.timeout("the new tab is still empty") }
+                if try await page.call("isEmpty", [], in: page.top, as: Bool.self) { continue }
+                if page.watch.page.documents == 0 { return }
+                break
+            }
+        }
+        try await page.watch.wait(until: deadline, for: "the page of the new tab has not loaded", begun)
         try await page.waitForPage(after: 0, failureCount: failureCount)
         guard page.watch.page.documents == 0 else { return }
         try await page.waitForDownload(since: before)
         throw JobFailure(.permanent, code: "browser.no-page", message: "the new tab has no page; remove 'new_tab'")
     }
 
-    private static let popupLoadTime = Duration.milliseconds(VisitParameters.timeoutMillisecondsDefault)
-
     /// Closes the current tab, and returns to the one before it.
     func closeTab() {
         precondition(pages.count > 1, "the parameters were checked")
+        (unfinished[page.mainFrame], typedIn) = (nil, nil)
         pages.removeLast().tab.closePopup()
-        unawaited = nil
         // The script of its frames starts again, and so gets the passwords that were typed meanwhile.
         page.forgetWorlds()
     }

@@ -56,6 +56,7 @@ struct KeyStroke: Sendable, Hashable {
             return character.unicodeScalars.allSatisfy { $0.value >= 0x20 }
                 ? KeyStroke(name, "", 0, entered(name, modifiers), modifiers) : nil
         }
+        if modifiers.contains(.shift), let shifted = shifted(character) { return named(shifted, modifiers) }
         let text = entered(name, modifiers)
         switch character {
         case " ": return KeyStroke(" ", "Space", 32, text, modifiers)
@@ -73,6 +74,19 @@ struct KeyStroke: Sendable, Hashable {
             guard let (code, number, isShifted) = signs[character] else { return nil }
             return KeyStroke(name, code, number, text, isShifted ? modifiers.union(.shift) : modifiers)
         }
+    }
+
+    /// What the key of a character enters with Shift; nil if that is the same character.
+    private static func shifted(_ character: Character) -> String? {
+        if character.isLowercase { return character.uppercased() }
+        let code = character.isNumber ? "Digit\(character)" : signs[character]?.code
+        return signs.first { $0.value.code == code && $0.value.isShifted && $0.key != character }.map { String($0.key) }
+    }
+
+    /// Whether the browser would insert the content of its clipboard.
+    var pastes: Bool {
+        code == "KeyV" && !modifiers.isDisjoint(with: [.control, .meta])
+            || code == "Insert" && modifiers.contains(.shift)
     }
 
     /// With Control, Alt or Meta, a key is a command and enters no text.

@@ -129,22 +129,30 @@ struct OpenPage: Sendable {
         /// Set if the browser has refused to send a form.
         var invalidField: String?
         var invalidReason: String?
+        var emptiedField: String?
     }
+
+    /// Set if a field has dropped the text of an earlier step.
+    private struct EmptiedField: Decodable { var emptiedField: String? }
 
     /// Runs an action in a frame. If it opens another page, waits until that page is loaded.
     ///
     /// - Throws: what `body` throws; `browser.…` if the next page cannot be opened.
     func waitingForNavigation(in frame: Frame, _ body: () async throws -> Void) async throws -> Effects {
         let (before, failureCount, activity) = (watch.page, tab.egress.failureCount, tab.activity)
-        _ = try await call("watchAction", [], in: frame, as: Bool.self)
+        if let field = try await call("watchAction", [], in: frame, as: EmptiedField.self).emptiedField {
+            throw BrowserFailure.emptied(field)
+        }
         try await body()
         // Afterwards the page has done its immediate work, such as sending a form.
         do {
-            _ = try await evaluate("new Promise(resolve => setTimeout(resolve))", in: top)
+            try await send(
+                "Runtime.evaluate", ["expression": "new Promise(resolve => setTimeout(resolve))", "awaitPromise": true])
         } catch let error as DevToolsError where error.isStale {
         }
         let isSameDocument = watch.page.documents == before.documents
         let effects = isSameDocument ? try await callOnce("endAction", [], in: frame, as: Effects.self) : nil
+        if let field = effects?.emptiedField { throw BrowserFailure.emptied(field) }
         let page = watch.page
         if page.isNavigating || page.documents > before.documents {
             try await waitForPage(after: before.documents, failureCount: failureCount)
@@ -164,11 +172,23 @@ struct OpenPage: Sendable {
         try await watch.wait(until: deadline, for: "the page that this step opened has not loaded") { page in
             if page.isNavigating { return .notYet }
             // A navigation that ends without a new document, such as a download, keeps the current one.
-            return page.documents == documents || page.has(.load, at: .now) ? .reached : .notYet
+            return page.documents == documents || page.has(.domContentLoaded, at: .now) ? .reached : .notYet
         }
-        if let url = watch.page.unreachable {
+        // An image or an advertisement can load for ever, and a person would use the page anyway.
+        try await watch.wait(atMost: deadline.half(atMost: .seconds(10)), within: deadline) { page in
+            page.documents == documents || page.has(.load, at: .now) ? .reached : .notYet
+        }
+        if let url = watch.page.unreachable(mainFrame) {
             throw BrowserFailure.navigation("the page that this step opened", to: url, failures(since: failureCount))
         }
+    }
+
+    /// Throws if a frame shows the browser's error page. A page can go there at any time, so each call of `Page.js` checks it.
+    func checkReached(_ frame: Frame) throws(JobFailure) {
+        guard let url = watch.page.unreachable(frame.id) else { return }
+        let failures = tab.egress.failures.filter { $0.host == PageURL.host(url) }
+        throw BrowserFailure.navigation(
+            frame.id == mainFrame ? "the page went there" : "the frame went there", to: url, failures)
     }
 
     /// Call it after a navigation without a document. If that was a download, the browser says so a moment later.
@@ -189,12 +209,34 @@ struct OpenPage: Sendable {
     /// Evaluates an expression in the context of the frame's own scripts.
     ///
     /// - Returns: its value as JSON; `null` for values that JSON does not have, such as `undefined` and `NaN`.
-    @inline(never)
     func evaluate(_ expression: String, in frame: Frame) async throws -> String {
         let context = frame.id == mainFrame ? nil : try await ownWorld(of: frame)
-        let answer = try await session.evaluate(expression, userGesture: true, context: context, within: try timeLeft())
-        if let exception = answer.exception { throw BrowserFailure.exception(exception.message, secrets) }
-        return answer.value?.text ?? "null"
+        func value(_ expression: String, isConversion: Bool) async throws -> ExpressionValue {
+            let parameters: DevToolsParameters = [
+                "expression": expression, "returnByValue": true, "awaitPromise": true, "userGesture": true,
+                "contextId": context, "objectGroup": "console", "includeCommandLineAPI": isConversion,
+            ]
+            let answer = try await send("Runtime.evaluate", parameters, as: ExpressionValue.self)
+            if let exception = answer.exception { throw BrowserFailure.exception(exception.message, secrets) }
+            return answer
+        }
+        // The browser returns {} for a Date or a Map, and refuses a BigInt. Only then is the value converted in a second call,
+        // because the expression can have left the page.
+        var plain: String?
+        do {
+            let answer = try await value(expression, isConversion: false)
+            if !answer.isBigInt, !answer.json.contains("{}") { return answer.json }
+            plain = answer.json
+        } catch let error as DevToolsError where error.isValueRefused {
+        }
+        let documents = watch.page.documents
+        do {
+            let converted = try await value(PageScript.lastValue, isConversion: true).json
+            return converted == "null" || watch.page.documents != documents ? plain ?? converted : converted
+        } catch let error as DevToolsError where error.isStale {
+            guard let plain else { throw error }
+            return plain
+        }
     }
 
     /// The context of the frame's own scripts. The browser only reports contexts after `Runtime.enable`.
@@ -269,11 +311,15 @@ struct OpenPage: Sendable {
         while true {
             let documents = watch.page.documents
             do {
-                return try await invoke(function, arguments, in: frame, returnsValue: returnsValue)
+                try checkReached(frame)
+                let answer = try await invoke(function, arguments, in: frame, returnsValue: returnsValue)
+                try checkReached(frame)
+                return answer
             } catch let error as DevToolsError where error.isStale {
                 worlds.forget(frame.id)
+                if frame.id != mainFrame, error.isFrameGone { throw BrowserFailure.frameGone }
                 if !isRepeatable && !error.isBeforeBegin { throw error }
-                // Wait for the next document, if one is loading. Otherwise the frame has been replaced, so try again.
+                // Wait for the next document, if one is loading. Otherwise it is there already, so try again.
                 try await watch.wait(until: deadline.capped(.seconds(1)), for: "the page keeps changing") {
                     page in
                     page.documents > documents || !page.isNavigating ? .reached : .notYet
@@ -338,10 +384,19 @@ extension DevToolsError {
     /// Whether it no longer existed before the command ran, so the command did nothing.
     var isBeforeBegin: Bool {
         guard case .refused(_, let message) = reason else { return false }
-        return [
-            "Cannot find context", "Could not find object", "No frame", "Frame with the given", "Cannot find default",
-        ]
-        .contains { message.contains($0) }
+        return isFrameGone
+            || ["Cannot find context", "Could not find object", "Cannot find default"].contains { message.contains($0) }
+    }
+
+    var isFrameGone: Bool {
+        guard case .refused(_, let message) = reason else { return false }
+        return message.contains("No frame") || message.contains("Frame with the given")
+    }
+
+    /// Whether an expression has run, but the browser cannot return its value as JSON.
+    var isValueRefused: Bool {
+        guard case .refused(_, let message) = reason else { return false }
+        return message.contains("returned by value") || message.contains("reference chain")
     }
 }
 

@@ -15,17 +15,20 @@
         return parent instanceof ShadowRoot ? parent.host : this.get(element, 'parentElement');
     },
 
-    // The first match in the document itself, or else in its open shadow roots.
+    // The first visible match in the document itself, or else in its open shadow roots. If none is visible, the first match.
+    // Many pages have an element twice, such as a menu for phones and one for wide screens, and hide one of them.
     find(selector) {
         if (selector === this.signIn?.selector) return this.signIn.button;
         // With a password in the document, a selector could test a guess of its first characters.
         if (!this.removePasswords()) return null;
-        const found = this.call(document, 'querySelector', selector);
-        if (found) return found;
+        const found = [...this.call(document, 'querySelectorAll', selector)];
+        const visible = found.find(one => this.isVisible(one));
+        if (visible) return visible;
         const elements = this.elements(document);
-        if (!elements.some(one => this.get(one, 'shadowRoot'))) return null;
+        if (!elements.some(one => this.get(one, 'shadowRoot'))) return found[0] ?? null;
         const alternatives = this.parse(selector);
-        return elements.find(one => alternatives.some(steps => this.matches(one, steps))) ?? null;
+        const all = elements.filter(one => alternatives.some(steps => this.matches(one, steps)));
+        return all.find(one => this.isVisible(one)) ?? found[0] ?? all[0] ?? null;
     },
 
     // Splits a valid selector at its combinators: 'a > b, c' gives [['a', '>', 'b'], ['c']]. A space is ''.
@@ -85,80 +88,6 @@
 
     shadowRoots() { return this.elements(document).map(one => this.get(one, 'shadowRoot')).filter(Boolean); },
 
-    // Scrolls an element into view, and waits until a person could use it.
-    // need: enabled (it is not disabled), hit (a click in its middle reaches it).
-    // Returns {x, y}: its middle in the viewport of this frame. After a timeout it returns {why, by?}.
-    async ready(selector, need, milliseconds) {
-        const end = performance.now() + milliseconds;
-        let problem = { why: 'missing' };
-        for (let before = null; performance.now() < end; await this.frame()) {
-            const element = this.find(selector);
-            if (!element) { problem = { why: 'missing' }; before = null; continue; }
-            if (!this.isVisible(element)) { problem = { why: 'hidden' }; before = null; continue; }
-            const isDisabled = need.enabled && this.call(element, 'matches', ':disabled, [aria-disabled=true]');
-            if (isDisabled) { problem = { why: 'disabled' }; continue; }
-            const box = this.call(element, 'getBoundingClientRect');
-            if (!this.isInView(box)) {
-                this.call(element, 'scrollIntoView', { block: 'center', inline: 'center', behavior: 'instant' });
-                problem = { why: 'moving' }; before = null; continue;
-            }
-            const times = this.animationTimes(element);
-            const isStill = before && before.element === element &&
-                ['x', 'y', 'width', 'height'].every(side => before.box[side] === box[side]) &&
-                [...times].every(([one, time]) => before.times.has(one) && before.times.get(one) !== time);
-            if (!isStill) { problem = { why: 'moving' }; before = { element, box, times }; continue; }
-            const point = this.middle(element, box);
-            if (!need.hit) return point;
-            const hit = this.hit(point);
-            if (this.receives(element, hit)) return point;
-            problem = { why: 'covered', by: this.describe(hit) };
-        }
-        return problem;
-    },
-
-    // The current times of the running animations of an element and its ancestors. An element that has not moved counts as still
-    // only if these times have changed. Otherwise an animation can be about to start, or a busy machine has not drawn the page.
-    animationTimes(element) {
-        const running = this.ancestors(element).flatMap(one => this.call(one, 'getAnimations')).filter(one =>
-            one.playState === 'running' && one.playbackRate !== 0 && one.timeline instanceof DocumentTimeline);
-        return new Map(running.map(one => [one, one.currentTime]));
-    },
-
-    // Makes sure that the next click reaches this element or nothing, because the page can change just before the click.
-    guard(selector) {
-        this.endGuard();
-        const kinds = ['pointerdown', 'mousedown', 'pointerup', 'mouseup', 'click', 'dblclick'];
-        const guard = {
-            isMissed: null,
-            end: () => { for (const kind of kinds) window.removeEventListener(kind, look, true); },
-        };
-        const look = event => {
-            if (!event.isTrusted) return;
-            // Check only the first event, because the page can change when it handles the click.
-            guard.isMissed ??= !this.receives(this.find(selector), event.composedPath()[0]);
-            if (!guard.isMissed) return;
-            event.preventDefault();
-            event.stopImmediatePropagation();
-        };
-        for (const kind of kinds) window.addEventListener(kind, look, true);
-        this.guarding = guard;
-        return true;
-    },
-
-    // Whether the click hit another element. If so, the guard stays until the mouse button is released. If the page hides its
-    // events from this script, the click is not guarded.
-    isMissed() {
-        const isMissed = this.guarding?.isMissed === true;
-        if (!isMissed) this.endGuard();
-        return isMissed;
-    },
-
-    endGuard() {
-        this.guarding?.end();
-        this.guarding = null;
-        return true;
-    },
-
     // Waits until an element has the given state. Returns {} or {why}.
     async state(selector, state, milliseconds) {
         const end = performance.now() + milliseconds;
@@ -174,12 +103,15 @@
     // Waits until the page shows a text. Returns {} or {why}.
     async shows(text, milliseconds) {
         const end = performance.now() + milliseconds;
-        while (!this.removePasswords() || !this.text(this.get(document, 'body')).includes(text)) {
+        while (!this.removePasswords() || !this.spaced(this.pageText()).includes(this.spaced(text))) {
             if (performance.now() >= end) return { why: 'text' };
             await this.frame();
         }
         return {};
     },
+
+    // A person cannot tell the kinds of spaces apart, and does not see soft hyphens.
+    spaced(text) { return text.replace(/[\u00ad\u200b\ufeff]/g, '').replace(/\s+/g, ' '); },
 
     // Waits for the next animation frame, or 500 ms if the page is not being drawn.
     frame() {
@@ -192,34 +124,6 @@
     isVisible(element) {
         const box = this.call(element, 'getBoundingClientRect');
         return box.width > 0 && box.height > 0 && this.call(element, 'checkVisibility', { visibilityProperty: true });
-    },
-
-    isInView(box) {
-        const x = box.x + box.width / 2, y = box.y + box.height / 2;
-        return x >= 0 && y >= 0 && x < innerWidth && y < innerHeight;
-    },
-
-    // If a text is broken into several lines, use the first one: the middle of the whole box can be outside the text.
-    middle(element, box) {
-        const rects = this.call(element, 'getClientRects');
-        const one = rects.length > 1 ? rects[0] : box;
-        return { x: one.x + one.width / 2, y: one.y + one.height / 2 };
-    },
-
-    hit(point) {
-        let element = this.call(document, 'elementFromPoint', point.x, point.y);
-        while (element && this.get(element, 'shadowRoot')) {
-            // Text in a slot belongs to the host. The next element in the list is the one that shows the text.
-            const inner = element.shadowRoot.elementsFromPoint(point.x, point.y).find(one => one !== element);
-            if (!this.ancestors(inner).includes(element)) break;
-            element = inner;
-        }
-        return element;
-    },
-
-    // Whether a click on `hit` reaches the element: it is the element, inside it, or inside its label.
-    receives(element, hit) {
-        return this.ancestors(hit).some(one => one === element || (one instanceof HTMLLabelElement && one.control === element));
     },
 
     describe(element) {
@@ -244,18 +148,11 @@
         return Boolean(this.get(element, 'value') ?? this.get(element, 'textContent'));
     },
 
-    // The position of an iframe's content in this frame's viewport. how.scrolls: scroll the iframe into view first.
-    frameOffset(selector, how) {
-        const element = this.find(selector);
-        const isInside = ({ x, y, right, bottom }) => x >= 0 && y >= 0 && right <= innerWidth && bottom <= innerHeight;
-        if (how.scrolls && !isInside(this.call(element, 'getBoundingClientRect'))) {
-            this.call(element, 'scrollIntoView', { block: 'center', inline: 'center', behavior: 'instant' });
-        }
-        const box = this.call(element, 'getBoundingClientRect'), style = getComputedStyle(element);
-        return {
-            x: box.x + this.get(element, 'clientLeft') + parseFloat(style.paddingLeft),
-            y: box.y + this.get(element, 'clientTop') + parseFloat(style.paddingTop),
-        };
+    // Gives the focus to an iframe, unless it has it. Returns whether it had it.
+    focusFrame(selector) {
+        const element = this.find(selector), hadFocus = element === this.focused();
+        if (!hadFocus) element?.contentWindow?.focus();
+        return hadFocus;
     },
 
     // --- Passwords: see Passwords.swift
@@ -347,18 +244,37 @@
         const navigation = performance.getEntriesByType('navigation')[0];
         const title = this.get(document, 'title').toWellFormed();
         const page = { url: location.href, title, status: navigation?.responseStatus ?? 0 };
-        if (want.text) page.text = this.keep('text', this.text(this.get(document, 'body')), inline);
+        if (want.text) page.text = this.keep('text', this.pageText(), inline);
         if (want.html) page.html = this.keep('html', this.markup(), inline);
         if (want.links) page.links = this.links(urlUnits, textUnits);
         return page;
     },
+
+    // An SVG or XML document has no body.
+    pageText() { return this.text(this.get(document, 'body') ?? (document instanceof XMLDocument ? document.documentElement : null)); },
+
+    isEmpty() {
+        const body = this.get(document, 'body');
+        return location.href.startsWith('about:') && !(body && this.call(body, 'hasChildNodes'));
+    },
+
+    // If the browser shows a file that is no web page, such as an image, this downloads it.
+    downloadShownFile() {
+        if (['text/html', 'application/xhtml+xml'].includes(this.get(document, 'contentType'))) return false;
+        const link = document.createElementNS('http://www.w3.org/1999/xhtml', 'a');
+        Object.assign(link, { href: location.href, download: '' }).click();
+        return true;
+    },
+
+    // The origins that the browser makes of URLs.
+    originsOf(urls) { return urls.map(url => URL.canParse(url) ? new URL(url).origin : ''); },
 
     // The text that an element shows. innerText leaves out shadow roots, so for them its rules are repeated here:
     // https://html.spec.whatwg.org/multipage/dom.html#rendered-text-collection-steps
     text(element) {
         if (!element) return '';
         const hasShadow = [element, ...this.elements(element)].some(one => this.get(one, 'shadowRoot') || one instanceof HTMLSlotElement);
-        if (!hasShadow) return this.get(element, 'innerText') ?? '';
+        if (!hasShadow) return this.get(element, 'innerText') ?? this.get(element, 'textContent');
         const pieces = [];
         this.collectText(element, null, pieces);
         let text = '', breaks = 0, hasSpace = false, isLineStart = true;
@@ -483,6 +399,17 @@
             text: this.text(link).trim().slice(0, textUnits).toWellFormed(),
         }));
         return { list, total: links.length };
+    },
+
+    paperSheet: null,
+
+    // The browser takes the orientation from the page's style sheet even if it is told the size of the paper.
+    overridePaper(isOn) {
+        const others = [...this.get(document, 'adoptedStyleSheets')].filter(one => one !== this.paperSheet);
+        this.paperSheet = new CSSStyleSheet();
+        this.paperSheet.replaceSync('@page { size: auto !important }');
+        document.adoptedStyleSheets = isOn ? [...others, this.paperSheet] : others;
+        return true;
     },
 
     // The size of the whole page, in CSS pixels.

@@ -76,6 +76,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
         case newTabs = "new_tabs"
         case fileChoosers = "file_choosers"
         case invalidForms = "invalid_forms"
+        case openRequests = "open_requests"
     }
 
     static let headersMax = 100
@@ -169,6 +170,12 @@ package struct PageOptions: Codable, Sendable, Hashable {
             guard (cookie.url == nil) != (cookie.domain == nil) else {
                 throw InvalidParameters(
                     "'page.cookies': '\(cookie.name)' needs either 'url' or 'domain'")
+            }
+            if cookie.sameSite == .some(.none), cookie.secure != true,
+                cookie.url?.lowercased().hasPrefix("https:") != true
+            {
+                throw InvalidParameters(
+                    "'page.cookies': browsers drop '\(cookie.name)', because 'same_site': 'None' needs 'secure': true")
             }
             if let url = cookie.url { try PageURL.check(url, "page.cookies.url") }
         }

@@ -1,11 +1,15 @@
 import FleetModel
 
-/// The scripts that run in pages: `Page.js` with `Actions.js`, and the expressions of jobs.
+/// The scripts that run in pages: `Page.js` with `Clicks.js` and `Actions.js`, and the expressions of jobs.
 enum PageScript {
     /// Evaluates to an object with functions that read the page and wait for its elements.
-    static let source = "Object.assign(\n\(EmbeddedText.Page_js),\n\(EmbeddedText.Actions_js))"
+    static let source =
+        "Object.assign(\n\(EmbeddedText.Page_js),\n\(EmbeddedText.Clicks_js),\n\(EmbeddedText.Actions_js))"
     /// The name of the isolated world in which it runs.
     static let world = "gaia"
+
+    /// Converts the value of the last expression, which the browser keeps as `$_`. See ``OpenPage/evaluate(_:in:)``.
+    static let lastValue = "(\n\(EmbeddedText.Values_js))($_)"
 
     static let selectorBytesMax = 4 << 10
     static let expressionBytesMax = 256 << 10

@@ -60,6 +60,26 @@ extension OpenPage {
             ]
         }
         try await setOption("page.cookies", "one of them", with: "Network.setCookies", ["cookies": all])
+        let kept = Set(try await self.cookies().map(\.name))
+        guard let dropped = cookies.first(where: { !kept.contains($0.name) }) else { return }
+        throw JobFailure(
+            .permanent, code: "browser.bad-option",
+            message:
+                "'page.cookies': the browser has dropped '\(dropped.name.prefix(80))'; check its 'domain', 'path' and 'secure'"
+        )
+    }
+
+    /// Headers and sign-ins are bound to origins as the job writes them. A browser rewrites some hosts, such as `127.1`.
+    func checkOrigins() async throws {
+        guard use.options.headers?.isEmpty == false || use.newSignIn != nil else { return }
+        let urls = use.urls + (use.newSignIn?.origins ?? [])
+        let origins = try await call("originsOf", [.array(urls.map { .string($0) })], in: top, as: [String].self)
+        for (url, origin) in zip(urls, origins) where !origin.isEmpty && PageURL.origin(url) != origin {
+            throw JobFailure(
+                .permanent, code: "browser.bad-option",
+                message: "headers and sign-ins need a URL as the browser writes it; use \(origin.prefix(300)) "
+                    + "in place of \(PageURL.origin(url)?.prefix(300) ?? "")")
+        }
     }
 
     /// Reports an option that the browser refuses as an error in the parameters.

@@ -23,8 +23,10 @@ struct PageState: Sendable {
     /// The number of documents that the main frame has had.
     private(set) var documents = 0
     private(set) var isNavigating = false
-    /// The URL that could not be opened, if the main frame shows the browser's error page.
-    private(set) var unreachable: String?
+    /// The document of each frame. `unreachable` is the URL that could not be opened, if it is the browser's error page.
+    private var shown: [String: (loader: String, unreachable: String?)] = [:]
+    /// The last response for each frame. It need not have become its document.
+    private var responses: [String: DocumentResponse] = [:]
     /// The Retry-After of the main frame's document. Only known if `Network` events are enabled.
     private(set) var retryAfter: Duration?
     /// When the last running request finished; nil while there are any.
@@ -33,16 +35,20 @@ struct PageState: Sendable {
     /// The script contexts of frames. Only known if `Runtime` events are enabled.
     private(set) var worlds: [String: Int] = [:]
     private var requests: Set<String> = []
-    /// The running requests of the page's scripts, and when the last one has ended. Only known if `Network` events are enabled.
-    private(set) var scriptRequests: [String: ScriptRequest] = [:]
-    private(set) var lastScriptResponse: ContinuousClock.Instant?
+    /// Only known if `Network` events are enabled.
+    private(set) var pending = PageRequests()
     /// The inner frames that are loading a document.
     private(set) var loadingFrames: Set<String> = []
     /// The navigations of any frame that have ended without a document. A download is one.
     private(set) var emptyNavigations = 0
     private var framesWithoutDocument: Set<String> = []
 
-    enum ScriptRequest: Sendable, Hashable { case reading, sending }
+    struct DocumentResponse: Sendable, Hashable {
+        let frame: String
+        let loader: String
+        let status: Int
+        let retryAfter: Duration?
+    }
 
     /// A page with more concurrent requests than this never counts as idle.
     static let requestsMax = 10_000
@@ -68,32 +74,47 @@ struct PageState: Sendable {
             if framesWithoutDocument.remove(frame) != nil { emptyNavigations += 1 }
         case .navigated(let frame, let loader, let unreachable):
             framesWithoutDocument.remove(frame)
+            if frame == mainFrame { (shown, responses) = ([:], responses.filter { $0.key == frame }) }
+            if shown.count < Self.framesMax || shown[frame] != nil { shown[frame] = (loader, unreachable) }
             guard frame == mainFrame else { return }
             self.loader = loader
-            self.unreachable = unreachable
             progress = []
             worlds = [:]
             documents += 1
             isNavigating = false
             // The browser sends no more events for requests of the previous document.
             requests.removeAll()
-            (scriptRequests, loadingFrames, framesWithoutDocument) = ([:], [], [])
+            (pending, loadingFrames, framesWithoutDocument) = (PageRequests(), [], [])
             quietSince = now
         case .lifecycle(let frame, let loader, let step):
             if frame == mainFrame, loader == self.loader { progress.insert(step) }
-        case .answered(let frame, let pause): if frame == mainFrame { retryAfter = pause }
-        case .requestStarted(let id, let ofScript):
+        case .answered(let id, let document):
+            pending.answer(id, at: now)
+            guard let document else { return }
+            if document.frame == mainFrame { retryAfter = document.retryAfter }
+            if responses.count < Self.framesMax || responses[document.frame] != nil {
+                responses[document.frame] = document
+            }
+        case .requestStarted(let id, let start):
             if requests.count < Self.requestsMax {
                 requests.insert(id)
-                scriptRequests[id] = ofScript
+                pending.start(id, start, at: now)
             }
             quietSince = nil
         case .requestEnded(let id):
-            if scriptRequests.removeValue(forKey: id) != nil { lastScriptResponse = now }
+            pending.end(id, at: now)
             if requests.remove(id) != nil, requests.isEmpty { quietSince = now }
         case .world(let frame, let id): if worlds.count < Self.framesMax || worlds[frame] != nil { worlds[frame] = id }
         case .consoleError(let text): consoleErrors?.add(text)
         }
+    }
+
+    /// The URL that could not be opened, if the frame shows the browser's error page.
+    func unreachable(_ frame: String) -> String? { shown[frame]?.unreachable }
+
+    /// The status of a frame's document. Only known if `Network` events are enabled.
+    func status(_ frame: String) -> Int? {
+        responses[frame].flatMap { $0.loader == shown[frame]?.loader ? $0.status : nil }
     }
 
     /// Whether the document meets the condition.
@@ -116,9 +137,9 @@ enum PageEvent: Sendable, Hashable {
     /// A new document has started loading, or the browser's error page if the URL is unreachable.
     case navigated(frame: String, loader: String, unreachable: String? = nil)
     case lifecycle(frame: String, loader: String, PageState.Progress)
-    /// The response headers of a document have arrived.
-    case answered(frame: String, retryAfter: Duration?)
-    case requestStarted(id: String, ofScript: PageState.ScriptRequest? = nil)
+    /// The response headers have arrived.
+    case answered(id: String, PageState.DocumentResponse?)
+    case requestStarted(id: String, PageRequests.Start? = nil)
     case requestEnded(id: String)
     /// The script context of a frame was created.
     case world(frame: String, id: Int)

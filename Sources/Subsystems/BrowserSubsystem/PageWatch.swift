@@ -142,12 +142,18 @@ extension PageEvent {
             let event = try message.decode(Network.RequestWillBeSent.self)
             // These can stay open until the page is closed.
             guard event.type != "EventSource", event.type != "WebSocket" else { return nil }
-            let kind: PageState.ScriptRequest = event.request?.method == "GET" ? .reading : .sending
-            self = .requestStarted(id: event.requestId, ofScript: ["XHR", "Fetch"].contains(event.type) ? kind : nil)
+            self = .requestStarted(
+                id: event.requestId, event.request.flatMap { PageRequests.Start($0, type: event.type) })
         case Network.ResponseReceived.method:
             let event = try message.decode(Network.ResponseReceived.self)
-            guard event.type == "Document", let frame = event.frameId else { return nil }
-            self = .answered(frame: frame, retryAfter: event.response.retryAfter)
+            let document = event.frameId.flatMap { frame in
+                event.type != "Document"
+                    ? nil
+                    : PageState.DocumentResponse(
+                        frame: frame, loader: event.loaderId, status: event.response.status,
+                        retryAfter: event.response.retryAfter)
+            }
+            self = .answered(id: event.requestId, document)
         case Network.LoadingFinished.method:
             self = .requestEnded(id: try message.decode(Network.LoadingFinished.self).requestId)
         case Network.LoadingFailed.method:

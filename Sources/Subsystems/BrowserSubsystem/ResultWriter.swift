@@ -44,11 +44,13 @@ struct ResultWriter: Sendable {
     }
 
     /// Takes a screenshot and writes it to a file. Nil if it is withheld, because the page shows a secret of this job.
-    func screenshot(_ capture: ScreenshotOptions, of page: OpenPage, _ suffix: String) async throws -> PagePicture? {
+    func screenshot(_ capture: ScreenshotOptions, of page: OpenPage, frame: String? = nil, _ suffix: String)
+        async throws -> PagePicture?
+    {
         var picture: OpenPage.Picture?
         let reference = try await self.capture(page, suffix, at: capture.file) { sink in
-            picture = try await page.screenshot(fullPage: capture.fullPage ?? false)
-            try await sink.write(picture?.png ?? [])
+            picture = try await page.screenshot(capture, frame: frame)
+            try await sink.write(picture?.bytes ?? [])
         }
         guard let reference, let picture else { return nil }
         return PagePicture(file: reference, width: picture.width, height: picture.height, cut: picture.isCut)

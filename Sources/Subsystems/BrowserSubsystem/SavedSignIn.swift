@@ -62,17 +62,28 @@ struct SavedSignIn: Codable, Sendable {
 
     /// - Parameter isNested: whether the value is inside stored JSON, where applications also keep the ids of their data.
     static func isToken(_ value: String, named name: String, isNested: Bool = false) -> Bool {
-        let (count, name) = (value.utf8.count, name.lowercased())
-        if count >= 8,
-            ["token", "secret", "sess", "sid", "auth", "jwt", "apikey", "api_key", "passw"].contains(where: {
-                name.contains($0)
-            })
-        {
-            return true
-        }
+        let count = value.utf8.count
+        if count >= 8, isNameOfToken(name) { return true }
         // A JWT begins with `eyJ`.
         return count >= 16 && (value.hasPrefix("eyJ") || !isNested && !value.contains { "/@ ".contains($0) })
     }
+
+    /// Only the ends of words count, as in `PHPSESSID` and `authKey`. Otherwise `sidebar` and `author` would name tokens.
+    private static func isNameOfToken(_ name: String) -> Bool {
+        var (words, previous) = ("", Character(" "))
+        for character in name.prefix(200) {
+            if character.isUppercase, previous.isLowercase { words += " " }
+            words += character.isLetter ? character.lowercased() : " "
+            previous = character
+        }
+        return endsOfTokenNames.contains { "\(words) ".contains("\($0) ") }
+    }
+
+    private static let endsOfTokenNames = [
+        "token", "tokens", "secret", "secrets", "sess", "sessid", "session", "sessionid", "sessionkey", "sesskey",
+        "sid",
+        "auth", "authkey", "authorization", "authentication", "jwt", "apikey", "api key", "password", "passwd",
+    ]
 
     /// Whether a host and port that is none of the origins could get one of the cookies.
     func leaks(to host: String, port: Int) -> Bool {
@@ -136,15 +147,16 @@ extension BrowserAccess {
         return saved
     }
 
-    /// Saves what the tab has for some origins. It can leave the current page.
+    /// Saves what the tabs have for some origins. It can leave their pages.
     ///
     /// - Parameter url: that of the current page.
-    func saveSignIn(_ options: SignInOptions, of page: OpenPage, at url: String, _ context: JobContext) async throws
+    func saveSignIn(_ options: SignInOptions, of tabs: JobTabs, at url: String, _ context: JobContext) async throws
         -> SignInReceipt
     {
+        let page = tabs.page
         let urls = page.use.savedSignIn?.origins ?? options.origins ?? page.use.urls + [url]
         let origins = Set(urls.compactMap(PageURL.origin)).sorted()
-        let (saved, databases) = try await page.signIn(for: origins, current: PageURL.origin(url))
+        let (saved, databases) = try await page.signIn(for: origins, behind: tabs.pages.dropLast())
         for secret in saved.secrets { page.credentials.protect(secret) }
         func refusal(_ message: String) -> JobFailure {
             JobFailure(.permanent, code: "browser.not-saved", message: message)
@@ -175,6 +187,8 @@ extension OpenPage {
             var name: String
             var value: String
             var isNested: Bool
+
+            var isSecret: Bool { SavedSignIn.isToken(value, named: name, isNested: isNested) }
         }
 
         var items: String?
@@ -182,40 +196,64 @@ extension OpenPage {
         var hasDatabases: Bool
     }
 
-    private func cookies() async throws -> [SavedSignIn.Cookie] {
+    func cookies() async throws -> [SavedSignIn.Cookie] {
         try await tab.browser.send(
             "Storage.getCookies", ["browserContextId": tab.contextID], as: Cookies.self,
             within: try deadline.remaining()
         ).cookies
     }
 
-    /// Adds the present cookies to the job's secrets. Call it before a page is read, because a site sets and renews them at any time.
+    /// Adds the present cookies and stored tokens to the job's secrets. Call it before a page is read, because a site sets and
+    /// renews them at any time.
     ///
     /// - Parameter known: the values that were added before.
-    func protectCookies(beside known: inout Set<String>) async throws {
-        for cookie in try await cookies() where cookie.isSecret && known.count < SavedSignIn.secretsMax {
-            if known.insert(cookie.value).inserted { credentials.protect(cookie.value) }
+    func protectTokens(beside known: inout Set<String>) async throws {
+        var values = try await cookies().filter(\.isSecret).map(\.value)
+        do {
+            // The first call fails if the document has changed since the last one.
+            var tokens = try await callOnce("storedTokens", [], in: top, as: [Storage.Token].self)
+            if tokens == nil { tokens = try await callOnce("storedTokens", [], in: top, as: [Storage.Token].self) }
+            values += (tokens ?? []).filter(\.isSecret).map(\.value)
+        } catch let error as DevToolsError where error.isPageClosed {}
+        for value in values where known.count < SavedSignIn.secretsMax {
+            if known.insert(value).inserted { credentials.protect(value) }
         }
     }
 
+    /// - Parameter earlier: the other open tabs of the job.
     /// - Returns: the sign-in, and the origins that have data in IndexedDB.
-    fileprivate func signIn(for origins: [String], current: String?) async throws -> (SavedSignIn, [String]) {
+    fileprivate func signIn(for origins: [String], behind earlier: [OpenPage]) async throws -> (SavedSignIn, [String]) {
         let hosts = origins.compactMap(PageURL.host)
         var saved = SavedSignIn(
             origins: origins, cookies: try await cookies().filter { hosts.contains(where: $0.goes) })
         var secrets = saved.cookies.filter(\.isSecret).map(\.value)
-        var databases: [String] = []
-        func readStorage(of origin: String) async throws {
-            let storage = try await call("readStorage", [], in: top, as: Storage.self)
-            saved.storage[origin] = storage.items
-            secrets += storage.tokens.filter { SavedSignIn.isToken($0.value, named: $0.name, isNested: $0.isNested) }
-                .map(\.value)
-            if storage.hasDatabases { databases.append(origin) }
+        var databases: Set<String> = []
+        // Each tab has its own session storage.
+        for page in [self] + earlier.reversed() {
+            func readStorage(of origin: String) async throws {
+                let known = saved.storage[origin].map { JSONValue.string($0) } ?? .null
+                let storage = try await page.call("readStorage", [known], in: page.top, as: Storage.self)
+                saved.storage[origin] = storage.items
+                secrets += storage.tokens.filter { $0.isSecret && !secrets.contains($0.value) }.map(\.value)
+                if storage.hasDatabases { databases.insert(origin) }
+            }
+            do {
+                let current = try await page.callOnce("origins", [], in: page.top, as: [String].self)?.first
+                if let current, origins.contains(current) { try await readStorage(of: current) }
+                try await page.inEmptyPages(of: origins.filter { $0 != current }, readStorage)
+            } catch let error as DevToolsError where error.isPageClosed && page.mainFrame != mainFrame {}
         }
-        if let current, origins.contains(current) { try await readStorage(of: current) }
-        try await inEmptyPages(of: origins.filter { $0 != current }, readStorage)
         saved.secrets = Array(secrets.prefix(SavedSignIn.secretsMax))
-        return (saved, databases)
+        return (saved, databases.sorted())
+    }
+
+    /// A script that signs in gets its cookies while it runs, and a browser would send them to all ports of their hosts.
+    func confineNewSignIn() {
+        guard let options = use.newSignIn else { return }
+        let bounds = SavedSignIn(origins: (options.origins ?? use.urls).compactMap(PageURL.origin), cookies: [])
+        // Without a list of origins, the last page counts too, and a site often moves from HTTP to HTTPS.
+        let open: [UInt16] = options.origins == nil ? [80, 443] : []
+        tab.blockConnections { !open.contains($1) && bounds.leaks(to: $0, port: Int($1)) }
     }
 
     /// Call it before the tab's first request.

@@ -17,7 +17,7 @@ package struct ScriptParameters: JobParameters {
     package var steps: [ScriptStep]
     /// `never` when absent. Scripts without steps that can have an effect are always repeated.
     package var retry: Retry?
-    /// For the whole script, 1 to 1,200,000; 60,000 when absent.
+    /// For the whole script, 1 to 1,200,000; when absent, 60,000 and the time for typing.
     package var timeoutMilliseconds: Int?
     /// For each step without its own `timeout_ms`; 10,000 when absent.
     package var stepTimeoutMilliseconds: Int?
@@ -48,7 +48,9 @@ package struct ScriptParameters: JobParameters {
                     + "default). With never, an operator decides",
                 values: Retry.allCases.map(\.rawValue)),
             "timeout_ms": .integer(
-                description: "for the whole script; \(timeoutMillisecondsDefault) when absent", min: 1,
+                description:
+                    "for the whole script, from when it has a tab; when absent, \(timeoutMillisecondsDefault) and the time for typing",
+                min: 1,
                 max: timeoutMillisecondsMax),
             "step_timeout_ms": .integer(
                 description: "for each step without its own timeout_ms; \(stepTimeoutMillisecondsDefault) when absent",
@@ -88,6 +90,13 @@ package struct ScriptParameters: JobParameters {
         try validatePasswords()
         try validateSignIns()
         try page?.validate()
+    }
+
+    /// The time limit of the whole script.
+    var limit: Duration {
+        if let timeoutMilliseconds { return .milliseconds(timeoutMilliseconds) }
+        let usual = steps.reduce(Duration.milliseconds(Self.timeoutMillisecondsDefault)) { $0 + $1.typingTime }
+        return min(usual, .milliseconds(Self.timeoutMillisecondsMax))
     }
 
     /// Whether the script can be repeated after an interruption at any step.

@@ -24,8 +24,8 @@ final class ScriptRun {
     private var exchange: ExchangeDirectory?
     /// By the index of their step.
     private var uploads: [Int: [StagedUpload]] = [:]
-    /// The values of cookies that count as secrets; nil if the script neither saves nor uses a sign-in.
-    private var protectedCookies: Set<String>?
+    /// The cookies and stored values that count as secrets; nil if the script neither saves nor uses a sign-in.
+    private var protectedTokens: Set<String>?
     /// The size of the values of `evaluate` and `read` so far.
     private var valueBytes = 0
     /// Whether a step that can have an effect has started.
@@ -56,7 +56,7 @@ final class ScriptRun {
             if case .typePassword(_, let name) = step.action { passwords[index] = try await credentials.password(name) }
         }
         if parameters.saveSignIn != nil { _ = try access.signInStore }
-        if parameters.saveSignIn != nil || parameters.page?.signIn != nil { protectedCookies = [] }
+        if parameters.saveSignIn != nil || parameters.page?.signIn != nil { protectedTokens = [] }
         return try await access.withExchange(if: steps.contains { $0.download != nil || $0.action.kind == .upload }) {
             exchange in
             self.exchange = exchange
@@ -76,14 +76,13 @@ final class ScriptRun {
                 || parameters.steps.contains { step in
                     if case .goto(_, .networkIdle, _) = step.action { true } else { step.action.mayHaveEffect }
                 },
-            limit: .milliseconds(parameters.timeoutMilliseconds ?? ScriptParameters.timeoutMillisecondsDefault),
-            signIn: passwords.isEmpty ? nil : SignIn())
+            limit: parameters.limit, signIn: passwords.isEmpty ? nil : SignIn(), newSignIn: parameters.saveSignIn)
         do {
             var (output, report) = try await access.withPage(use, credentials) { try await takeSteps($0) }
             output.report = report
             output.durationMilliseconds = (ContinuousClock.now - begin).milliseconds
             // The browser shortens the URLs in its own errors, and a part of a secret would not be found.
-            if !passwords.isEmpty || protectedCookies != nil, report.consoleErrors?.isEmpty == false {
+            if !passwords.isEmpty || protectedTokens != nil, report.consoleErrors?.isEmpty == false {
                 (output.report.consoleErrors, output.withheld) = (nil, ["report.console_errors"])
             }
             try output.remove(credentials.used)
@@ -108,17 +107,28 @@ final class ScriptRun {
             outcomes.append(outcome)
         }
         let page = tabs.page
-        try await checking("after the last step", tabs) {
-            try await tabs.finishActions(
-                in: page.until(page.deadline.capped(time(of: parameters.steps[actingStep ?? 0]))))
+        let end = try await checking("after the last step", tabs) {
+            try await finishActions(tabs)
+            try await tabs.finishActionsOfEarlierTabs(within: finishingTime)
+            return try await page.collect([], inlineUnits: 0)
         }
         context.progress(1, "all steps have finished")
-        let end = try await page.collect([], inlineUnits: 0)
         var output = ScriptOutput(finalURL: end.url, title: end.title, steps: outcomes)
         if let options = parameters.saveSignIn {
-            output.signIn = try await access.saveSignIn(options, of: page, at: end.url, context)
+            output.signIn = try await access.saveSignIn(options, of: tabs, at: end.url, context)
         }
         return output
+    }
+
+    /// The effects of the last action get as much time as the action itself.
+    private var finishingTime: Duration { time(of: parameters.steps[actingStep ?? 0]) }
+
+    private var failsOnStatus: Bool { parameters.failOnStatus == true }
+
+    /// Call it before the script leaves a page.
+    private func finishActions(_ tabs: JobTabs) async throws {
+        try await tabs.finishActions(within: finishingTime)
+        try tabs.checkDocuments(failsOnStatus: failsOnStatus)
     }
 
     /// Runs a step, and fails if the page has done something else meanwhile. That is also the likely cause of any other error.
@@ -127,8 +137,9 @@ final class ScriptRun {
     {
         do {
             let value = try await body()
-            try await protectCookies(tabs.page)
+            try await protectTokens(tabs.page)
             if let failure = tabs.page.use.signIn?.refusal ?? tabs.surprise { throw failure }
+            try tabs.checkDocuments(failsOnStatus: failsOnStatus)
             return value
         } catch let error where !(error is JobCredentials.StaleToken) {
             let own = JobFailure(browser: error)
@@ -140,14 +151,14 @@ final class ScriptRun {
         }
     }
 
-    private func protectCookies(_ page: OpenPage) async throws {
-        guard var known = protectedCookies else { return }
-        try await page.protectCookies(beside: &known)
-        protectedCookies = known
+    private func protectTokens(_ page: OpenPage) async throws {
+        guard var known = protectedTokens else { return }
+        try await page.protectTokens(beside: &known)
+        protectedTokens = known
     }
 
     /// The time limit of a step. By default, a `wait` with `ms` gets at least that time, and a step that opens a URL, a tab or a
-    /// download as much as a visit.
+    /// download as much as a visit. A long text gets more.
     private func time(of step: ScriptStep) -> Duration {
         if let own = step.timeoutMilliseconds { return .milliseconds(own) }
         let common = Duration.milliseconds(
@@ -156,8 +167,8 @@ final class ScriptRun {
         case .wait(.milliseconds(let milliseconds)): return max(common, .milliseconds(milliseconds) + .seconds(1))
         default:
             let isSlow = step.action.kind == .goto || step.download != nil || step.followsNewTab
-            return isSlow && parameters.stepTimeoutMilliseconds == nil
-                ? .milliseconds(VisitParameters.timeoutMillisecondsDefault) : common
+            guard parameters.stepTimeoutMilliseconds == nil else { return common }
+            return (isSlow ? .milliseconds(VisitParameters.timeoutMillisecondsDefault) : common) + step.typingTime
         }
     }
 
@@ -168,7 +179,7 @@ final class ScriptRun {
         }
         let extended = page.until(Deadline(in: Self.failureScreenshotTime))
         do {
-            try await protectCookies(extended)
+            try await protectTokens(extended)
             try await extended.removePasswords()
             return try await writer.screenshot(ScreenshotOptions(), of: extended, "-failed.png")?.file
         } catch {
@@ -178,14 +189,15 @@ final class ScriptRun {
 
     /// Performs a step, waits for the download or the tab that it asks for, and notes the page that it has opened.
     private func take(_ step: ScriptStep, _ index: Int, _ tabs: JobTabs) async throws -> StepOutcome {
-        let whole = tabs.page.deadline
-        let page = tabs.page.until(whole.capped(time(of: step)))
         var outcome = StepOutcome(kind: step.action.kind)
         if step.action == .closeTab {
-            do { try await tabs.finishActions(in: page) } catch let error as DevToolsError where error.isPageClosed {}
+            do { try await finishActions(tabs) } catch let error as DevToolsError where error.isPageClosed {}
             tabs.closeTab()
             return outcome
         }
+        if step.action.kind == .goto { try await finishActions(tabs) }
+        let whole = tabs.page.deadline
+        let page = tabs.page.until(whole.capped(time(of: step)))
         let documents = page.watch.page.documents
         // A large file can take longer than a step usually does.
         let plan = step.download.flatMap { _ in exchange }.map {
@@ -198,7 +210,10 @@ final class ScriptRun {
                 try await perform(step, index, page, tabs, &outcome)
                 if page.watch.page.documents > documents || step.action.kind == .goto && step.download == nil {
                     try await note(
-                        page, in: &outcome, isFailing: parameters.failOnStatus == true || step.download != nil)
+                        page, in: &outcome, isFailing: failsOnStatus || step.download != nil)
+                }
+                if step.action.kind == .goto, plan != nil, page.watch.page.documents > documents {
+                    try await tabs.downloadShownFile(in: page)
                 }
             }
             if let download, let plan, let options = step.download {
@@ -209,7 +224,7 @@ final class ScriptRun {
             tabs.noteWait()
             return outcome
         }
-        if step.followsNewTab { try await note(tabs.page, in: &outcome, isFailing: parameters.failOnStatus == true) }
+        if step.followsNewTab { try await note(tabs.page, in: &outcome, isFailing: failsOnStatus) }
         return outcome
     }
 
@@ -240,10 +255,26 @@ final class ScriptRun {
     ) async throws {
         let sendsPassword = passwords[index - 1] != nil
         if !sendsPassword { try await page.removePasswords() }
-        let frame = try await page.frame(step.frame)
+        while true {
+            let frame = try await page.frame(step.frame)
+            do {
+                try await perform(step, index, page, frame, tabs, &outcome)
+            } catch let failure as JobFailure where failure == BrowserFailure.frameGone && actingStep != index {
+                // The page has replaced the iframe while the step was waiting in it.
+                continue
+            }
+            try tabs.checkDocuments(failsOnStatus: failsOnStatus, of: frame)
+            if sendsPassword { try await page.waitUntilPasswordIsTaken(in: frame) }
+            return
+        }
+    }
+
+    private func perform(
+        _ step: ScriptStep, _ index: Int, _ page: OpenPage, _ frame: OpenPage.Frame, _ tabs: JobTabs,
+        _ outcome: inout StepOutcome
+    ) async throws {
         switch step.action {
         case .goto(let url, let condition, let selector):
-            try await tabs.finishActions(in: page)
             _ = try await access.metrics.timing(.navigate) {
                 try await tabs.open(url, until: condition, selector: selector, in: page)
             }
@@ -260,14 +291,15 @@ final class ScriptRun {
             try await page.wait(for: condition, in: frame)
             tabs.noteWait()
         case .read(let selector):
-            outcome.value = try counted(JSONValue.string(try await page.read(selector, in: frame)).text())
+            outcome.value = try counted(try await page.read(selector, in: frame).text())
         case .screenshot(let capture):
-            outcome.picture = try await writer.screenshot(capture, of: page, "-\(index + 1).png")
+            try await protectTokens(page)
+            outcome.picture = try await writer.screenshot(capture, of: page, frame: step.frame, "-\(index + 1).png")
         case .pdf(let capture):
+            try await protectTokens(page)
             outcome.pdf = try await writer.pdf(capture, of: page, "-\(index + 1).pdf")
         case .closeTab: break
         }
-        if sendsPassword { try await page.waitUntilPasswordIsTaken(in: frame) }
     }
 
     /// Call this right before an action that can have an effect.
@@ -291,30 +323,37 @@ final class ScriptRun {
             try await acting { try await page.click(selector, at: point, count: count, in: frame) }
         case .type(let selector, let text, let clear):
             let typing = OpenPage.Typing(
-                selector: selector, text: text, clears: clear, expected: step.expected, isVerified: step.isVerified)
+                selector: selector, text: text, clears: clear, expected: step.expected, isVerified: step.isVerified,
+                pastes: step.pastes)
             let point = try await page.ready(selector, .click, in: frame)
             let takesValue = try await page.prepare(typing, in: frame)
             try await acting { try await page.enter(typing, at: takesValue ? nil : point, in: frame) }
+            tabs.noteTyping(in: frame)
         case .press(let key, let selector):
             guard let stroke = KeyStroke(key) else { preconditionFailure("the parameters were checked") }
-            if let selector { _ = try await page.ready(selector, .input, in: frame) }
+            if let selector {
+                _ = try await page.ready(selector, .input, in: frame)
+            } else {
+                try await page.focus(frame, for: stroke)
+            }
             try await acting {
                 if let selector { try await page.focus(selector, in: frame) }
                 try await page.press(stroke)
             }
+            tabs.noteTyping(in: frame)
         case .select(let selector, let values):
             _ = try await page.ready(selector, .input, in: frame)
-            try await acting {
-                outcome.values = try await page.choose(values, in: selector, in: frame)
-                if step.isVerified { try await page.verifyChoice(in: selector, in: frame) }
-            }
+            var choice = (values: values, note: "")
+            try await acting { choice = try await page.choose(values, in: selector, in: frame) }
+            outcome.values = choice.values
+            if step.isVerified { try await page.verifyChoice(choice.note, in: selector, in: frame) }
         case .check(let selector, let isChecked):
-            guard try await page.needsClick(selector, toBeChecked: isChecked, in: frame) else { return }
+            guard try await page.prepareCheck(selector, toBe: isChecked, in: frame) != nil else { return }
             let point = try await page.ready(selector, .click, in: frame)
-            try await acting {
-                try await page.click(selector, at: point, in: frame)
-                if step.isVerified { try await page.verifyChoice(in: selector, in: frame) }
-            }
+            // The page can have replaced or checked the box meanwhile.
+            guard let note = try await page.prepareCheck(selector, toBe: isChecked, in: frame) else { return }
+            try await acting { try await page.click(selector, at: point, in: frame) }
+            if step.isVerified { try await page.verifyChoice(note, in: selector, in: frame) }
         case .upload(let selector, _):
             let files = uploads[index] ?? []
             outcome.files = files.map(\.file)
@@ -329,6 +368,8 @@ final class ScriptRun {
                 try await page.setFiles(files, of: input)
             }
         case .evaluate(let expression):
+            // An expression can change any field.
+            _ = try await page.call("forgetTyped", [], in: frame, as: Bool.self)
             try await acting { outcome.value = try counted(try await page.evaluate(expression, in: frame)) }
         default: preconditionFailure("\(step.action.kind) is no action")
         }

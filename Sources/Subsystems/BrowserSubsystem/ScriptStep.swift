@@ -7,7 +7,7 @@ package struct ScriptStep: Codable, Sendable, Hashable {
     package enum Action: Sendable, Hashable {
         /// Opens a page.
         case goto(url: String, until: VisitParameters.WaitCondition, selector: String?)
-        /// Clicks the middle of the element; `count` 2 is a double click.
+        /// Clicks the element; `count` 2 is a double click.
         case click(selector: String, count: Int)
         /// Clicks the element and types, key by key; a line break is Enter.
         case type(selector: String, text: String, clear: Bool)
@@ -64,8 +64,11 @@ package struct ScriptStep: Codable, Sendable, Hashable {
     package var expected: String?
     /// For `type`, `select` and `check`: whether to check that the field keeps its new content.
     package var isVerified = true
+    /// For `type`: whether to insert the whole text at once, without keys.
+    package var pastes = false
 
     static let textBytesMax = 10_000
+    static let pastedBytesMax = 512 << 10
     static let valuesMax = 1_000
     static let uploadsMax = 100
     static let waitMillisecondsMax = 600_000
@@ -75,7 +78,7 @@ package struct ScriptStep: Codable, Sendable, Hashable {
         try ParameterCheck.range(timeoutMilliseconds, "\(name).timeout_ms", 1...ScriptParameters.timeoutMillisecondsMax)
         for selector in action.selectors { try PageScript.check(selector: selector, "\(name).selector") }
         try ParameterCheck.path(download?.file, "\(name).download.file")
-        try ParameterCheck.size(expected?.utf8.count, "bytes", "\(name).expect", atMost: Self.textBytesMax)
+        try ParameterCheck.size(expected?.utf8.count, "bytes", "\(name).expect", atMost: Self.pastedBytesMax)
         if expected != nil, !isVerified {
             throw InvalidParameters("'\(name).expect' has no effect if 'verify' is false; remove one of them")
         }
@@ -88,13 +91,23 @@ package struct ScriptStep: Codable, Sendable, Hashable {
             }
         case .click(_, let count): try ParameterCheck.range(count, "\(name).count", 1...3)
         case .type(_, let text, _):
-            try ParameterCheck.size(text.utf8.count, "bytes", "\(name).text", atMost: Self.textBytesMax)
+            try ParameterCheck.size(text.utf8.count, "bytes", "\(name).text", atMost: Self.pastedBytesMax)
+            if !pastes, text.utf8.count > Self.textBytesMax {
+                throw InvalidParameters(
+                    "'\(name).text' has more than \(Self.textBytesMax) bytes, too many to type key by key; add 'paste': true"
+                )
+            }
         case .typePassword(_, let credential): try CredentialStore.check([credential], "\(name).credential")
         case .press(let key, _):
             if KeyStroke(key) == nil {
                 throw InvalidParameters(
                     "'\(name).key' is '\(key.prefix(40))'; use a character, or a name such as Enter, ArrowDown or Control+A"
                 )
+            }
+            if KeyStroke(key)?.pastes == true {
+                throw InvalidParameters(
+                    "'\(name).key' would paste from a clipboard that all jobs of a browser share; "
+                        + "use the step type with 'paste': true")
             }
         case .select(_, let values):
             try ParameterCheck.size(values.count, "members", "\(name).values", atMost: Self.valuesMax)
@@ -111,8 +124,20 @@ package struct ScriptStep: Codable, Sendable, Hashable {
         case .wait(.milliseconds(let milliseconds)):
             try ParameterCheck.range(milliseconds, "\(name).ms", 0...Self.waitMillisecondsMax)
         case .evaluate(let expression): try PageScript.check(expression: expression, "\(name).expression")
-        case .screenshot, .pdf: try ParameterCheck.path(action.file, "\(name).file")
+        case .screenshot(let capture):
+            try capture.validate(name)
+            if frame != nil, capture.fullPage == true {
+                throw InvalidParameters("'\(name).full_page' has no effect with 'frame'; remove one of them")
+            }
+        case .pdf(let capture): try capture.validate(name)
         }
+    }
+
+    /// The time that the step's text adds to the default time limits.
+    var typingTime: Duration {
+        guard case .type(_, let text, _) = action else { return .zero }
+        // An editor makes an element of each line that is pasted.
+        return .milliseconds(50) * (pastes ? text.count(where: \.isNewline) : text.count)
     }
 }
 

@@ -11,7 +11,7 @@ extension ScriptStep {
     private enum CodingKeys: String, CodingKey {
         case kind = "do"
         case url, selector, count, text, clear, key, values, state, expression, file, paper, landscape
-        case background, frame, credential, checked, files, download, expect, verify
+        case background, frame, credential, checked, files, download, expect, verify, paste
         case newTab = "new_tab"
         case milliseconds = "ms"
         case waitUntil = "wait_until"
@@ -25,7 +25,7 @@ extension ScriptStep {
         return switch kind {
         case .goto: [.url, .waitUntil, .selector, .download]
         case .click: [.selector, .count] + ofActions
-        case .type: [.selector, .text, .credential, .clear, .expect, .verify] + ofActions
+        case .type: [.selector, .text, .credential, .clear, .expect, .verify, .paste] + ofActions
         case .press: [.key, .selector] + ofActions
         case .select: [.selector, .values, .verify] + ofActions
         case .check: [.selector, .checked, .verify, .frame]
@@ -62,13 +62,17 @@ extension ScriptStep {
             lengthMax: PageScript.selectorBytesMax),
         "count": .integer(description: "click: 2 for a double click; 1 when absent", min: 1, max: 3),
         "text": .string(
-            description: "type: the text to type; wait: the text that the page must show", lengthMax: textBytesMax),
+            description: "type: the text to type; wait: the text that the page must show", lengthMax: pastedBytesMax),
+        "paste": .boolean(
+            description:
+                "type: insert the whole text at once, without keys; for editors, and for texts above \(textBytesMax) bytes"
+        ),
         "credential": CredentialStore.schema(
             ofOne: "type: in place of text, a password in worker.credentials; the next step must send the form"),
         "clear": .boolean(description: "type: clear the field first"),
         "expect": .string(
             description: "type: what the field must have afterwards, if the page reformats the text",
-            lengthMax: textBytesMax),
+            lengthMax: pastedBytesMax),
         "verify": .boolean(
             description: "type, select, check: whether the field must keep its new content; true when absent"),
         "checked": .boolean(description: "check: the state that the box must have; true when absent"),
@@ -105,12 +109,13 @@ extension ScriptStep {
         followsNewTab = try container.decodeIfPresent(Bool.self, forKey: .newTab) ?? false
         expected = try maybe(.expect)
         isVerified = try container.decodeIfPresent(Bool.self, forKey: .verify) ?? true
+        pastes = try container.decodeIfPresent(Bool.self, forKey: .paste) ?? false
         if let credential = try maybe(.credential) {
-            guard try maybe(.text) == nil, expected == nil, isVerified, download == nil, !followsNewTab,
+            guard try maybe(.text) == nil, !pastes, expected == nil, isVerified, download == nil, !followsNewTab,
                 try container.decodeIfPresent(Bool.self, forKey: .clear) ?? true
             else {
                 throw InvalidParameters(
-                    "'steps': a step with 'credential' always clears its field, and has no 'text', 'expect', 'verify', 'download' or 'new_tab'"
+                    "'steps': a step with 'credential' always clears its field, and has no 'text', 'paste', 'expect', 'verify', 'download' or 'new_tab'"
                 )
             }
             action = .typePassword(selector: try text(.selector), credential: credential)
@@ -173,6 +178,7 @@ extension ScriptStep {
         try container.encodeIfPresent(download, forKey: .download)
         try container.encodeIfPresent(expected, forKey: .expect)
         if followsNewTab { try container.encode(true, forKey: .newTab) }
+        if pastes { try container.encode(true, forKey: .paste) }
         if !isVerified { try container.encode(false, forKey: .verify) }
         let members: KeyValuePairs<CodingKeys, (any Encodable)?>
         switch action {

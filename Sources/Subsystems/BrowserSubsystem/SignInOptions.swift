@@ -79,6 +79,8 @@ extension ScriptParameters {
         for step in steps {
             switch step.action {
             case .typePassword: isProved = false
+            // The page of a failed sign-in lacks an element too.
+            case .wait(.selector(_, .hidden)): break
             case .wait(.selector), .wait(.text), .goto(_, .selector, _): isProved = true
             default: break
             }
@@ -86,7 +88,7 @@ extension ScriptParameters {
         guard isProved else {
             throw InvalidParameters(
                 "'save_sign_in' would also save a sign-in that has failed; after the password, add a step that waits for "
-                    + "a selector or a text that only a signed-in user gets")
+                    + "a selector or a text that only a signed-in user gets. The state hidden does not count")
         }
     }
 }

@@ -74,7 +74,8 @@ package struct VisitParameters: JobParameters {
                 description: "a CSS selector; the page counts as loaded when a matching element is visible",
                 lengthMax: PageScript.selectorBytesMax),
             "timeout_ms": .integer(
-                description: "for the whole visit; \(timeoutMillisecondsDefault) when absent", min: 1,
+                description: "for the whole visit, from when it has a tab; \(timeoutMillisecondsDefault) when absent",
+                min: 1,
                 max: timeoutMillisecondsMax),
             "want": .array(
                 of: .string(values: Want.allCases.map(\.rawValue)),
@@ -83,7 +84,7 @@ package struct VisitParameters: JobParameters {
                 description: "JavaScript, evaluated in the page; a promise is awaited, the value must be JSON",
                 lengthMax: PageScript.expressionBytesMax),
             "screenshot": .object(
-                ScreenshotOptions.members, additional: false, description: "take a screenshot, as a PNG file"),
+                ScreenshotOptions.members, additional: false, description: "take a screenshot, as a PNG or JPEG file"),
             "pdf": .object(PDFOptions.members, additional: false, description: "print the page to a PDF file"),
             "download": DownloadOptions.schema("the URL, its page or evaluate must start a download, which is saved"),
             "fail_on_status": .boolean(description: "whether a status of 400 or higher fails the job"),
@@ -103,8 +104,8 @@ package struct VisitParameters: JobParameters {
         }
         try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.timeoutMillisecondsMax)
         try PageScript.check(expression: evaluate, "evaluate")
-        try ParameterCheck.path(screenshot?.file, "screenshot.file")
-        try ParameterCheck.path(pdf?.file, "pdf.file")
+        try screenshot?.validate("screenshot")
+        try pdf?.validate("pdf")
         try ParameterCheck.path(download?.file, "download.file")
         let files = [screenshot?.file, pdf?.file, download?.file].compactMap(\.self)
         if Set(files.map { ExactText($0) }).count < files.count {

@@ -26,7 +26,7 @@ struct VisitRun: Sendable {
             options: parameters.page ?? PageOptions(), urls: [parameters.url],
             countsConsoleErrors: parameters.want?.contains(.consoleErrors) ?? false,
             watchesRequests: parameters.condition == .networkIdle || parameters.failOnStatus == true
-                || parameters.retryStatus != nil,
+                || parameters.retryStatus != nil || parameters.evaluate != nil,
             limit: .milliseconds(parameters.timeoutMilliseconds ?? VisitParameters.timeoutMillisecondsDefault))
         var (output, report) = try await access.withExchange(if: parameters.download != nil) { exchange in
             try await access.withPage(use, credentials) { tabs in
@@ -35,6 +35,7 @@ struct VisitRun: Sendable {
                     throw Task.isCancelled ? error : tabs.surprise ?? error
                 }
                 if let surprise = tabs.surprise { throw surprise }
+                try tabs.checkDocuments(failsOnStatus: parameters.failOnStatus == true)
                 return output
             }
         }
@@ -64,14 +65,18 @@ struct VisitRun: Sendable {
             context.progress(0.5, "the page has loaded")
             if plan != nil { try checkStatus(try await page.collect([], inlineUnits: 0), page) }
             // Evaluate first, because the expression can change the page.
-            guard let expression = parameters.evaluate else { return }
+            guard let expression = parameters.evaluate else {
+                if plan != nil { try await tabs.downloadShownFile(in: page) }
+                return
+            }
             try await tabs.act(in: page.top, of: page, expectsDownload: plan != nil) {
                 value = try await page.evaluate(expression, in: page.top)
             }
         }
+        if parameters.evaluate != nil { try await tabs.finishActions(within: page.deadline.limit) }
         if parameters.page?.signIn != nil {
             var known: Set<String> = []
-            try await page.protectCookies(beside: &known)
+            try await page.protectTokens(beside: &known)
         }
         var output = isPage ? try await results(page, value) : VisitOutput()
         if let download, let exchange, let options = parameters.download {

@@ -14,6 +14,7 @@ import RootedFiles
 /// many other jobs have appended to the file in the meantime. Entries contain the file's inode; those of a replaced file are
 /// ignored. The lock is an flock, which the kernel releases when its process dies, so a dead writer blocks nobody.
 struct AppendJournal: ~Copyable, Sendable {
+    static let prefix = RootedFiles.reservedPrefix + "append-"
     static let entryBytes = 64
     private static let keyDigits = 32
 
@@ -54,7 +55,7 @@ struct AppendJournal: ~Copyable, Sendable {
     /// The name of a file's journal.
     static func name(of name: String) -> String {
         let digest = Digest.sha256(name)
-        return "\(RootedFiles.reservedPrefix)append-\(digest.prefix(24))"
+        return prefix + digest.prefix(24)
     }
 
     private init(

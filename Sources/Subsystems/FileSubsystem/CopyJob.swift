@@ -28,7 +28,7 @@ package struct CopyParameters: FileJob {
         ], required: ["from", "to"], additional: false)
 
     package func validate() throws(InvalidParameters) {
-        try FileParameters.check(from: from, to: to)
+        try FileParameters.check(from: from, to: to, of: recursive == true ? .entry : .file)
         _ = try FileParameters.mode(mode)
     }
 }
@@ -56,6 +56,8 @@ extension CopyParameters {
                 throw FileError(
                     .isDirectory, "\(from)", "is a directory; to copy it with its contents, set 'recursive'")
             }
+            // With `recursive`, only now do we know that the paths must be those of files.
+            for text in [self.from, self.to] { _ = try RootedPath(file: text) }
             let isCopied = try await copy(source, to: to, access, context) { context.progress($0) }
             return CopyOutput(from: "\(from)", to: "\(to)", bytes: source.bytes, files: 1, repeated: !isCopied)
         }
@@ -75,7 +77,7 @@ extension CopyParameters {
         let sources = entries.filter { $0.status.kind == .file }
         let total = sources.reduce(0) { $0 + $1.status.bytes }
         try access.check(size: total, of: from)
-        try await checkTargets(of: sources, under: to, files, context)
+        try await checkTargets(of: entries, under: to, files, context)
         try await context.confirmClaim()
 
         try await files.makeDirectory(to)
@@ -97,7 +99,7 @@ extension CopyParameters {
     }
 
     private func checkTargets(
-        of sources: [JobFiles.TreeEntry], under to: RootedPath, _ files: JobFiles, _ context: JobContext
+        of entries: [JobFiles.TreeEntry], under to: RootedPath, _ files: JobFiles, _ context: JobContext
     ) async throws {
         try files.roots.checkWritable(to)
         let isBucket = try files.roots.root(of: to).directory == nil
@@ -108,10 +110,16 @@ extension CopyParameters {
             throw FileError(.notFound, "\(parent)", "does not exist")
         }
         let exists = try await files.status(to, followingLast: true) != nil
-        for source in sources {
-            // A job must be able to name each copy.
-            let target = try RootedPath("\(to.appending(source.names))")
+        for entry in entries {
+            let (target, isDirectory) = (to.appending(entry.names), entry.status.kind == .directory)
+            try files.checkName(of: target, isDirectory: isDirectory)
             let kind = exists ? try await files.status(target, followingLast: true)?.kind : nil
+            if isDirectory {
+                guard kind == nil || kind == .directory else {
+                    throw FileError(.notDirectory, "\(target)", "is a file, not a directory")
+                }
+                continue
+            }
             if when == .absent, try await files.earlierFile(at: target, with: mark(to: target, context), context) != nil
             {
                 continue

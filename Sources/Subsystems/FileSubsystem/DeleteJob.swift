@@ -31,7 +31,15 @@ package struct DeleteParameters: FileJob {
             "exclusive": FileParameters.exclusiveSchema,
         ], required: ["path"], additional: false)
 
-    package func validate() throws(InvalidParameters) { try FileParameters.path(path, "path") }
+    package func validate() throws(InvalidParameters) {
+        try FileParameters.path(path, "path", of: .entry)
+        // No file has the name `*.log`, so the job would succeed and delete nothing.
+        if missing == nil, path.utf8.contains(UInt8(ascii: "*")) {
+            throw InvalidParameters(
+                "'path' cannot be a pattern; find the files with file.list.v1, and delete each. If the name has a *, set 'missing'"
+            )
+        }
+    }
 }
 
 /// The output of `file.delete.v1`.
@@ -43,11 +51,14 @@ package struct DeleteOutput: Codable, Sendable {
 
 extension DeleteParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> DeleteOutput {
-        let path = try RootedPath(path)
+        let (path, namesDirectory) = (try RootedPath(path), RootedPath.namesDirectory(path))
+        if namesDirectory, let kind = try await files.roots.files(for: context).status(path)?.kind, kind != .directory {
+            throw FileError(.notDirectory, "\(path)", "is not a directory; to delete it, remove the slash at the end")
+        }
         let options = RemoveOptions(
             isRecursive: recursive ?? false,
             TreeBounds(entriesMax: files.settings.entriesExaminedMax, depthMax: files.settings.deletedDepthMax),
-            companion: path.name.map { AppendJournal.name(of: $0) })
+            companion: path.name.map { (AppendJournal.name(of: $0), AppendJournal.prefix) })
         let removed = try await files.exclusively(exclusive, path, context, followingLast: false) {
             try await files.roots.files(for: context).remove(path, options)
         }

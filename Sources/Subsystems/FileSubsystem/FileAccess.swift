@@ -85,13 +85,23 @@ enum FileParameters {
             "permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than a copy's source"
     )
 
+    /// What a path can name.
+    enum Target {
+        case file
+        /// A file, or a directory under a root.
+        case entry
+        /// Also the root itself.
+        case any
+    }
+
     /// Checks a member that must be a path.
     @discardableResult
-    static func path(_ text: String, _ member: String, mayBeRoot: Bool = false) throws(InvalidParameters) -> RootedPath
+    static func path(_ text: String, _ member: String, of target: Target = .file) throws(InvalidParameters)
+        -> RootedPath
     {
         do throws(FileError) {
-            let path = try RootedPath(text)
-            if path.isRoot && !mayBeRoot {
+            let path = target == .file ? try RootedPath(file: text) : try RootedPath(text)
+            if path.isRoot && target != .any {
                 throw FileError(.invalidPath, text, "is the root itself; give a path under it")
             }
             return path
@@ -110,8 +120,10 @@ enum FileParameters {
         throw InvalidParameters("'encoding' must be one of \((others + TextEncoding.names).joined(separator: ", "))")
     }
 
-    static func check(from: String, to: String) throws(InvalidParameters) {
-        if try path(from, "from") == path(to, "to") { throw InvalidParameters("'from' and 'to' are the same file") }
+    static func check(from: String, to: String, of target: Target = .file) throws(InvalidParameters) {
+        if try path(from, "from", of: target) == path(to, "to", of: target) {
+            throw InvalidParameters("'from' and 'to' are the same file")
+        }
     }
 
     static func check(offset: Int64?) throws(InvalidParameters) {

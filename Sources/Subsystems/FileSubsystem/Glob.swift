@@ -1,8 +1,8 @@
 /// A pattern for file names. `*` matches any characters except `/`, `**` any characters, `?` one character except `/`, and
-/// `[a-z]` and `[!a-z]` one character of a set. A pattern without `/` is compared with names, a pattern with `/` with whole
-/// paths relative to the listed directory.
+/// `[a-z]` and `[!a-z]` one character of a set. `{a,b}` matches one of several patterns. A pattern without `/` is compared with names,
+/// a pattern with `/` with whole paths relative to the listed directory.
 ///
-/// All possible matches are followed at the same time, so the cost is at most the pattern's length times the name's.
+/// All possible matches are followed at the same time, so the cost is at most the length of all alternatives times the name's.
 struct Glob: Sendable {
     private enum Part: Sendable, Equatable {
         case character(Unicode.Scalar)
@@ -16,20 +16,53 @@ struct Glob: Sendable {
 
     static let lengthMax = 256
 
-    private let parts: [Part]
+    static let alternativesMax = 32
+
+    /// One for each way to choose from the braces.
+    private let alternatives: [[Part]]
     let isForPaths: Bool
 
-    /// - Returns: nil if the pattern is not valid: empty, too long, or with an invalid set.
+    /// - Returns: nil if the pattern is not valid: empty, too long, with an invalid set, or with invalid braces.
     init?(_ text: String) {
         guard !text.isEmpty, text.unicodeScalars.count <= Self.lengthMax else { return nil }
-        var parts: [Part] = []
         var rest = text.unicodeScalars[...]
-        while let scalar = rest.popFirst() {
+        var alternatives: [[Part]] = [[]]
+        while !rest.isEmpty {
+            guard let choices = Self.choices(&rest, isFirst: alternatives == [[]]),
+                alternatives.count * choices.count <= Self.alternativesMax
+            else { return nil }
+            alternatives = alternatives.flatMap { start in choices.map { start + $0 } }
+        }
+        self.alternatives = alternatives
+        isForPaths = text.utf8.contains(UInt8(ascii: "/"))
+    }
+
+    /// Reads one pair of braces, or the text before the next.
+    private static func choices(_ rest: inout String.UnicodeScalarView.SubSequence, isFirst: Bool) -> [[Part]]? {
+        guard rest.first == "{" else { return parts(&rest, until: ["{"], isFirst: isFirst).map { [$0] } }
+        var choices: [[Part]] = []
+        repeat {
+            rest.removeFirst()
+            // A slash would give the alternatives different depths.
+            guard let choice = parts(&rest, until: ["{", ",", "}", "/"]) else { return nil }
+            choices.append(choice)
+        } while rest.first == ","
+        guard rest.popFirst() == "}" else { return nil }
+        // As in a shell, braces without a comma are plain text.
+        return choices.count > 1 ? choices : [[.character("{")] + choices[0] + [.character("}")]]
+    }
+
+    private static func parts(
+        _ rest: inout String.UnicodeScalarView.SubSequence, until ends: [Unicode.Scalar], isFirst: Bool = false
+    ) -> [Part]? {
+        var parts: [Part] = []
+        while let scalar = rest.first, !ends.contains(scalar) {
+            rest.removeFirst()
             switch scalar {
             case "*":
                 let crosses = rest.first == "*"
                 while rest.first == "*" { rest.removeFirst() }
-                let isAtStart = parts.isEmpty || parts.last == .character("/") || parts.last == .directories
+                let isAtStart = parts.isEmpty && isFirst || parts.last == .character("/") || parts.last == .directories
                 if crosses, isAtStart, rest.first == "/" {
                     rest.removeFirst()
                     parts.append(.directories)
@@ -43,8 +76,7 @@ struct Glob: Sendable {
             default: parts.append(.character(scalar))
             }
         }
-        self.parts = parts
-        isForPaths = text.utf8.contains(UInt8(ascii: "/"))
+        return parts
     }
 
     private static func set(_ rest: inout String.UnicodeScalarView.SubSequence) -> Part? {
@@ -65,11 +97,13 @@ struct Glob: Sendable {
         return nil
     }
 
-    func matches(_ text: String) -> Bool {
+    func matches(_ text: String) -> Bool { alternatives.contains { matches(text, $0) } }
+
+    private func matches(_ text: String, _ parts: [Part]) -> Bool {
         // reached[i] is whether parts 0..<i match the text so far.
         var reached = [Bool](repeating: false, count: parts.count + 1)
         reached[0] = true
-        passOver(&reached, isAtStart: true)
+        passOver(&reached, parts, isAtStart: true)
         for scalar in text.unicodeScalars {
             var next = [Bool](repeating: false, count: parts.count + 1)
             for (index, part) in parts.enumerated() where reached[index] {
@@ -85,13 +119,13 @@ struct Glob: Sendable {
                 }
             }
             reached = next
-            passOver(&reached, isAtStart: scalar == "/")
+            passOver(&reached, parts, isAtStart: scalar == "/")
         }
         return reached[parts.count]
     }
 
     /// Skips parts that can match nothing: a run, and `**/` at the start of a name.
-    private func passOver(_ reached: inout [Bool], isAtStart: Bool) {
+    private func passOver(_ reached: inout [Bool], _ parts: [Part], isAtStart: Bool) {
         for (index, part) in parts.enumerated() where reached[index] {
             switch part {
             case .run: reached[index + 1] = true

@@ -28,7 +28,7 @@ package struct ListParameters: FileJob {
             "path": FileParameters.pathSchema(.readPath),
             "glob": .string(
                 description:
-                    "a pattern for names, such as *.txt; with a / for paths under the directory, such as **/a/*.txt",
+                    "a pattern for names, such as *.txt or *.{png,jpg}; with a / for paths under the directory, such as **/a/*.txt",
                 lengthMax: Glob.lengthMax),
             "depth": .integer(
                 description: "levels to list; 1, the directory's own entries, when absent", min: 1, max: depthMax),
@@ -40,10 +40,11 @@ package struct ListParameters: FileJob {
         ], required: ["path"], additional: false)
 
     package func validate() throws(InvalidParameters) {
-        let path = try FileParameters.path(path, "path", mayBeRoot: true)
+        let path = try FileParameters.path(path, "path", of: .any)
         if let glob, Glob(glob) == nil {
             throw InvalidParameters(
-                "'glob' must have 1 to \(Glob.lengthMax) characters, a ']' for each '[', and ranges in order, such as a-z"
+                "'glob' must have 1 to \(Glob.lengthMax) characters, a ']' for each '[', and ranges in order, such as a-z. "
+                    + "Braces need their '}', cannot contain a slash or other braces, and can give \(Glob.alternativesMax) patterns"
             )
         }
         try ParameterCheck.range(depth, "depth", 1...Self.depthMax)

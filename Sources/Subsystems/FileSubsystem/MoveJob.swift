@@ -65,6 +65,10 @@ extension MoveParameters {
             return output(moved.bytes, repeated: true)
         case .symlink:
             throw FileError(.symlink, "\(from)", "is a symbolic link; move the file itself, or copy the link's target")
+        case .directory:
+            throw FileError(
+                .isDirectory, "\(from)", "is a directory; to move it, copy it and then delete it, both with 'recursive'"
+            )
         default: break
         }
         let source = try await files.open(real)

@@ -80,7 +80,11 @@ extension ReadParameters {
         let file = try await files.roots.files(for: context).open(path)
         let offset = offset ?? 0
         let piece = try await file.read(at: offset, count: length ?? limit)
-        let text = try await text(of: piece, at: offset, in: file)
+        var text = try await text(of: piece, at: offset, in: file)
+        // In JSON a control character takes six bytes, and the output must not become too large. The next part has the rest.
+        if let content = text?.content.utf8, content.count + 5 * content.count(where: { $0 < 0x20 }) > 3 * limit + 64 {
+            text = try await self.text(of: Array(piece.prefix(limit / 2)), at: offset, in: file)
+        }
         let count = text?.bytes ?? piece.count
         let end = offset + Int64(count)
         files.metrics.bytesRead.increment(by: count)

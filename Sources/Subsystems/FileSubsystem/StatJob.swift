@@ -14,7 +14,7 @@ package struct StatParameters: FileJob {
     package static let schema = JSONSchema.object(
         ["path": FileParameters.pathSchema(.readPath)], required: ["path"], additional: false)
 
-    package func validate() throws(InvalidParameters) { try FileParameters.path(path, "path", mayBeRoot: true) }
+    package func validate() throws(InvalidParameters) { try FileParameters.path(path, "path", of: .any) }
 }
 
 /// The output of `file.stat.v1`. A path that does not exist is not an error.

@@ -3,8 +3,8 @@ import FleetModel
 
 /// A credential that goes into a field of a form, of a JSON body or of a query.
 ///
-/// A server treats a field as data: at another URL it could store it as a comment, or return it. So the setting fixes the URL, the
-/// request follows no redirect, and the job cannot send a second field with the same name, which a server could join to the first.
+/// A server treats a field as data: at another URL it could store it as a comment, or return it. So the setting fixes the URL, no
+/// redirect takes the field along, and the job cannot send a second field with the same name, which a server could join to the first.
 struct CredentialField: Sendable {
     enum Place: Sendable { case form, json, query }
 
@@ -46,8 +46,9 @@ struct CredentialField: Sendable {
                     + "the entry's 'parameters' lists those that it allows"
             }
         }
-        if request.followRedirects > 0 { return "follows no redirect; remove 'follow_redirects'" }
-        return place == .query ? nil : obstacle(inBodyOf: request)
+        guard place == .query else { return obstacle(inBodyOf: request) }
+        // Servers often copy the query into the URL of a redirect.
+        return request.followRedirects > 0 ? "follows no redirect; remove 'follow_redirects'" : nil
     }
 
     func obstacle(inBodyOf request: CurlRequest) -> String? {
@@ -79,6 +80,7 @@ struct CredentialField: Sendable {
     func add(_ secret: String, to request: inout CurlRequest, at target: CurlURL) {
         // The field comes first. If a server returns only the start of a request, the job cannot move the cut into the secret.
         let field = FormEncoding.text(of: [(name, secret)])
+        if place != .query { request.hasSecretBody = true }
         switch place {
         case .query:
             let query = [field] + Self.parts(of: target).query.map(String.init)

@@ -89,7 +89,7 @@ package struct CommandDefinition: Sendable {
 
     /// An output of free arguments has no type. It is a directory if the job's path ends with a slash.
     func isDirectory(output name: String, at path: String) -> Bool {
-        placeholders[name].map { $0 == .outputDirectory } ?? (path.utf8.last == UInt8(ascii: "/"))
+        placeholders[name].map { $0 == .outputDirectory } ?? RootedPath.namesDirectory(path)
     }
 
     /// Reads entries in the form of the setting, as JSON in which all single values are strings.

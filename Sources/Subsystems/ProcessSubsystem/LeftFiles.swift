@@ -21,6 +21,9 @@ struct LeftFiles: Sendable {
     /// Files beside an output, which no job has asked for.
     private(set) var unsaved: [String] = []
 
+    /// How many names of each inode were found. If a file has more, one can be anywhere, and then it is not saved.
+    private var links: [UInt64: Int] = [:]
+
     private let local: FileRoots
     private let snapshot: Staging.Snapshot?
     private let fileBytesMax: Int?
@@ -34,12 +37,31 @@ struct LeftFiles: Sendable {
     init(_ run: RunFiles, _ job: RunParameters, _ snapshot: Staging.Snapshot?, _ settings: ProcessSettings) throws {
         (local, self.snapshot, fileBytesMax) = (run.local, snapshot, settings.limits(job.limits).fileBytes)
         budget = StagingBudget(settings, for: "the outputs and the changes of the directory")
-        targets = Set(try [job.stdoutFile, job.stderrFile].compactMap { try $0.map(RootedPath.init) })
+        targets = Set(try [job.stdoutFile, job.stderrFile].compactMap { try $0.map(RootedPath.init(_:)) })
         for (name, copy) in run.outputFiles.sorted(by: { $0.key < $1.key }) {
             files[name] = try top(of: copy, .file)[0]
         }
         for (name, copy) in run.outputDirectories { directories[name] = try top(of: copy, .directory) }
         if let copy = run.directory, snapshot != nil { workingDirectory = try top(of: copy, .directory) }
+        for entry in all where entry.status.kind == .file && snapshot?.copies[entry.target] != entry.status {
+            do throws(FileError) { _ = try open(entry) } catch {
+                if error.isTransient { throw error }
+                throw Self.lack("the program's file for '\(entry.target)' \(error.detail)")
+            }
+        }
+        // The path is probably mistyped. For example, `tar` would have packed nothing.
+        if snapshot?.isNew == true, let top = workingDirectory.first, top.isEmpty {
+            throw FileError(
+                .notFound, "\(top.target)",
+                "does not exist, and the program has created nothing in it; correct 'directory', or leave it out")
+        }
+    }
+
+    var all: [Entry] { Array(files.values) + directories.values.joined() + workingDirectory }
+
+    /// It blocks.
+    func open(_ entry: Entry) throws(FileError) -> RegularFile {
+        try local.file(entry.place, links: links[entry.status.inode] ?? 1)
     }
 
     private static func lack(_ message: String) -> JobFailure {
@@ -67,15 +89,14 @@ struct LeftFiles: Sendable {
     }
 
     private mutating func add(_ entry: Entry, depth: Int, to found: inout [Entry]) throws {
-        // This refuses what no job could name, such as the fleet's own names.
-        _ = try RootedPath("\(entry.target)")
         let index = found.count
         found.append(entry)
         if entry.status.kind == .file { return try check(file: entry) }
         guard entry.status.kind == .directory else {
             throw Self.lack(
                 "the program has left a link or a special file for '\(entry.target)', but a job can save only regular files "
-                    + "and directories; let the program pack them into an archive")
+                    + "and directories; let the program pack them into an archive, or run git with -c core.symlinks=false"
+            )
         }
         guard depth < ProcessSettings.stagedDepthMax else {
             throw budget.exceeded("they are more than \(ProcessSettings.stagedDepthMax) levels deep")
@@ -98,6 +119,7 @@ struct LeftFiles: Sendable {
     }
 
     private mutating func check(file entry: Entry) throws {
+        links[entry.status.inode, default: 0] += 1
         guard snapshot?.copies[entry.target] != entry.status else { return try budget.take(bytes: 0) }
         try budget.take(bytes: entry.status.bytes)
         // A script can end with status 0 although one of its programs was stopped at the limit.
@@ -106,10 +128,6 @@ struct LeftFiles: Sendable {
                 .permanent, code: "process.file-size",
                 message: "the file for '\(entry.target)' has reached the limit of \(fileBytesMax) bytes, so it may be "
                     + "incomplete (the setting process.file_bytes, or the job's 'limits.file_bytes')")
-        }
-        do throws(FileError) { _ = try local.file(entry.place) } catch {
-            if error.isTransient { throw error }
-            throw Self.lack("the program's file for '\(entry.target)' \(error.detail)")
         }
         guard targets.insert(entry.target).inserted else {
             throw Self.lack("the program has left two files for '\(entry.target)'; give its outputs different paths")

@@ -31,10 +31,10 @@ struct ProgramRun: Sendable {
         var sinks = Sinks()
         do {
             try await open(&sinks, bytesMax: process.limits.fileBytes)
-            return try await metrics.measuring { [sinks] in
+            return try await metrics.measuring {
                 do {
                     let end = try await execute(process, sinks) { try await metrics.run($0, on: runner) }
-                    return try await save(end, sinks, savesDirectory ? snapshot : nil)
+                    return try await save(end, &sinks, savesDirectory ? snapshot : nil)
                 } catch let error as FileError {
                     throw exitPolicy.failure(afterRun: JobFailure(error))
                 }
@@ -93,22 +93,36 @@ struct ProgramRun: Sendable {
         return end
     }
 
-    private func save(_ end: ProcessEnd, _ sinks: Sinks, _ snapshot: Staging.Snapshot?) async throws -> RunOutput {
-        do { return try await saveFiles(end, sinks, snapshot) } catch let failure as JobFailure {
+    private func save(_ end: ProcessEnd, _ sinks: inout Sinks, _ snapshot: Staging.Snapshot?) async throws -> RunOutput
+    {
+        do { return try await saveFiles(end, &sinks, snapshot) } catch let failure as JobFailure {
             throw exitPolicy.failure(afterRun: failure)
         }
     }
 
-    private func saveFiles(_ end: ProcessEnd, _ sinks: Sinks, _ snapshot: Staging.Snapshot?) async throws -> RunOutput {
+    private func saveFiles(_ end: ProcessEnd, _ sinks: inout Sinks, _ snapshot: Staging.Snapshot?) async throws
+        -> RunOutput
+    {
         var (saved, directory) = ([String: SavedOutput](), SavedOutput?.none)
         if snapshot != nil || job.outputs?.isEmpty == false {
             let left = try await files.roots.threads.run { try LeftFiles(run, job, snapshot, settings) }
-            let saving = Saving(run: run, files: files, settings: settings)
+            for entry in left.all {
+                try files.checkName(of: entry.target, isDirectory: entry.status.kind == .directory)
+            }
+            let saving = Saving(left: left, files: files, settings: settings)
             for (name, entry) in left.files {
-                try await sinks.outputs[name]?.write(contentsOf: try await saving.source(entry))
+                let source = try await saving.source(entry)
+                if source.isExecutable || entry.status.mode & 0o044 != 0o044 {
+                    // A write gets its permissions when it begins, and this one began before the program ran.
+                    await sinks.outputs[name]?.abandon()
+                    sinks.outputs[name] = try await files.create(
+                        entry.target, WriteOptions(access: .within(entry.status.mode)))
+                }
+                try await sinks.outputs[name]?.write(contentsOf: source)
             }
             if let snapshot {
                 let changes = Saving.Changes(left.workingDirectory, since: snapshot)
+                try saving.checkLinks(changes)
                 try await saving.checkConflicts(changes)
                 directory = try await saving.save(changes)
             }

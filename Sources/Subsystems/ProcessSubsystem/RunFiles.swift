@@ -83,6 +83,7 @@ struct RunFiles: Sendable {
                 try add(copy.relativePath, writing: true)
                 directories[name] = copy
             } else {
+                _ = try RootedPath(file: path)
                 files[name] = copy
             }
         }

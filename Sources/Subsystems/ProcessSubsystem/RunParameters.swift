@@ -214,8 +214,8 @@ package struct RunParameters: JobParameters {
                 }
             }
         }
-        for (name, path) in inputs ?? [:] { try ParameterCheck.path(path, "inputs.\(name)") }
-        for (name, path) in outputs ?? [:] { try ParameterCheck.path(path, "outputs.\(name)") }
+        for (name, path) in inputs ?? [:] { try ParameterCheck.path(path, "inputs.\(name)", mayBeDirectory: true) }
+        for (name, path) in outputs ?? [:] { try ParameterCheck.path(path, "outputs.\(name)", mayBeDirectory: true) }
         try ParameterCheck.path(stdoutFile, "stdout_file")
         try ParameterCheck.path(stderrFile, "stderr_file")
         // `try?`: all are valid.

@@ -17,29 +17,27 @@ package struct SavedOutput: Codable, Sendable, Hashable {
 
 /// Copies what a program has left to the roots.
 struct Saving: Sendable {
-    let run: RunFiles
+    let left: LeftFiles
     let files: JobFiles
     let settings: ProcessSettings
 
     func source(_ entry: LeftFiles.Entry) async throws -> FileSource {
         let threads = files.roots.threads
-        return try await threads.run { try FileSource(try run.local.file(entry.place), threads: threads) }
+        return try await threads.run { try FileSource(try left.open(entry), threads: threads) }
     }
 
     /// Files that the directory has already stay, unless the program has left one with the same name.
     func save(directory entries: [LeftFiles.Entry]) async throws -> SavedOutput {
         let written = entries.filter { $0.status.kind == .file }
-        try await written.map(width: Staging.width) { try await write($0, wasExecutable: false) }
+        try await written.map(width: Staging.width) { try await write($0) }
         for entry in entries where entry.isEmpty { try await files.makeDirectory(entry.target) }
         return SavedOutput(
             path: "\(entries[0].target)", bytes: written.reduce(0) { $0 + $1.status.bytes }, files: written.count)
     }
 
-    private func write(_ entry: LeftFiles.Entry, wasExecutable: Bool) async throws {
+    private func write(_ entry: LeftFiles.Entry) async throws {
         let source = try await source(entry)
-        let access: WriteOptions.Access =
-            source.isExecutable || wasExecutable ? .executable(source.isExecutable) : .usual
-        let sink = try await files.create(entry.target, WriteOptions(access: access))
+        let sink = try await files.create(entry.target, WriteOptions(access: .within(entry.status.mode)))
         // A sink that throws has removed its file.
         try await sink.copy(source)
         try await sink.commit()
@@ -76,6 +74,24 @@ struct Saving: Sendable {
         }
     }
 
+    /// The program had a copy in place of each link. If it has changed that, we cannot tell whether it meant the link or its target.
+    func checkLinks(_ changes: Changes) throws(JobFailure) {
+        let originals = changes.snapshot.originals
+        for path in changes.written.map(\.target) + Array(changes.removed)
+            + changes.emptyDirectories.filter({ originals[$0] == nil })
+        {
+            // The outermost link counts. It can be removed as a whole, which leaves its target.
+            guard
+                let link = Array(sequence(first: path, next: \.parent)).last(where: { originals[$0]?.isLink == true }),
+                changes.kinds[link] != nil
+            else { continue }
+            throw JobFailure(
+                .permanent, code: "process.no-output",
+                message: "the program has changed '\(path)', but '\(link)' is a link, of which it had only a copy; "
+                    + "let it change the link's target, or only remove the link")
+        }
+    }
+
     /// Other programs wait for the directory's lock, but file jobs and people do not. We must not undo what they did meanwhile.
     ///
     /// - Throws: ``FileError/Reason/busy`` if somebody has changed an entry that the program has changed too.
@@ -100,9 +116,7 @@ struct Saving: Sendable {
         let tops = changes.removed.filter { !changes.isInRemovedDirectory($0) }
         let options = RemoveOptions(isRecursive: true, settings.stagedBounds)
         for path in tops where changes.kinds[path] != nil { _ = try await files.remove(path, options) }
-        for entry in changes.written {
-            try await write(entry, wasExecutable: (changes.snapshot.copies[entry.target]?.mode ?? 0) & 0o100 != 0)
-        }
+        for entry in changes.written { try await write(entry) }
         for path in tops where changes.kinds[path] == nil { _ = try await files.remove(path, options) }
         for path in changes.emptyDirectories { try await files.makeDirectory(path) }
         return SavedOutput(

@@ -11,6 +11,8 @@ struct Staging: Sendable {
         var originals: [RootedPath: JobFiles.TreeEntry] = [:]
         /// The copy of each file, by the same path.
         var copies: [RootedPath: FileStatus] = [:]
+        /// Whether the root did not have the directory.
+        var isNew = false
     }
 
     let run: RunFiles
@@ -37,8 +39,8 @@ struct Staging: Sendable {
         }
         var snapshot = Snapshot()
         if let directory = run.directory {
-            let isNew = try await files.status(directory.original) == nil && createsDirectory
-            let entries = isNew ? [] : try await entries(of: directory.original, &budget)
+            snapshot.isNew = try await files.status(directory.original) == nil && createsDirectory
+            let entries = snapshot.isNew ? [] : try await entries(of: directory.original, &budget)
             for entry in entries { snapshot.originals[directory.original.appending(entry.names)] = entry }
             snapshot.copies = try await copy(entries, to: directory)
         }
@@ -101,13 +103,10 @@ struct Staging: Sendable {
             }
         }
         let mode = source.status.onDisk.map { $0.mode & 0o777 | 0o600 } ?? (source.isExecutable ? 0o755 : 0o644)
-        let modified =
-            source.status.onDisk?.modifiedNanoseconds
-            ?? Int64(clamping: Int128(source.status.modifiedMilliseconds ?? 0) * 1_000_000)
         return try await locally(source.path) {
             try file.use { copy in
                 try copy.file.give(to: run.account.map { ($0.userID, $0.groupID) }, mode: mode)
-                try copy.file.setModified(nanoseconds: modified)
+                try copy.file.setModified(nanoseconds: source.modifiedNanoseconds)
                 return try copy.file.status()
             }
         }

@@ -15,9 +15,9 @@ package enum ParameterCheck {
         throw InvalidParameters("'\(name)' has \(count) \(unit); the limit is \(limit)")
     }
 
-    package static func path(_ text: String?, _ name: String) throws(InvalidParameters) {
+    package static func path(_ text: String?, _ name: String, mayBeDirectory: Bool = false) throws(InvalidParameters) {
         guard let text else { return }
-        do throws(FileError) { _ = try RootedPath(text) } catch {
+        do throws(FileError) { _ = mayBeDirectory ? try RootedPath(text) : try RootedPath(file: text) } catch {
             throw InvalidParameters("'\(name)' is not a valid path: \(error); write it as root:directory/name")
         }
     }

@@ -146,6 +146,23 @@ struct RootSuiteTests {
         #expect(try await root.files.list(path(""), limit: 10).entries.map(\.name) == ["t.d", "t2"])
     }
 
+    @Test("Directories whose files were deleted hide nothing, and can be removed", arguments: TestRoot.Kind.available)
+    func emptied(_ kind: TestRoot.Kind) async throws {
+        let root = try TestRoot(kind)
+        try await root.write("x", to: "t/log")
+        for name in ["t/a/f", "t/b/f", "t/c/d/f"] {
+            try await root.write("x", to: name)
+            #expect(try await root.files.remove(path(name), everything) == 1)
+        }
+        #expect(try await root.files.status(path("t"))?.kind == .directory)
+        let entries = try await root.files.walk(path("t"), bounds)
+        #expect(entries.filter { $0.status.kind == .file }.map(\.names) == [["log"]])
+        _ = try await root.files.remove(path("t/a"), RemoveOptions(isRecursive: false, bounds))
+        try await root.write("x", to: "t/a")
+        _ = try await root.files.remove(path("t"), everything)
+        #expect(try await root.files.list(path(""), limit: 10).entries.isEmpty)
+    }
+
     @Test("A file is copied between all kinds of root", arguments: TestRoot.Kind.available, TestRoot.Kind.available)
     func copies(_ from: TestRoot.Kind, _ to: TestRoot.Kind) async throws {
         let (source, target) = (try TestRoot(from), try TestRoot(to))

@@ -15,6 +15,16 @@ extension ServerTests {
 
         init() async throws { url = try await WebService.shared.value.url }
 
+        @Test(
+            "The methods of WebDAV are sent as they are, with and without a body",
+            arguments: [("MKCOL", nil), ("PROPFIND", "<a/>")])
+        func webDAV(_ method: String, _ body: String?) async throws {
+            let parameters = RequestParameters(url: "\(url)/echo", method: method, body: body)
+            try parameters.validate()
+            let received = try ReceivedRequest(try await call(parameters))
+            #expect(received.method == method && received.body == body ?? "")
+        }
+
         @Test("The cookie of a login goes with its redirect, and not to the next job or another host")
         func login() async throws {
             try await withAPI { api async throws in
@@ -73,6 +83,21 @@ extension ServerTests {
             }
             let end = try await failureOf { try await answer("text/plain; charset=latin1", [0xE4], status: 400) }
             #expect(end.message == "the server answered 400: ä")
+        }
+
+        @Test("A byte order mark is not part of the text, and a comment declares no charset")
+        func marks() async throws {
+            #expect(try await answer("application/json", [0xEF, 0xBB, 0xBF] + "{}".utf8).body == "{}")
+            let page = #"<!-- <meta charset="koi8-r"> --><meta charset="latin1">"#
+            #expect(try await answer("text/html", page.utf8 + [0xE4]).body == page + "ä")
+        }
+
+        @Test("The text of a part is sent in the charset of its type")
+        func partCharset() async throws {
+            let part = FormPart(name: "a", value: "a", contentType: "text/plain; charset=utf-16be")
+            var parameters = RequestParameters(url: "\(url)/echo", method: "POST")
+            parameters.multipart = [part]
+            #expect(try ReceivedRequest(try await call(parameters)).body.utf8.contains("\r\n\0a\r\n".utf8))
         }
 
         @Test("A body that does not fit its charset keeps its bytes, and the output says so")
@@ -139,10 +164,17 @@ extension ServerTests {
         @Test("A connection is closed after the idle time of the setting", .long)
         func idleTime() async throws {
             try await WebService.with { service async throws in
-                try await withAPI(try localSettings { $0.idleConnectionTimeout = .seconds(1) }) { api async throws in
-                    _ = try await api.call(RequestParameters(url: "\(service.url)/echo"))
-                    try await eventually("only the connection that asks is open") {
-                        try await call(RequestParameters(url: "\(service.url)/open")).body == "1"
+                let (echo, open) = (
+                    RequestParameters(url: "\(service.url)/echo"), RequestParameters(url: "\(service.url)/open")
+                )
+                try await withAPI(try localSettings { $0.idleConnectionTimeout = noTimeLimit }) {
+                    patient async throws in
+                    try await withAPI(try localSettings { $0.idleConnectionTimeout = .seconds(1) }) {
+                        hasty async throws in
+                        for api in [patient, hasty] { _ = try await api.call(echo) }
+                        // If the setting had no effect, the older connection would be closed first.
+                        try await eventually("one connection is closed") { try await call(open).body == "2" }
+                        try await eventually("the older one is left") { try await patient.call(open).body == "1" }
                     }
                 }
             }

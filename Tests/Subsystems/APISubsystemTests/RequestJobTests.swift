@@ -39,6 +39,7 @@ struct RequestParametersTests {
             (#"{"url":"ftp://h"}"#, "'url' must start"), (#"{"url":"file:///etc/passwd"}"#, "'url' must start"),
             (#"{"url":"httpx://h"}"#, "'url' must start"), (#"{"url":" http://h"}"#, "'url' must start"),
             (#"{"url":"http://h","method":"get"}"#, "'method' must be one of GET"),
+            (#"{"url":"http://h","file":"data:in/"}"#, "'file' is not a valid path: 'data:in/' ends with a slash"),
             (#"{"url":"http://h","method":"CONNECT"}"#, "'method' must be"),
             (#"{"url":"http://h","headers":["a"]}"#, "'headers' is not of type object"),
             (#"{"url":"http://h","headers":{"a":1}}"#, "'headers.a' is not of type string"),

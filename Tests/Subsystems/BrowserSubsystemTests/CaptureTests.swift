@@ -85,6 +85,27 @@ extension BrowserTests {
             #expect(try #require(about["Pages"].flatMap { Int($0) }) >= 3)
         }
 
+        @Test("A frame, the ending of a file and the paper decide what is captured")
+        func asked() async throws {
+            let fixture = try BrowserFixture.shared
+            let output = try await fixture.steps(
+                on: PageCase.path(
+                    "<style>@page{size:A5 portrait}</style><div style=height:2000px></div>"
+                        + PageCase.frame("<body bgcolor=red>", style: "border:0")),
+                """
+                {"do": "screenshot", "frame": "#f", "file": "data:asked/f.png"}, {"do": "screenshot", "file": "data:asked/s.JPG"},
+                {"do": "pdf", "paper": "a3", "landscape": true, "file": "data:asked/p.pdf"}
+                """)
+            #expect([1, 2].map { output.steps[$0].screenshot.width.int } == [300, 1_280])
+            #expect(
+                try await Picture(path: try fixture.file("data:asked/f.png")).pixels([(1, 1), (298, 148)]) == [
+                    red, red,
+                ])
+            #expect(try fixture.content("data:asked/s.JPG").starts(with: [0xff, 0xd8]))
+            let size = try await Self.pdfinfo(try fixture.file("data:asked/p.pdf"))["Page size"]
+            #expect(size?.hasPrefix("119") == true, "\(size ?? "")")
+        }
+
         @Test("Each screenshot and PDF of a script has its own file")
         func script() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)

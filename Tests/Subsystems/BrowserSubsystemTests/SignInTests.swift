@@ -89,6 +89,54 @@ extension BrowserTests {
                     == leaks)
         }
 
+        @Test(
+            "Only a whole word makes a name that of a token",
+            arguments: [
+                ("sidebar", false), ("author", false), ("lastAssessment", false), ("PHPSESSID", true),
+                ("connect.sid", true),
+                ("authState", true), ("csrftoken", true), ("API_KEY", true),
+            ])
+        func names(_ name: String, _ isToken: Bool) {
+            #expect(SavedSignIn.isToken("collapsed", named: name) == isToken)
+        }
+
+        @Test("A stored token is withheld before it is saved, and after the site has replaced it")
+        func fresh() async throws {
+            let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
+            let page = PageCase.path("<p id=i><script>i.append(localStorage.token = crypto.randomUUID())</script>")
+            let output = try await fixture.steps(
+                on: page, ##"{"do": "wait", "selector": "#i"}, {"do": "screenshot"}"##,
+                with: #""save_sign_in": {"name": "fresh"}"#)
+            #expect(output.withheld.strings == ["steps.2.screenshot"])
+            let visit = try await fixture.visit(
+                VisitParameters(url: server.url(page), want: [.text], page: PageOptions(signIn: "fresh")))
+            #expect(visit.withheld.strings == ["text"])
+        }
+
+        @Test("A script that saves a sign-in cannot reach another port of its host")
+        func boundWhileSaving() async throws {
+            let other = try LoopbackSocket.bound()
+            defer { withExtendedLifetime(other) {} }
+            let failure = try await BrowserFixture.shared.failure(
+                on: "account?elsewhere=http://127.0.0.1:\(other.port)/",
+                ##"{"do": "wait", "selector": "a"}, {"do": "click", "selector": "#elsewhere"}"##,
+                with: #""save_sign_in": {"name": "port"}"#)
+            #expect(failure.code == "credential.not-allowed", "\(failure)")
+        }
+
+        @Test("A sign-in that is saved in a new tab has the session storage of the first one")
+        func tabs() async throws {
+            let fixture = try BrowserFixture.shared
+            _ = try await fixture.steps(
+                on: PageCase.path(
+                    "<script>sessionStorage.theme = `dark`</script><a target=_blank href=/account>Open</a>"),
+                ##"{"do": "click", "selector": "a", "new_tab": true}, {"do": "wait", "selector": "#state"}"##,
+                with: #""save_sign_in": {"name": "tabs"}"#)
+            let output = try await fixture.steps(
+                on: "account", ##"{"do": "read", "selector": "#state"}"##, with: #""page": {"sign_in": "tabs"}"#)
+            #expect(output.steps[1].value.string == "undefined dark false")
+        }
+
         @Test("A job fails if its sign-in is missing, or if there is nothing to save")
         func missing() async throws {
             let (fixture, wait) = (try BrowserFixture.shared, #"{"do": "wait", "selector": "button"}"#)

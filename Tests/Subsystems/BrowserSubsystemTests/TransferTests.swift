@@ -84,6 +84,20 @@ extension BrowserTests {
         }
 
         @Test(
+            "A file that the browser shows is saved too, and is requested with the job's headers",
+            arguments: ["image", "text"])
+        func shown(_ path: String) async throws {
+            let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
+            let (url, page) = (server.url("\(path)?shown-\(path)"), PageOptions(headers: ["X-Job": "mine"]))
+            let visit = try await fixture.visit(VisitParameters(url: url, page: page, download: DownloadOptions()))
+            let content = try fixture.content(try #require(visit.download.file.path.string))
+            #expect(path == "text" ? content == Data("words".utf8) : PNGHeader(Array(content))?.width == 40)
+            #expect(try await server.asked("shown-\(path)").allSatisfy { $0.headers["x-job"] == "mine" })
+            let script = try await fixture.steps(on: "small", #"{"do": "goto", "url": "\#(url)", "download": {}}"#)
+            #expect(script.steps[1].download.file.bytes.int == content.count)
+        }
+
+        @Test(
             "A download that does not arrive whole fails the step, and leaves no file", .long,
             arguments: [
                 ("#missing", "browser.download"), ("#cut", "browser.download"), ("#broken", "browser.status-500"),

@@ -157,6 +157,8 @@ extension BrowserTests {
             "A value is returned unchanged; values that JSON does not have are null",
             arguments: [
                 ("9007199254740993n.toString()", #""9007199254740993""#), ("1e21", "1e+21"), ("0.1", "0.1"),
+                ("new Date(0)", #""1970-01-01T00:00:00.000Z""#), ("10n", #""10""#),
+                ("[new Map([[1, 2n]]), new Set([3]), {}]", #"[{"1":"2"},[3],{}]"#), ("({a: [1n]})", #"{"a":["1"]}"#),
                 ("undefined", "null"), ("NaN", "null"), ("new Promise(r => setTimeout(r, 5, 'late'))", #""late""#),
             ])
         func values(_ expression: String, _ json: String) async throws {

@@ -23,6 +23,40 @@ struct BothRootsTests {
         await fixture.subsystem.close()
     }
 
+    @Test("A text full of control characters is read in smaller parts")
+    func controlCharacters() async throws {
+        try await with(.directory) { fixture, a, _ in
+            try await a.write([UInt8](repeating: 0x1B, count: 256 << 10), to: "x")
+            let output: ReadOutput = try await fixture.run(ReadParameters(path: "a:x", encoding: "utf-8"))
+            #expect(output.nextOffset == 128 << 10 && output.content?.utf8.count == 128 << 10)
+        }
+    }
+
+    @Test("A directory is empty when its appended file has been moved away")
+    func leftJournal() async throws {
+        try await with(.directory) { (fixture, a, _) async throws in
+            #expect(try await fixture.failure(AppendParameters(path: "a:d/log", content: "x", parents: true)) == nil)
+            #expect(try await fixture.failure(DeleteParameters(path: "a:d")) == "file.not-empty")
+            #expect(try await fixture.failure(MoveParameters(from: "a:d/log", to: "a:log")) == nil)
+            #expect(try await fixture.failure(DeleteParameters(path: "a:d")) == nil)
+            #expect(try await a.names() == ["log"])
+        }
+    }
+
+    @Test("A path that ends with a slash never names a file", arguments: TestRoot.Kind.available)
+    func slash(_ kind: TestRoot.Kind) async throws {
+        try await with(kind) { fixture, a, _ in
+            try await a.write("x", to: "d/x")
+            #expect(
+                try await fixture.failure(CopyParameters(from: "a:d/x", to: "a:e/", recursive: true))
+                    == "file.invalid-path")
+            #expect(try await fixture.failure(DeleteParameters(path: "a:d/x/")) == "file.not-a-directory")
+            #expect(try await fixture.failure(CopyParameters(from: "a:d/", to: "a:e/", recursive: true)) == nil)
+            #expect(try await fixture.failure(DeleteParameters(path: "a:d/", recursive: true)) == nil)
+            #expect(try await a.names() == ["e/x"])
+        }
+    }
+
     @Test(
         "A file is written once, and then read, hashed, parsed, listed and deleted", arguments: TestRoot.Kind.available)
     func chain(_ kind: TestRoot.Kind) async throws {
@@ -83,7 +117,7 @@ struct BothRootsTests {
         "A program stays executable in a copy and a move", arguments: TestRoot.Kind.available, TestRoot.Kind.available)
     func executable(_ from: TestRoot.Kind, _ to: TestRoot.Kind) async throws {
         try await with(from, to) { fixture, a, b in
-            try await a.files.create(RootedPath("a:d/run"), WriteOptions(access: .executable(true))).commit()
+            try await a.files.create(RootedPath("a:d/run"), WriteOptions(access: .within(0o755))).commit()
             try await a.write("x", to: "d/text")
             _ = try await fixture.text(CopyParameters(from: "a:d", to: "b:d", recursive: true))
             _ = try await fixture.text(MoveParameters(from: "a:d/run", to: "b:moved"))

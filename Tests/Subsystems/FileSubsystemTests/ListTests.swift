@@ -135,6 +135,8 @@ struct GlobTests {
             ("*", "abc"), ("*", ""), ("a*c", "ac"), ("a*c", "abbc"), ("?", "ä"), ("[a-c]x", "bx"), ("[!a-c]", "d"),
             ("[]]", "]"), ("[a-]", "-"), ("**", "a/b/c"), ("**/c", "a/b/c"), ("**/c", "c"), ("a/**/c", "a/c"),
             ("a/**/c", "a/x/y/c"), ("a/*", "a/b"), ("*.tar.*", "x.tar.gz"), ("a**", "a/b"),
+            ("*.{whl,gz}", "a.gz"), ("{a,b}{1,}", "b"), ("{a,b}/**/c", "b/c"), ("{[,}],x}", ","), ("{id}", "{id}"),
+            ("[{]", "{"),
         ])
     func matches(_ pattern: String, _ text: String) throws { #expect(try #require(Glob(pattern)).matches(text)) }
 
@@ -142,7 +144,8 @@ struct GlobTests {
         "does not match",
         arguments: [
             ("*", "a/b"), ("a*c", "acb"), ("?", ""), ("?", "/"), ("?", "ab"), ("[a-c]", "d"), ("[!a-c]", "a"),
-            ("[!a]", "/"), ("a/*", "a/b/c"), ("**/c", "a/bc"), ("a", "A"), ("", "a"),
+            ("[!a]", "/"), ("a/*", "a/b/c"), ("**/c", "a/bc"), ("a", "A"), ("", "a"), ("*.{whl,gz}", "a.zip"),
+            ("{a}", "a"),
         ].filter { !$0.0.isEmpty })
     func matchesNot(_ pattern: String, _ text: String) throws { #expect(try !#require(Glob(pattern)).matches(text)) }
 

@@ -157,6 +157,8 @@ struct CSVReaderTests {
         let pages = try csv(text, dialect, columns: ["a", "b"], bounds(rowsMax: 1))
         #expect(pages.all.rows == [#"{"a":"\"1","b":"2"}"#, #"{"a":"3","b":"4"}"#])
         #expect(message { try csv(text, dialect) }.hasPrefix("the header, line 3: it has the name 'x' twice"))
+        #expect(
+            try csv(Array("\n\na\t\t\n1\t\t".utf8), dialect).all.rows == [#"{"a":"1","column_2":"","column_3":""}"#])
         #expect(message { try csv(text, dialect, columns: ["a"]) }.hasPrefix("the header, line 3: the number"))
     }
 

@@ -28,17 +28,31 @@ struct DownloadAnswerTests {
             isMismatch(judge(head(200, [("Content-Range", "bytes 100-999/1000")]))), "unless it says that it is not")
     }
 
+    @Test("200 with the version of the part must have the size that is known")
+    func sameVersion() {
+        #expect(judge(head(200, [("ETag", #""a""#)])) == .whole(validator: .etag(#""a""#), total: 1_000))
+        #expect(isMismatch(judge(head(200, [("ETag", #""a""#), ("Content-Length", "900")]))))
+    }
+
+    @Test("A range continues a part only in the same encoding")
+    func encodings() {
+        let (plain, packed) = (SourceURL(head(206)), SourceURL(head(206, [("Content-Encoding", "gzip")])))
+        #expect(!packed.hasEncoding(of: plain) && !plain.hasEncoding(of: packed) && packed.hasEncoding(of: packed))
+        #expect(plain.hasEncoding(of: SourceURL(head(206, [("Content-Encoding", "Identity")]))))
+    }
+
     @Test("206 continues the file if it has the missing range of the same version")
     func rest() {
         let etag = ("ETag", #""a""#)
         #expect(judge(head(206, [("Content-Range", "bytes 100-999/1000"), etag])) == .rest(end: 1_000, total: 1_000))
         #expect(judge(head(206, [("Content-Range", "Bytes 100-999/*"), etag])) == .rest(end: 1_000, total: 1_000))
+        #expect(judge(head(206, [("Content-Range", "bytes 100-199/1000"), etag])) == .rest(end: 200, total: 1_000))
     }
 
     @Test(
         "206 with another range, size or version does not fit",
         arguments: [
-            "bytes 99-999/1000", "bytes 101-999/1000", "bytes 100-998/1000", "bytes 100-1999/2000", "bytes */1000",
+            "bytes 99-999/1000", "bytes 101-999/1000", "bytes 100-1999/2000", "bytes */1000",
             "bytes 100-999", "items 100-999/1000", "bytes 100-99/1000", "bytes 100-1000/1000", "bytes 100-/1000", "",
             "bytes -100-999/1000", "bytes +100-999/1000", "bytes 100-99999999999999999999/*",
             "bytes 100-9223372036854775807/*",

@@ -114,12 +114,14 @@ struct RunJobTests {
     @Test("The working directory must be under a root")
     func directory() async throws {
         try await ProcessFixture.use { fixture in
+            try FileManager.default.createDirectory(
+                atPath: "\(fixture.directory)/work", withIntermediateDirectories: true)
             let output = try await fixture.run(#"{"command":"pwd","directory":"data:work"}"#)
             #expect(output.stdout.text?.hasSuffix("/directory/work\n") == true)
             try FileManager.default.createSymbolicLink(
                 atPath: "\(fixture.directory)/out", withDestinationPath: "/")
             for (path, code) in [
-                ("data:../..", "file.invalid-path"),
+                ("data:../..", "file.invalid-path"), ("data:wrok", "file.not-found"),
                 ("else:work", "process.not-allowed"), ("/etc", "file.invalid-path"),
                 ("data:out", "file.outside-root"), ("data:out/etc", "file.outside-root"),
             ] {

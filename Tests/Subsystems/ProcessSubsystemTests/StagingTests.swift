@@ -59,6 +59,64 @@ struct StagingTests {
         }
     }
 
+    @Test("A program that one job has built can be run by the next", arguments: kinds)
+    func executable(_ kind: TestRoot.Kind) async throws {
+        func job(_ script: String, _ member: String) -> String {
+            #"{"command":"sh","arguments":["-c","\#(script)","{tool}"],"\#(member)":{"tool":"data:tool"}}"#
+        }
+        let commands = try CommandDefinition.list(
+            json: #"{"sh": {"run": ["/bin/sh"], "free_arguments": "true", "write": ["data"]}}"#)
+        try await use(kind) { fixture, _ in
+            _ = try await fixture.run(job("echo echo built >$0; chmod +x $0", "outputs")) { $0.commands = commands }
+            #expect(try await fixture.run(job("$0", "inputs")) { $0.commands = commands }.stdout.text == "built\n")
+        }
+    }
+
+    @Test("A program can tell which of two files is newer, also within one second", arguments: kinds)
+    func times(_ kind: TestRoot.Kind) async throws {
+        try await use(kind) { fixture, _ in
+            for (older, newer) in [("a", "b"), ("b", "a"), ("a", "b"), ("b", "a")] {
+                for name in [older, newer] { _ = try await fixture.run(shell("echo $$ >\(name)", Self.inWork)) }
+                #expect(
+                    try await fixture.run(shell("find . -type f -newer \(older)", Self.inWork)).stdout.text
+                        == "./\(newer)\n")
+            }
+        }
+    }
+
+    @Test("Hard links are saved as copies, and a program can open its output by name", arguments: kinds)
+    func ordinary(_ kind: TestRoot.Kind) async throws {
+        try await use(kind) { fixture, root in
+            let output = try await fixture.run(shell("echo x | tee /dev/stderr a >/dev/stdout && ln a b", Self.inWork))
+            #expect(output.stdout.text == "x\n" && output.stderr.text == "x\n")
+            #expect(try await root.text("work/b") == "x\n")
+        }
+    }
+
+    @Test("A file that a program keeps private stays so")
+    func privateFiles() async throws {
+        try await use(.directory) { fixture, root in
+            try await root.write("x", to: "work/old")
+            let script = "chmod 600 old; umask 077; echo >new; echo >{key}"
+            _ = try await fixture.run(shell(script, Self.inWork + #","outputs":{"key":"data:key"}"#))
+            for name in ["work/old", "work/new", "key"] {
+                #expect(try await root.files.status(try RootedPath("data:\(name)"))?.onDisk?.mode == 0o600, "\(name)")
+            }
+        }
+    }
+
+    @Test("A name that the bucket refuses is found before any change", .enabled(if: kinds.contains(.bucket)))
+    func refusedName() async throws {
+        try await use(.bucket) { fixture, root in
+            try await root.write("x", to: "work/k")
+            for name in [#"'a\b'"#, ".uploads/a"] {
+                let script = "rm k; mkdir k .uploads; echo >\(name); rmdir .uploads; true"
+                #expect(try await fixture.failure(shell(script, Self.inWork)).code == "file.invalid-path")
+                #expect(try await root.names() == ["work/k"])
+            }
+        }
+    }
+
     @Test("Each step of git can be a job of its own", arguments: kinds)
     func git(_ kind: TestRoot.Kind) async throws {
         try await use(kind) { fixture, root in
@@ -152,7 +210,7 @@ struct StagingTests {
             let outputs = #","outputs":{"d":"data:d/","f":"data:d/f"},"limits":{"file_bytes":4096}"#
             for (script, code) in [
                 ("ln -s /etc/passwd l", "process.no-output"), ("mkfifo p", "process.no-output"),
-                ("ln a b", "process.no-output"),
+                ("echo >$HOME/a; ln $HOME/a b", "process.no-output"),
                 ("rm -r {d}; ln -s /etc {d}", "process.no-output"), ("echo >f", "process.no-output"),
                 ("echo >.gaia-root", "file.invalid-path"), ("head -c 9999 /dev/zero >cut; true", "process.file-size"),
                 ("touch $(seq 100)", "process.too-large"), ("mkdir -p $(seq -s/ 70)", "process.too-large"),
@@ -194,7 +252,12 @@ struct StagingTests {
         try await use(.directory) { fixture, root in
             for name in ["shared/a", "work/own"] { try await root.write("text", to: name) }
             #expect(symlink("../shared", "\(root.place)/work/link") == 0)
-            #expect(try await fixture.run(shell("cat link/a; rm -r link", Self.inWork)).stdout.text == "text")
+            #expect(symlink("../shared/a", "\(root.place)/work/file") == 0)
+            for script in ["rm -r link; mkdir link; echo >link/b", "rm link/a", "rm file; echo >file", "mkdir link/b"] {
+                #expect(try await fixture.failure(shell(script, Self.inWork)).code == "process.no-output", "\(script)")
+            }
+            #expect(try await root.text("shared/a") == "text")
+            #expect(try await fixture.run(shell("cat link/a; rm -r link file", Self.inWork)).stdout.text == "text")
             #expect(try await root.names() == ["shared/a", "work/own"])
             #expect(symlink("/etc", "\(root.place)/work/link") == 0)
             #expect(try await fixture.failure(shell("true", Self.inWork)).code == "file.outside-root")

@@ -80,7 +80,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             response.hold.wait()
         return None
 
-    do_GET = do_POST = answer
+    do_GET = do_POST = do_PUT = do_PATCH = answer
 
     def log_message(self, *_: Any) -> None:
         pass

@@ -108,7 +108,7 @@ def test_a_job_cannot_choose_where_a_secret_goes(rig: CredentialRig) -> None:
         ("form", post | {"url": f"{bound}/comments", "form": {}}),
         ("form", post | {"url": f"{bound}/login/../comments", "form": {}}),
         ("form", post | {"url": f"{bound}/login?do=comment", "form": {}}),
-        ("form", post | {"form": {}, "follow_redirects": 1}),
+        ("query", {"url": f"{bound}/find?v=1", "follow_redirects": 1}),
         ("form", post | {"form": {"Password": "aaa"}}),
         ("form", post | {"form": {}, "headers": {"Content-Type": "text/plain"}}),
         # Swift joins U+0600 and the character after it.
@@ -190,6 +190,26 @@ def test_a_redirect_takes_no_secret_to_another_host(rig: CredentialRig) -> None:
     assert rig.error(DOWNLOAD, url=bound, path="data:no", credentials=["token"])[0] == "network.bad-url"
     assert rig.error(DOWNLOAD, url=f"{bound}/find?v=1", path="data:no", credentials=["query"])[0] == "network.http-307"
     assert {request.host for request in rig.site.requests} == {bound}
+
+
+@pytest.mark.parametrize("kind", ["form", "json"])
+def test_a_sign_in_follows_only_redirects_that_drop_its_password(rig: CredentialRig, kind: str) -> None:
+    fields = {"user": "ada"} if kind == "form" else {"user": {"name": "ada"}}
+    job = {"url": f"{rig.site.bound}/login", "follow_redirects": 2, "credentials": [kind], kind: fields}
+
+    def redirect(status: int) -> None:
+        answer = Response(status=status, headers={"Location": "/home", "Set-Cookie": "session=1"})
+        rig.site.serve(lambda request: answer if request.path == "/login" else Response(request.headers["cookie"]))
+
+    for method, status in ("POST", 302), ("POST", 303), ("PUT", 303):
+        redirect(status)
+        assert rig.output(API, method=method, **job)["body"] == "session=1"
+        assert [bool(request.body) for request in rig.site.requests] == [True, False]
+    for method, status in ("POST", 307), ("POST", 308), ("PUT", 302), ("PATCH", 301):
+        redirect(status)
+        code, message = rig.error(API, method=method, **job)[:2]
+        assert code == "api.bad-url" and "send the body again" in message
+        assert [request.path for request in rig.site.requests] == ["/login"]
 
 
 def test_a_cookie_with_a_secret_stays_with_its_origin(rig: CredentialRig) -> None:

@@ -293,7 +293,7 @@ class Cases:
 
     def removeRoot(self) -> Case:
         def record() -> None:
-            self.rig.sql("insert into gaia.root values (%s, 'a', '/', '{}', false) returning 1", self.name)
+            self.rig.sql("insert into gaia.root values (%s, 'a', '/', '{}', false, true) returning 1", self.name)
 
         record()
         return Case(("DELETE", f"/v1/roots/{self.name}", None), f"select from gaia.root where name = '{self.name}'", record)

@@ -214,6 +214,33 @@ def test_local_and_read_only_roots_need_no_identity(fleet: Fleet) -> None:
 
 
 @pytest.mark.long
+def test_a_worker_that_can_only_read_a_root_leaves_its_writes_to_the_others(fleet: Fleet) -> None:
+    data = fleet.directory("data")
+    writer = fleet.start("writer", f"data={data}")
+    fleet.start("reader", f"data={data}:ro")
+    assert [ended(job) for job in [fleet.write(f"data:{number}") for number in range(10)]] == [FIRST_ATTEMPT] * 10
+    assert fleet.states() == {"writer": "same", "reader": "read-only"}
+    assert " root " not in fleet.output("status")
+
+    stop(writer)
+    waiting = [fleet.write("data:a"), fleet.job("file.delete", path="data:1")]
+    waiting.append(fleet.job("api.request", url=f"{fleet.site}/small", response="file"))
+    fleet.wait_until_left(3)
+    assert ended(fleet.job("file.read", path="data:0")) == FIRST_ATTEMPT
+    assert "reader can only read it" in fleet.output("job", "explain", waiting[0].id)
+    assert "no live worker for them can write to the fleet's root data" in fleet.output("status")
+    writer = fleet.start("writer", f"data={data}")
+    assert [ended(job) for job in waiting] == [FIRST_ATTEMPT] * 3
+
+    # An operator can also mean that nobody writes there any more.
+    stop(writer)
+    fleet.gaia("root", "set", "data")
+    assert ended(fleet.write("data:b")) == ("discarded", 1, ["file.read-only"])
+    fleet.start("writer", f"data={data}")
+    assert fleet.states() == {"writer": "same", "reader": "read-only"}
+
+
+@pytest.mark.long
 def test_a_large_result_is_not_written_to_another_root(fleet: Fleet) -> None:
     stop(fleet.start("a", f"data={fleet.directory('a')}"))
     fleet.start("b", f"data={fleet.directory('b')}")

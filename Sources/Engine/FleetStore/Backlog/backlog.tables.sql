@@ -46,7 +46,8 @@ create table gaia.backlog (
     taken_at timestamptz,
     -- A sequence number for each pick of a job. Unlike `taken_at`, it rises even if the clock is set back.
     take_number bigint,
-    -- The roots that the job needs, sorted. We only learn them when a worker that lacks one has picked the job: see gaia.leave.
+    -- The roots that the job needs, sorted. If it writes to `data`, they are {data,data:rw}. We only learn them when a worker that lacks one
+    -- has picked the job: see gaia.leave.
     roots text[] not null default '{}',
     primary key (key, subsystem),
     constraint backlog_owner check (num_nonnulls(worker, epoch, request, taken_at) = case state when 'taken' then 4 else 0 end)

@@ -44,6 +44,7 @@ select name, mode, is_remote, chooser, ready.startable,
             select distinct type, roots
             from (select * from gaia.lane where subsystem = name and head is not null and roots <> '{}' limit 1000) lane,
                 gaia.lane_jobs(name, subject, priority, type, roots, head, 1)
+            -- Keeps the planner from moving the costly check below into this subquery, where it would run for each lane.
             offset 0
         ) needed
         where gaia.is_served(type) and not gaia.is_served(type, roots)

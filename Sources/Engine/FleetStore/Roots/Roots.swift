@@ -9,11 +9,11 @@ package struct RootReport: Encodable, Sendable, Equatable {
     package let problem: String?
     private let location: String
     private let unsupported: [String]
-    private let isLocal, isDefault: Bool
+    private let isLocal, isDefault, isWritable: Bool
 
     package init(_ root: RootDescription, identity: String?, problem: String? = nil) {
         (name, location, isLocal, isDefault) = (root.name, root.location, root.isLocal, root.isDefault)
-        (self.identity, self.problem) = (identity, problem?.repaired(lengthMax: 300))
+        (self.identity, self.problem, isWritable) = (identity, problem?.repaired(lengthMax: 300), root.isWritable)
         // The other workers can have another kind of storage under the name of a local root.
         unsupported = root.isLocal ? [] : root.unsupported.map(\.rawValue)
     }
@@ -24,14 +24,27 @@ package enum RootState: String, Codable, Sendable, CaseIterable {
     case same, local, different, unreadable
     /// It is not in the worker's settings.
     case absent
+    /// It is the fleet's, but the worker has it with `:ro`, and others can write to it.
+    case readOnly = "read-only"
+
+    /// Whether the worker runs the jobs that read the root.
+    package var isUsable: Bool { self == .same || self == .local || self == .readOnly }
+}
+
+/// What a job needs of a root, as `gaia.backlog.roots` has it: the root's name, and to write also `NAME:rw`.
+package enum RootNeed {
+    package static func writing(_ root: String) -> String { "\(root):rw" }
+
+    /// The roots of some needs, each once.
+    package static func roots(of needs: [String]) -> [String] { Set(needs.map(\.rootOfPath)).sorted() }
 }
 
 /// What the ledger tells a worker about one root of the fleet.
 package struct RootComparison: Decodable, Sendable, Equatable {
     package let name: String
     package let state: RootState
-    /// Whether the worker must leave its jobs to others.
-    package let isLacking: Bool
+    /// The worker must leave the jobs with this ``RootNeed`` to others.
+    package let lacks: String?
     package let isDefault: Bool
 }
 
@@ -105,7 +118,7 @@ extension FleetStore {
 
     /// Removes the roots that no live worker has.
     package func removeUnusedRoots() async throws {
-        let used = Set(try await rootWorkers().filter { $0.state == .same || $0.state == .local }.map(\.root))
+        let used = Set(try await rootWorkers().filter(\.state.isUsable).map(\.root))
         for root in try await roots() where !used.contains(root.name) { _ = try await removeRoot(root.name) }
     }
 

@@ -2,25 +2,31 @@
 
 -- The members of `gaia.worker.roots`.
 create or replace function gaia.reported_roots(reports jsonb)
-returns table (name text, identity text, location text, problem text, unsupported text[], is_local boolean, is_default boolean)
+returns table (name text, identity text, location text, problem text, unsupported text[], is_local boolean, is_default boolean,
+    is_writable boolean)
 language sql immutable as $$
     select * from jsonb_to_recordset(reports)
-        as report (name text, identity text, location text, problem text, unsupported text[], is_local boolean, is_default boolean)
+        as report (name text, identity text, location text, problem text, unsupported text[], is_local boolean, is_default boolean,
+            is_writable boolean)
 $$;
 
 -- For each root of the fleet, whether a worker with these reports can run its jobs. A worker without reports opens no roots, so it lacks none.
+-- - lacks: null, or the root's name, or 'NAME:rw' if it cannot run the jobs that write there. See gaia.backlog.roots.
 create or replace function gaia.compare_roots(reports jsonb)
-returns table (name text, state text, is_lacking boolean, identity text, location text, problem text)
+returns table (name text, state text, lacks text, identity text, location text, problem text)
 language sql stable as $$
-    select root.name, compared.state, compared.state not in ('same', 'local'), report.identity, report.location, report.problem
+    select root.name, compared.state,
+        case when compared.state = 'read-only' then root.name || ':rw' when compared.state not in ('same', 'local') then root.name end,
+        report.identity, report.location, report.problem
     from gaia.root
     left join gaia.reported_roots(reports) report on report.name = root.name
     cross join lateral (
         select case when report.name is null then 'absent'
             when report.is_local then 'local'
             when report.problem is not null then 'unreadable'
-            when report.identity is not distinct from root.identity then 'same'
-            else 'different' end as state
+            when report.identity is distinct from root.identity then 'different'
+            when root.is_writable and not report.is_writable then 'read-only'
+            else 'same' end as state
     ) compared
     where reports is not null
 $$;
@@ -29,9 +35,11 @@ $$;
 -- writes nothing unless something has changed.
 create or replace function gaia.report_roots(the_worker bigint, reports jsonb) returns void
 language plpgsql as $$
+declare
+    is_changed boolean;
 begin
-    insert into gaia.root (name, identity, location, unsupported, is_default)
-    select name, identity, location, unsupported, is_default from gaia.reported_roots(reports) report
+    insert into gaia.root (name, identity, location, unsupported, is_default, is_writable)
+    select name, identity, location, unsupported, is_default, is_writable from gaia.reported_roots(reports) report
     where not exists (
         select from gaia.root
         where name = report.name and (identity is not null or report.identity is null) and (is_default or not report.is_default))
@@ -41,7 +49,10 @@ begin
         select excluded.identity, excluded.location, excluded.unsupported, now() where root.identity is null and excluded.identity is not null
         union all
         select root.identity, root.location, root.unsupported, root.since where root.identity is not null or excluded.identity is null);
-    if found then
+    is_changed := found;
+    update gaia.root set is_writable = true from gaia.reported_roots(reports) report
+    where root.name = report.name and root.identity = report.identity and report.is_writable and not root.is_writable;
+    if is_changed or found then
         -- Workers that lack the new root must stop taking its jobs now.
         perform pg_notify('gaia_roots', '');
     end if;

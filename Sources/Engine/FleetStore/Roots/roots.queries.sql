@@ -6,7 +6,7 @@ select gaia.report_roots($1, $2::text::jsonb)::text as nothing;
 
 -- name: rootsCompare
 -- $1 the reports of a worker
-select name, compared.state, compared.is_lacking, root.is_default
+select name, compared.state, compared.lacks, root.is_default
 from gaia.compare_roots($1::text::jsonb) compared join gaia.root using (name)
 order by name;
 
@@ -28,7 +28,8 @@ order by compared.name, compared.state, min(worker.name) limit $1;
 -- Records the root that a live worker has. No row: that worker does not run, or has not read such a root.
 -- $1 root, $2 the worker's name
 with changed as (
-    update gaia.root set identity = report.identity, location = report.location, unsupported = report.unsupported, since = now()
+    update gaia.root set identity = report.identity, location = report.location, unsupported = report.unsupported,
+        is_writable = report.is_writable, since = now()
     from (
         select report.* from gaia.worker, gaia.reported_roots(worker.roots) report
         where worker.name = $2 and state <> 'gone' and lease_until > now() and report.name = $1 and problem is null

@@ -14,6 +14,8 @@ create table gaia.root (
     unsupported text[] not null,
     -- Whether a worker writes results there if their jobs name no path.
     is_default boolean not null,
+    -- Whether a worker has had it without `:ro`. Workers that can only read it then leave the jobs that write to the others.
+    is_writable boolean not null,
     since timestamptz not null default now(),
     -- When a worker last began to remove the unfinished writes of ended jobs. Workers take turns, so their number does not matter.
     swept_at timestamptz not null default '-infinity'

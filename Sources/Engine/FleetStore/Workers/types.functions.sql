@@ -86,5 +86,5 @@ language sql stable as $$
         where state = 'live' and lease_until > now() and mode <> 'intake' and subsystem = any (subsystems)
           and (types ? the_type or not exists (select from jsonb_object_keys(types) handled where starts_with(handled, subsystem || '.')))
           and (the_roots = '{}'
-            or not exists (select from gaia.compare_roots(worker.roots) root where is_lacking and root.name = any (the_roots))))
+            or not exists (select from gaia.compare_roots(worker.roots) where lacks = any (the_roots))))
 $$;

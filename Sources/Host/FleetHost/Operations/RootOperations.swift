@@ -59,7 +59,7 @@ package struct SetRoot: ChangingOperation {
         if worker == nil, groups.count > 1 {
             throw Problem(
                 .conflict,
-                "the workers have different storage under the name '\(name)'; choose one with --worker, from: gaia root list"
+                "the workers have the root '\(name)' in different ways; choose one with --worker, from: gaia root list"
             )
         }
         guard let chosen = worker ?? groups.first?.names.first, !chosen.utf8.contains(0),

@@ -14,6 +14,19 @@ struct DescribedNode: DevToolsAnswer, Decodable {
     }
 }
 
+/// The answer to `Runtime.evaluate` for the expression of a job.
+struct ExpressionValue: DevToolsAnswer {
+    var json: String
+    var isBigInt: Bool
+    var exception: Runtime.Exception?
+
+    init(json: JSONSlice) throws {
+        let evaluation = try Runtime.Evaluation(json: json)
+        (self.json, exception) = (evaluation.value?.text ?? "null", evaluation.exception)
+        isBigInt = try json["result"]?["type"]?.decode(String.self) == "bigint"
+    }
+}
+
 /// The answer to `Page.captureScreenshot`.
 struct CapturedScreenshot: DevToolsAnswer {
     /// The image file, decoded.

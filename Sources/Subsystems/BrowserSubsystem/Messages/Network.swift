@@ -11,16 +11,22 @@ enum Network {
 
     struct Request: Decodable, Sendable {
         var method: String
+        var url: String
+        var headers: [String: String]
+        var hasPostData: Bool?
     }
 
     struct ResponseReceived: DevToolsEvent {
         static let method = "Network.responseReceived"
+        var requestId: String
+        var loaderId: String
         var type: String
         var response: Response
         var frameId: String?
     }
 
     struct Response: Decodable, Sendable {
+        var status: Int
         var headers: [String: String]
     }
 

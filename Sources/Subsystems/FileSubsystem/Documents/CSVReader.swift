@@ -142,6 +142,10 @@ package struct CSVReader: RowReader {
     }
 
     private mutating func endHeader() throws(DocumentError) {
+        // Spreadsheets export the unused columns of their range, which have no names.
+        if fields.count(where: \.isEmpty) > 1 {
+            fields = fields.enumerated().map { $1.isEmpty ? "column_\($0 + 1)" : $1 }
+        }
         if columns == nil, let name = Self.repeatedName(in: fields) {
             note("it has the name '\(name.prefix(100))' twice; give other names in 'columns'")
         }

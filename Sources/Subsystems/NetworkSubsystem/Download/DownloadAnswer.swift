@@ -26,14 +26,16 @@ struct SourceURL: Sendable, Equatable, Codable {
 
     init(_ head: CurlResponse) {
         let url = head.finalURL
-        encoding = head.status == 416 ? nil : head.header("Content-Encoding").map { Digest.sha256($0.lowercased()) }
+        encoding = head.header("Content-Encoding").flatMap {
+            $0.lowercased() == "identity" ? nil : Digest.sha256($0.lowercased())
+        }
         whole = Digest.sha256(url)
         withoutQuery = Digest.sha256(Array(url.utf8.prefix { $0 != UInt8(ascii: "?") }))
     }
 
-    /// Whether a range can be in the same encoding. Some servers give a file and its compressed form one ETag. A range need not repeat
-    /// the header (RFC 9110, 15.3.7).
-    func hasEncoding(of range: SourceURL) -> Bool { range.encoding == nil || range.encoding == encoding }
+    /// Some servers give a file and its compressed form one ETag, and compress no range. So a range without the header cannot continue
+    /// a compressed part, although RFC 9110, 15.3.7 allows a server to leave it out.
+    func hasEncoding(of range: SourceURL) -> Bool { range.encoding == encoding }
 
     /// Whether a validator that came from this URL identifies a version at another one. Two files can have the same validator, and
     /// a link such as `/latest` can lead to another file at any time.
@@ -97,7 +99,15 @@ enum DownloadAnswer: Equatable {
             }
             // With a transfer coding, Content-Length must be ignored (RFC 9112, 6.3).
             let length = head.header("Transfer-Encoding") == nil ? head.header("Content-Length") : nil
-            return .whole(validator: Validator(head), total: length.flatMap { Int64($0) })
+            let (validator, total) = (Validator(head), length.flatMap { Int64($0) })
+            // One version has one size. So we notice a body that is cut off, or that is only the rest.
+            guard validator != nil, validator == part.validator, let known = part.total else {
+                return .whole(validator: validator, total: total)
+            }
+            guard total ?? known == known else {
+                return .mismatch("the server sent \(total ?? 0) bytes of a file that had \(known) before")
+            }
+            return .whole(validator: validator, total: known)
         case 206: return rest(head, part)
         case 416:
             // The response that RFC 9110 defines if the partial file is already complete.
@@ -122,13 +132,12 @@ enum DownloadAnswer: Equatable {
         guard first == part.offset else {
             return .mismatch("the server sent a range from byte \(first) instead of \(part.offset)")
         }
-        if let total = range.total {
-            guard last == total - 1 else {
-                return .mismatch("the server sent a range that ends at \(last) of \(total)")
-            }
-            if let known = part.total, known != total {
-                return .mismatch("the file has \(total) bytes now, and had \(known) before")
-            }
+        if let length = head.header("Content-Length").flatMap({ Int64($0) }), length != last + 1 - first {
+            return .mismatch("the server sent \(length) bytes for the range from \(first) to \(last)")
+        }
+        // The range can end before the file does, because some servers limit its size. The next request asks for the rest.
+        if let total = range.total, let known = part.total, known != total {
+            return .mismatch("the file has \(total) bytes now, and had \(known) before")
         }
         // Some servers ignore If-Range and only look at Range, so check the version here.
         switch (head.header(validator.header), validator) {

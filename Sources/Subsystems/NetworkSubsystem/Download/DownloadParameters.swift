@@ -106,16 +106,15 @@ package struct DownloadParameters: JobParameters {
             // The same parser that the request uses.
             return try CurlURL(url).limitHost
         } catch {
-            throw InvalidParameters("'url' is not valid: \(error.message); write it as http://host/path")
+            throw InvalidParameters(
+                "'url' is not valid: \(error.message); write it as http://host/path, with %20 for a space")
         }
     }
 
     /// The parsed `path`.
     func target() throws(InvalidParameters) -> RootedPath {
         do throws(FileError) {
-            let path = try RootedPath(self.path)
-            guard !path.isRoot else { throw FileError(.isDirectory, self.path, "is the root itself, not a file") }
-            return path
+            return try RootedPath(file: path)
         } catch {
             throw InvalidParameters("'path' is not valid: \(error.description)")
         }

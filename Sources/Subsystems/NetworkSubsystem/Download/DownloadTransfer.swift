@@ -178,6 +178,9 @@ actor DownloadTransfer {
             try await part.begin(validator, total: total, from: source, isStorable: isStorable)
             end = total
         case .rest(let last, let total):
+            if state.source?.hasEncoding(of: source) == false {
+                throw Mismatch(reason: "the server sent a range in another Content-Encoding than before")
+            }
             try check(source, continues: state)
             received.resumed = state.offset
             (end, isOpenEnded) = (total ?? last, total == nil)
@@ -195,9 +198,6 @@ actor DownloadTransfer {
     }
 
     private func check(_ source: SourceURL, continues state: PartialState) throws {
-        if state.source?.hasEncoding(of: source) == false {
-            throw Mismatch(reason: "the server sent a range in another Content-Encoding than before")
-        }
         // With a checksum, a mixture of two files is found at the end. So such a download can go on at another mirror.
         guard checks.checksum == nil, let validator = state.validator,
             state.source?.shares(validator, with: source) == false

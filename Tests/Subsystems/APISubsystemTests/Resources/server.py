@@ -100,7 +100,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         else:
             threading.Event().wait()
 
-    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = answer
+    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = do_MKCOL = do_PROPFIND = answer
 
     def drain(self, length):
         count = 0

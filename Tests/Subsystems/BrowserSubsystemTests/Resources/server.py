@@ -69,6 +69,10 @@ class Handler(BaseHTTPRequestHandler):
             found = [entry for entry in log if asked.get('id', '') in entry['query']]
         self.answer(json.dumps(found), 'application/json')
 
+    def get_page(self, asked):
+        """The page that the query has."""
+        self.answer('<!doctype html>' + asked['html'])
+
     def get_status(self, asked):
         status = int(asked['status'])
         headers = [('Retry-After', asked['after'])] if 'after' in asked else []
@@ -150,6 +154,11 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self):
         url = urlsplit(self.path)
+        asked = dict(parse_qsl(url.query))
+        time.sleep(int(asked.get('ms', '0')) / 1000)
+        if url.path in ('/status', '/hang'):
+            self.rfile.read(int(self.headers.get('Content-Length', '0')))
+            return getattr(self, 'get_' + url.path[1:])(asked)
         body = self.rfile.read(int(self.headers.get('Content-Length', '0')))
         kind = self.headers.get('Content-Type', '')
         if url.path == '/slow-submit':
@@ -169,7 +178,7 @@ class Handler(BaseHTTPRequestHandler):
             log.append({'address': self.server.server_address[0], 'method': 'POST', 'path': url.path,
                         'query': url.query, 'headers': {}, 'fields': fields})
         rows = ''.join(f'<dt>{name}<dd id="{name}">{value}</dd>' for name, value in fields.items())
-        self.answer(f'<title>Received</title><h1>Received</h1><dl>{rows}</dl>')
+        self.answer(f'<title>Received</title><h1>Received</h1><dl>{rows}</dl>', headers=[('Cache-Control', 'no-store')])
 
 
 class Server(ThreadingHTTPServer):
