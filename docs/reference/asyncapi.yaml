@@ -859,7 +859,7 @@ components:
         json: {description: 'a JSON body, in place of body'}
         method:
           description: GET when absent
-          enum: [GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS]
+          enum: [GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS, PROPFIND, PROPPATCH, MKCOL, COPY, MOVE, REPORT, SEARCH, QUERY, PURGE]
           type: string
         multipart:
           description: the parts of a form with files, in place of body
@@ -961,7 +961,7 @@ components:
             ignore:
               description: what does not fail the job, although it has not asked for it
               items:
-                enum: [downloads, new_tabs, file_choosers, invalid_forms]
+                enum: [downloads, new_tabs, file_choosers, invalid_forms, open_requests]
                 type: string
               type: array
             locale: {description: a BCP 47 tag such as de-DE, type: string}
@@ -1021,10 +1021,11 @@ components:
                   file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
                     type: string}
                 type: object
-              expect: {description: 'type: what the field must have afterwards, if the page reformats the text', maxLength: 10000, type: string}
-              expression: {description: 'evaluate: JavaScript; a promise is awaited, the value must be JSON', maxLength: 262144, type: string}
-              file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
+              expect: {description: 'type: what the field must have afterwards, if the page reformats the text', maxLength: 524288,
                 type: string}
+              expression: {description: 'evaluate: JavaScript; a promise is awaited, the value must be JSON', maxLength: 262144, type: string}
+              file: {description: 'the file, as root:path; a JPEG if it ends with .jpg or .jpeg; when absent, a path derived from the
+                  job''s key', format: gaia-write-path, type: string}
               files:
                 description: 'upload: the files, each as root:path'
                 items: {format: gaia-read-path, type: string}
@@ -1036,15 +1037,17 @@ components:
               ms: {description: 'wait: time to wait', maximum: 600000, minimum: 0, type: integer}
               new_tab: {description: 'the step must open a new tab, in which the script goes on until a step close_tab', type: boolean}
               paper:
-                description: a4 when absent
+                description: when this and landscape are absent, the page's own size, or else a4
                 enum: [a3, a4, a5, letter, legal]
                 type: string
+              paste: {description: 'type: insert the whole text at once, without keys; for editors, and for texts above 10000 bytes',
+                type: boolean}
               selector: {description: 'a CSS selector of the element; optional for press, wait and goto', maxLength: 4096, type: string}
               state:
                 description: 'wait: the state of the element; visible when absent'
                 enum: [visible, attached, hidden]
                 type: string
-              text: {description: 'type: the text to type; wait: the text that the page must show', maxLength: 10000, type: string}
+              text: {description: 'type: the text to type; wait: the text that the page must show', maxLength: 524288, type: string}
               timeout_ms: {description: for this step; step_timeout_ms when absent, maximum: 1200000, minimum: 1, type: integer}
               url: {description: 'goto: http:// or https://', format: uri, maxLength: 32768, type: string}
               values:
@@ -1059,7 +1062,8 @@ components:
             required: [do]
             type: object
           type: array
-        timeout_ms: {description: for the whole script; 60000 when absent, maximum: 1200000, minimum: 1, type: integer}
+        timeout_ms: {description: 'for the whole script, from when it has a tab; when absent, 60000 and the time for typing', maximum: 1200000,
+          minimum: 1, type: integer}
       required: [steps]
       title: browser.script.v1
       type: object
@@ -1229,7 +1233,7 @@ components:
             ignore:
               description: what does not fail the job, although it has not asked for it
               items:
-                enum: [downloads, new_tabs, file_choosers, invalid_forms]
+                enum: [downloads, new_tabs, file_choosers, invalid_forms, open_requests]
                 type: string
               type: array
             locale: {description: a BCP 47 tag such as de-DE, type: string}
@@ -1257,7 +1261,7 @@ components:
               type: string}
             landscape: {type: boolean}
             paper:
-              description: a4 when absent
+              description: when this and landscape are absent, the page's own size, or else a4
               enum: [a3, a4, a5, letter, legal]
               type: string
           type: object
@@ -1267,14 +1271,14 @@ components:
           type: array
         screenshot:
           additionalProperties: false
-          description: take a screenshot, as a PNG file
+          description: take a screenshot, as a PNG or JPEG file
           properties:
-            file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
-              type: string}
+            file: {description: 'the file, as root:path; a JPEG if it ends with .jpg or .jpeg; when absent, a path derived from the
+                job''s key', format: gaia-write-path, type: string}
             full_page: {description: 'capture the whole page, up to 16384 pixels, instead of the viewport', type: boolean}
           type: object
         selector: {description: a CSS selector; the page counts as loaded when a matching element is visible, maxLength: 4096, type: string}
-        timeout_ms: {description: for the whole visit; 30000 when absent, maximum: 240000, minimum: 1, type: integer}
+        timeout_ms: {description: 'for the whole visit, from when it has a tab; 30000 when absent', maximum: 240000, minimum: 1, type: integer}
         url: {description: 'http:// or https://', format: uri, maxLength: 32768, type: string}
         wait_until:
           description: when the page counts as loaded; load when absent, or selector if there is one
@@ -1510,8 +1514,8 @@ components:
       properties:
         cursor: {description: next_cursor of the previous page, maxLength: 4000, type: string}
         depth: {description: 'levels to list; 1, the directory''s own entries, when absent', maximum: 128, minimum: 1, type: integer}
-        glob: {description: 'a pattern for names, such as *.txt; with a / for paths under the directory, such as **/a/*.txt', maxLength: 256,
-          type: string}
+        glob: {description: 'a pattern for names, such as *.txt or *.{png,jpg}; with a / for paths under the directory, such as **/a/*.txt',
+          maxLength: 256, type: string}
         limit: {description: page size, minimum: 1, type: integer}
         path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
         types:
