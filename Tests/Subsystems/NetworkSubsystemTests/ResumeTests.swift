@@ -82,7 +82,7 @@ struct ResumeTests {
         #expect(try await FileServer.shared.value.asked(id).last?.range == "bytes=200000-")
     }
 
-    @Test("A wrong response to a range request is refused", arguments: ["early", "short", "silent", "gone"])
+    @Test("A wrong response to a range request is refused", arguments: ["early", "short", "length", "silent", "gone"])
     func wrongRange(_ how: String) async throws {
         let (url, id) = try await FileServer.shared.value.url(300_000, "cut=100000&range=\(how)")
         try await NetworkFixture.with { fixture in

@@ -281,6 +281,7 @@ class Cases:
                 "location": "/",
                 "unsupported": [],
                 "is_default": False,
+                "is_writable": True,
             }
             self.rig.sql(
                 "insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until) "

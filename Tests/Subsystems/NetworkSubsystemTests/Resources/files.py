@@ -6,7 +6,8 @@ id=NAME         requests are counted per name; "first request" below means the f
 cut=N           the connection closes after N bytes of body, for the first `cuts` (1) requests
 stall=N         the first request stops after N bytes and stays open
 change=1        from the second request on, the file has other content and another ETag
-range=half      the second request gets half of the announced range
+range=half      the second request gets half of the announced range, without Content-Length
+range=length    the same, with the Content-Length of that half
 range=open      the same, but it announces only that half, and no size of the file
 range=ignore    ignores Range; =blind: ignores If-Range; =early, =short, =silent, =gone: a wrong 206 or a 416
 etag=none|weak  no ETag, or a weak one; modified=old adds a usable Last-Modified, modified=now one that is too recent
@@ -92,12 +93,12 @@ async def serve_file(writer, size, options, headers):
         if first >= size or how == "gone":
             writer.write(head(416, [("Content-Range", f"bytes */{size}"), ("Content-Length", "4")]) + b"none")
             return
-        end = (first + size) // 2 if how in ("half", "open") and turn == 2 else size
+        end = (first + size) // 2 if how in ("half", "length", "open") and turn == 2 else size
         told = {"early": f"bytes {first - 1}-{size - 1}/{size}", "short": f"bytes {first}-{size - 2}/{size}"}
         told["open"] = f"bytes {first}-{end - 1}/*"
         if how != "silent":
             answer.append(("Content-Range", told.get(how, f"bytes {first}-{size - 1}/{size}")))
-        writer.write(head(206, answer + [("Content-Length", end - first)]))
+        writer.write(head(206, answer if how == "half" else answer + [("Content-Length", end - first)]))
         size = end
     elif options.get("nolength") == "chunked":
         writer.write(head(200, answer + [("Transfer-Encoding", "chunked")]) + b"%x\r\n" % size)
