@@ -98,12 +98,12 @@ struct FloorStatements: Sendable {
     /// For the table of ``FleetStore/makeBareTable()``, which has only a key, a state and a token.
     static let bare = FloorStatements(
         claim: """
-            insert into floor as f (key, state, token) select key, 'running', 1 from unnest($1::text[]) key order by key
+            insert into public.floor as f (key, state, token) select key, 'running', 1 from unnest($1::text[]) key order by key
             on conflict (key) do update set state = 'running', token = f.token + 1 where f.state <> 'succeeded'
             returning key, token
             """,
         complete: """
-            update floor f set state = 'succeeded', finished_at = now()
+            update public.floor f set state = 'succeeded', finished_at = now()
             from unnest($1::text[], $2::int8[]) as o (key, token) where f.key = o.key and f.token = o.token returning 1
             """)
 }
@@ -112,7 +112,7 @@ extension FleetStore {
     func makeBareTable() async throws {
         try await pool.script(
             """
-            create table if not exists floor (
+            create table if not exists public.floor (
                 key text primary key, state text not null, token bigint not null, finished_at timestamptz
             ) with (fillfactor = 45)
             """)
