@@ -195,7 +195,7 @@ def test_a_redirect_takes_no_secret_to_another_host(rig: CredentialRig) -> None:
 @pytest.mark.parametrize("kind", ["form", "json"])
 def test_a_sign_in_follows_only_redirects_that_drop_its_password(rig: CredentialRig, kind: str) -> None:
     fields = {"user": "ada"} if kind == "form" else {"user": {"name": "ada"}}
-    job = {"url": f"{rig.site.bound}/login", "follow_redirects": 2, "credentials": [kind], kind: fields}
+    job: dict[str, Any] = {"url": f"{rig.site.bound}/login", "follow_redirects": 2, "credentials": [kind], kind: fields}
 
     def redirect(status: int) -> None:
         answer = Response(status=status, headers={"Location": "/home", "Set-Cookie": "session=1"})
