@@ -222,7 +222,7 @@ package final class FileRoots: Sendable {
 }
 
 extension FileStatus {
-    /// - Throws: unless it is a regular file with at most so many hard links.
+    /// - Throws: if it is not a regular file, or has more hard links than `links`.
     func checkRegular(_ subject: String, links: Int = 1) throws(FileError) {
         switch kind {
         case .file: break

@@ -403,7 +403,7 @@
 
     paperSheet: null,
 
-    // The browser takes the orientation from the page's style sheet even if it is told the size of the paper.
+    // The orientation in the page's style sheet overrides the paper size that we pass to the browser, so this resets it.
     overridePaper(isOn) {
         const others = [...this.get(document, 'adoptedStyleSheets')].filter(one => one !== this.paperSheet);
         this.paperSheet = new CSSStyleSheet();

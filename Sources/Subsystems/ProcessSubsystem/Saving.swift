@@ -87,7 +87,7 @@ struct Saving: Sendable {
             else { continue }
             throw JobFailure(
                 .permanent, code: "process.no-output",
-                message: "the program has changed '\(path)', but '\(link)' is a link, of which it had only a copy; "
+                message: "the program has changed '\(path)', but '\(link)' is a link, and programs get only a copy; "
                     + "let it change the link's target, or only remove the link")
         }
     }
