@@ -1,5 +1,5 @@
-# Prepares the servers and the tokens. It runs before each install, upgrade and rollback, and can be repeated.
-# templates/migration.yaml appends the calls for the values of a release.
+# Prepares the servers and the tokens. It runs with each install, upgrade and rollback, and can be repeated.
+# templates/migration.yaml appends the calls for the values of a release, and sets `labels` and `annotations` to JSON objects.
 #
 # Secrets go from here straight to Kubernetes. So they are in no log, and not in Helm's history.
 set -euo pipefail
@@ -25,9 +25,15 @@ has_secret() { # SECRET
 }
 
 store() { # SECRET VALUE
+    local metadata="{name: $1, labels: $labels, annotations: $annotations}"
     request "$1?fieldManager=gaia-fleet&force=true" --fail --request PATCH --header 'Content-Type: application/apply-patch+yaml' \
-        --data-binary @- <<<"{apiVersion: v1, kind: Secret, metadata: {name: $1}, stringData: {token: '$2'}}"
+        --data-binary @- <<<"{apiVersion: v1, kind: Secret, metadata: $metadata, stringData: {token: '$2'}}"
     echo "the Secret $1 has a new token"
+}
+
+update_metadata() { # SECRET
+    request "$1" --fail --request PATCH --header 'Content-Type: application/merge-patch+json' \
+        --data-binary "{\"metadata\": {\"labels\": $labels, \"annotations\": $annotations}}"
 }
 
 # A token has the name of its Secret, with the namespace in front. It gets a new secret only if one of the two is missing.

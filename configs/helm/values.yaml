@@ -30,9 +30,29 @@ settings: {}
 secretFiles: {}
 #  ca.pem: {name: gaia, key: ca.pem}
 
-# For all pods. You can also set affinity, env, envFrom, imagePullSecrets, nodeSelector, podAnnotations, podLabels,
-# priorityClassName, tolerations, volumeMounts and volumes.
+# For every object. Pods get the labels, but not the annotations, so a new annotation restarts nothing.
+commonLabels: {}
+commonAnnotations: {}
+
+# For each part: the migration, the dispatcher, web and each worker. These have the form that Kubernetes gives them: affinity, env,
+# envFrom, imagePullSecrets, nodeSelector, priorityClassName, tolerations, volumeMounts and volumes.
 defaults:
+  # labels: {}          # labels and annotations: for a part's Deployment or Job, and the objects that belong to it
+  # annotations: {}
+  # podLabels: {}
+  # podAnnotations: {}
+  # sidecars: []        # containers that start first and stop last; without a securityContext, they get the one below
+  # initContainers: []  # they run after the sidecars have started, and get the securityContext in the same way
+  # serviceAccount:     # without it, Deployments use the namespace's default account, and the chart creates one for the migration
+  #   create: true      # false: the account with this name exists
+  #   name: fleet       # without it, each part has its own, such as RELEASE-web; with it, also set migration.serviceAccount.name
+  #   annotations: {}
+  #   labels: {}
+  # Gives all containers a token for the Kubernetes API. The migration's own container always has one.
+  automountServiceAccountToken: false
+  # A constraint without a labelSelector counts the pods of its own part.
+  topologySpreadConstraints:
+    - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway}
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 512Mi}
@@ -47,15 +67,27 @@ defaults:
     readOnlyRootFilesystem: true
     capabilities: {drop: [ALL]}
 
-# The migration, the dispatcher, web and each worker can override `database`, `amqp`, `settings`, `secretFiles` and all that is
-# under `defaults`. Maps are merged, and lists are replaced. All but the migration can also have `replicas` (2 by default) and
-# `serviceAccountName`. With separate roles (docs/how-to/hardening.md), the migration needs gaia_owner and gaia-admin:
+# Each part can override `database`, `amqp`, `settings`, `secretFiles` and all that is under `defaults`:
+# - Maps are merged.
+# - env, imagePullSecrets, initContainers, sidecars and volumes are merged by name, and volumeMounts by mountPath. An entry replaces
+#   the whole entry with its name. Other lists are replaced.
+# - An empty value ([], {} or "") drops what `defaults` has under that key.
+# All but the migration can also have `replicas` (2 by default). With separate roles (docs/how-to/hardening.md), the migration needs
+# gaia_owner and gaia-admin:
 #   dispatcher:
 #     database: {url: "postgres://gaia_dispatcher@db.example/gaia", password: {name: gaia, key: database-dispatcher}}
 
 migration:
+  # With false, you must do its work yourself. Helm's notes list the commands.
+  enabled: true
   # Creates a token with the role admin, in the Secret RELEASE-first-token.
   firstToken: true
+  # hook:
+  #   enabled: true  # false: a plain Job, which starts together with the pods
+  #   events: [pre-install, pre-upgrade, pre-rollback]
+  #   weight: 0      # its service account and rights get this weight minus 1
+  # backoffLimit: 1
+  # activeDeadlineSeconds: 600  # without it, there is no limit
 
 dispatcher: {}
 

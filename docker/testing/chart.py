@@ -35,17 +35,44 @@ PULL = {
 }
 SCALING = {"minReplicas": 1, "maxReplicas": 3, "jobsPerReplica": 8}
 
+# With separate roles, all pods reach the database only through a sidecar, as with a cloud's SQL proxy. So the migration fails if the
+# sidecar starts late, and a drain fails if it stops early.
+PROXY = """
+global
+    maxconn 200
+listen database
+    bind :6432
+    timeout connect 30s
+    timeout client 1h
+    timeout server 1h
+    server postgres postgres.gaia.svc:5432
+"""
+CONTAINER = {"image": "{repository}:{tag}".format(**IMAGE), "volumeMounts": [{"name": "shared", "mountPath": "/shared"}]}
+SIDECAR = CONTAINER | {
+    "name": "proxy", "command": ["bash", "-c", 'echo "$0" >/shared/proxy.cfg && exec tini -- haproxy -db -f /shared/proxy.cfg', PROXY],
+    "startupProbe": {"tcpSocket": {"port": 6432}, "periodSeconds": 1, "failureThreshold": 120},
+}
+# It succeeds only if the sidecar runs, and if it has no token for Kubernetes.
+INIT = CONTAINER | {"name": "wait", "command": ["bash", "-c", ": </dev/tcp/127.0.0.1/6432 && [[ ! -e /var/run/secrets ]]"]}
+PLATFORM = {
+    "sidecars": [SIDECAR], "initContainers": [INIT], "volumes": [{"name": "shared", "emptyDir": {}}],
+    "serviceAccount": {"create": True, "annotations": {"example.com/identity": "fleet"}},
+    "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "kubernetes.io/os", "whenUnsatisfiable": "DoNotSchedule"}],
+    "podLabels": {"mesh": False}, "podAnnotations": {"example.com/port": 9464},
+}
+NOTE = "it's \"$HOME\" and $(PATH)"
 
-def servers(role: str, user: str, database: str = "gaia") -> dict:
+
+def servers(role: str, user: str, database: str = "gaia", host: str = "postgres.gaia.svc", mode: str = "verify-full") -> dict:
     ca = "/etc/gaia/ca.pem"
     return {
-        "database": {"url": f"postgres://{role}@postgres.gaia.svc/{database}?sslmode=verify-full&sslrootcert={ca}"},
+        "database": {"url": f"postgres://{role}@{host}/{database}?sslmode={mode}&sslrootcert={ca}"},
         "amqp": {"url": f"amqps://{user}@rabbitmq.gaia.svc:5671/{database}?cacertfile={ca}"},
     }
 
 
 def separate(role: str, user: str) -> dict:
-    values = servers(f"gaia_{role}", f"gaia-{user}")
+    values = servers(f"gaia_{role}", f"gaia-{user}", host="127.0.0.1:6432", mode="verify-ca")
     values["database"]["password"] = {"name": "servers", "key": f"database-{role}"}
     values["amqp"]["password"] = {"name": "servers", "key": f"amqp-{user}"}
     return values
@@ -166,15 +193,37 @@ def check_smallest(system: Kubernetes) -> None:
     expect(system.ready("worker") == pods, "a failed upgrade has replaced workers")
     say("a misspelt setting stops an upgrade before it changes a pod")
 
+    system.run("create", "serviceaccount", "theirs")
+    theirs = {"migration": {"serviceAccount": {"create": True, "name": "theirs"}}}
+    expect_failure("is not part of this release", lambda: install(system, SMALLEST | theirs))
+    say("the migration's hook does not replace somebody else's service account")
+
     check_rotation(system)
 
     old = tokens(system)
     system.run("delete", "secret", "gaia-first-token")
-    install(system, SMALLEST)
+    install(system, SMALLEST | {"migration": {"serviceAccount": {"name": "theirs"}}})
     expect(tokens(system)["gaia-first-token"] != old["gaia-first-token"], "the first token has not changed")
     run_job(system, "gaia.noop.v1")
-    say("an upgrade replaces a token whose Secret was deleted")
+    say("with an existing service account, an upgrade replaces a token whose Secret was deleted")
+    check_without_hook(system)
     uninstall(system)
+
+
+def check_without_hook(system: Kubernetes) -> None:
+    def jobs() -> set[str]:
+        return set(system.run("get", "jobs", "--output=name").split()) - {"job.batch/gaia-migration"}
+
+    seen: set[str] = set()
+    for team in ("a", "b"):
+        install(system, SMALLEST | {"migration": {"hook": {"enabled": False}, "podLabels": {"team": team}}})
+        wait_until("one new Job in place of the old one", lambda: len(now := jobs()) == 1 and not now & seen)
+        seen |= jobs()
+        system.run("wait", "--for=condition=complete", TIMEOUT, *jobs())
+    install(system, SMALLEST | {"migration": {"enabled": False}})
+    wait_until("the removal of the Job", lambda: not jobs())
+    expect("gaia topology apply" in system.helm("get", "notes", "gaia"), "the notes do not say what to run")
+    say("the migration runs as a plain Job in each upgrade, and can be turned off")
 
 
 def check_rotation(system: Kubernetes) -> None:
@@ -208,17 +257,41 @@ def with_roles(release: str, **workers: dict) -> dict:
         "volumeMounts": [{"name": "files", "mountPath": "/srv/files"}],
     }
     return COMMON | separate("worker", "worker") | {
-        # So that all pods fit on a node with two cores.
-        "defaults": {"resources": {"requests": {"cpu": "50m"}}},
+        "commonLabels": {"cost-center": 12345678},
+        "commonAnnotations": {"example.com/note": NOTE},
+        # The small request lets all pods fit on a node with two cores.
+        "defaults": PLATFORM | {"resources": {"requests": {"cpu": "50m"}}},
         "bucket": {
             "url": "s3://gaia/data", "endpoint": "https://store.gaia.svc:8333", "caFile": "/etc/gaia/ca.pem",
             "accessKey": {"name": "store", "key": "access-key"}, "secretKey": {"name": "servers", "key": "store-secret"},
         },
-        "migration": separate("owner", "admin"),
+        "migration": separate("owner", "admin") | {"hook": {"weight": -5}},
         "dispatcher": separate("dispatcher", "dispatcher"),
         "web": separate("web", "web") | {"ingress": {"host": "fleet.example", "className": "any", "tlsSecretName": "tls"}},
         "workers": {"builtin": builtin} | workers,
     }
+
+
+def accounts(system: Kubernetes) -> set[str]:
+    """The ids of the service accounts. If Helm created one again, the tokens of running pods would become invalid."""
+    return set(system.run("get", "serviceaccounts", "--selector=cost-center", "--output=jsonpath={..uid}").split())
+
+
+def check_platform(system: Kubernetes) -> None:
+    kinds = "deployments,jobs,services,ingresses,pdb,serviceaccounts,secrets"
+    found = json.loads(system.run("get", kinds, "--selector=cost-center=12345678", "--output=json"))["items"]
+    names = {f"{each['kind']}/{each['metadata']['name']}" for each in found if each["metadata"]["annotations"]["example.com/note"] == NOTE}
+    wanted = {"Job/gaia-migration", "Deployment/gaia-web", "ServiceAccount/gaia-web", "Secret/gaia-first-token", "Secret/gaia-metrics-token"}
+    expect(wanted <= names, f"these lack the common label or annotation: {wanted - names}")
+    components = set()
+    for pod in json.loads(system.run("get", "pods", "--selector=cost-center=12345678,mesh=false", "--output=json"))["items"]:
+        component, spec = pod["metadata"]["labels"]["app.kubernetes.io/component"], pod["spec"]
+        components.add(component)
+        expect(spec["serviceAccountName"] == f"gaia-{component}", f"{component} has another service account")
+        expect([each["name"] for each in spec["initContainers"]] == ["proxy", "wait"], f"{component} has other containers")
+        expect(component in spec["topologySpreadConstraints"][0]["labelSelector"]["matchLabels"].values(), f"{component} is not spread")
+    expect(components == {"migration", "dispatcher", "web", "worker-builtin"}, f"only these pods have the labels: {components}")
+    say("the migration and all Deployments have the sidecar, the init container, an account, the spread and the labels")
 
 
 def check_upgrade(system: Kubernetes, jobs: int) -> None:
@@ -264,10 +337,12 @@ def kubernetes(system: Kubernetes, jobs: int) -> None:
     install(system, with_roles(OLD))
     run_job(system, "gaia.noop.v1")
     say("a fleet with separate roles runs a job")
-    first = tokens(system)
+    check_platform(system)
+    first, first_accounts = tokens(system), accounts(system)
     check_upgrade(system, jobs)
     check_own_workers(system)
     check_rollback(system)
     expect(first.items() <= tokens(system).items(), "an upgrade or the rollback has changed a token")
+    expect(len(first_accounts) == 3 and accounts(system) == first_accounts, "an upgrade or the rollback has replaced a service account")
     uninstall(system)
-    say("the tokens were kept, and helm uninstall removes the fleet")
+    say("the tokens and service accounts were kept, and helm uninstall removes the fleet")

@@ -79,7 +79,8 @@ class Kubernetes(System):
         if not self.owns_namespace:
             raise Failure("the test has started none")
         pods = self.run("get", "pods", "--field-selector=status.phase!=Pending", "--output=name").split()
-        return self.run("get", "pods,events") + "".join(self.run("logs", "--prefix", "--timestamps", pod) for pod in pods)
+        every = ["--all-containers", "--ignore-errors"]
+        return self.run("get", "pods,events") + "".join(self.run("logs", "--prefix", "--timestamps", *every, pod) for pod in pods)
 
     def down(self) -> None:
         if self.owns_namespace:

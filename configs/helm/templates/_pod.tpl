@@ -1,52 +1,14 @@
-{{/*
-A *part* is the migration, the dispatcher, web or one entry of `workers`. This gives all parts by name, each with the shared
-values merged into its own.
-*/}}
-{{- define "gaia.parts" -}}
-{{- if and .Chart.IsRoot .Values.global }}{{ fail "this chart reads nothing under global; see values.yaml" }}{{ end }}
-{{- include "gaia.refusePasswords" (dict "value" (toJson .Values | fromJson) "path" list) }}
-{{- $parts := dict }}
-{{- range $kind := list "migration" "dispatcher" "web" }}
-  {{- $_ := set $parts $kind (merge (dict "kind" $kind) (get $.Values $kind)) }}
-{{- end }}
-{{- range $name, $worker := .Values.workers }}
-  {{- $_ := set $parts (print "worker-" $name) $worker }}
-{{- end }}
-{{- range $name, $own := $parts }}
-  {{- $shared := merge (pick $.Values "database" "amqp" "settings" "secretFiles") $.Values.defaults }}
-  {{- if not (has $own.kind (list "swift" "pull")) }}
-    {{- $_ := set $shared "image" (mergeOverwrite (dict "tag" $.Chart.AppVersion) $.Values.image) }}
-  {{- end }}
-  {{- $fullName := print $.Release.Name "-" $name }}
-  {{- $selector := dict "app.kubernetes.io/instance" $.Release.Name "app.kubernetes.io/component" $name }}
-  {{- $_ := set $parts $name (mergeOverwrite (deepCopy $shared) $own (dict "name" $fullName "selector" $selector)) }}
-  {{- include "gaia.refuseSecretsOfPart" (get $parts $name) }}
-{{- end }}
-{{- toYaml $parts }}
-{{- end }}
-
-{{- define "gaia.labels" -}}
-app.kubernetes.io/name: {{ .Chart.Name }}
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-{{- end }}
-
-{{/* Takes the root, a name, and optionally `annotations` and `labels`. */}}
-{{- define "gaia.metadata" -}}
-metadata:
-  name: {{ quote .name }}
-  namespace: {{ .root.Release.Namespace | quote }}
-  labels: {{- merge (include "gaia.labels" .root | fromYaml) (.labels | default dict) | toYaml | nindent 4 }}
-  {{- with .annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-{{- end }}
-
-{{/* The pod of a part. Takes the root and the part. */}}
+{{/* The pod of a part: of each Deployment, and of the migration. Takes the root and the part. */}}
 {{- define "gaia.pod" -}}
+{{- $text := include "gaia.uncheckedPod" . }}
+{{- include "gaia.checkPod" (dict "spec" (fromYaml $text).spec "path" .part.path) }}
+{{- $text }}
+{{- end }}
+
+{{- define "gaia.uncheckedPod" -}}
 {{- $root := .root }}
 {{- $release := .root.Release.Name }}
-{{- with .part }}
+{{- with $part := .part }}
 {{- $isPull := eq .kind "pull" }}
 {{- $isMigration := eq .kind "migration" }}
 {{- $hasAdmin := not (or $isPull $isMigration) }}
@@ -54,18 +16,29 @@ metadata:
 {{- $hasBucket := and $bucket.url (has .kind (list "builtin" "web")) }}
 {{- $settings := .settings | default dict -}}
 metadata:
-  labels: {{- merge (include "gaia.labels" $root | fromYaml) .selector (.podLabels | default dict) | toYaml | nindent 4 }}
+  {{- $labels := list $root.Values.commonLabels .podLabels (include "gaia.labels" $root | fromYaml) .selector }}
+  labels: {{- include "gaia.strings" $labels | fromJson | toYaml | nindent 4 }}
   annotations:
     {{- if not $isPull }}
     {{- /* With a ConfigMap, the old pods would get the new settings. It would also not exist yet when the migration runs. */}}
     gaia-fleet/settings: {{ toYaml $settings | quote }}
     {{- end }}
-    {{- with .podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
+    {{- with include "gaia.strings" (list .podAnnotations) | fromJson }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  {{- with pick . "affinity" "imagePullSecrets" "nodeSelector" "priorityClassName" "serviceAccountName" "tolerations" }}
-  {{- toYaml . | nindent 2 }}
+  {{- $optional := pick . "affinity" "imagePullSecrets" "priorityClassName" "tolerations" }}
+  {{- $_ := set $optional "nodeSelector" (include "gaia.strings" (list .nodeSelector) | fromJson) }}
+  {{- $_ := set $optional "serviceAccountName" .serviceAccount.name }}
+  {{- $_ := set $optional "initContainers" (include "gaia.initContainers" . | fromYamlArray) }}
+  {{- $spread := list }}
+  {{- range .topologySpreadConstraints }}
+    {{- $constraint := deepCopy . }}
+    {{- $spread = append $spread (set $constraint "labelSelector" (dig "labelSelector" (dict "matchLabels" $part.selector) .)) }}
   {{- end }}
-  automountServiceAccountToken: {{ hasKey . "serviceAccountName" }}
+  {{- $_ := set $optional "topologySpreadConstraints" $spread }}
+  {{- range $key, $value := $optional }}
+    {{- with $value }}{{ dict $key . | toYaml | nindent 2 }}{{ end }}
+  {{- end }}
+  automountServiceAccountToken: {{ .automountServiceAccountToken | default false }}
   {{- /* For a release with the name gaia, these variables would look like settings. */}}
   enableServiceLinks: false
   securityContext: {{- toYaml .podSecurityContext | nindent 4 }}
@@ -75,12 +48,6 @@ spec:
   {{- /* A worker returns its jobs after the drain, and must not be killed before that. */}}
   {{- $afterDrain := add 15 (div (dig "worker" "drain_ms" 25000 $settings) 1000) }}
   terminationGracePeriodSeconds: {{ .terminationGracePeriodSeconds | default ($isPull | ternary 40 (max 40 $afterDrain)) | int }}
-  topologySpreadConstraints:
-    - maxSkew: 1
-      topologyKey: kubernetes.io/hostname
-      whenUnsatisfiable: ScheduleAnyway
-      labelSelector:
-        matchLabels: {{- toYaml .selector | nindent 10 }}
   {{- end }}
   containers:
     - name: gaia
@@ -156,6 +123,9 @@ spec:
         {{- if not $isPull }}
         - {name: gaia, mountPath: /etc/gaia, readOnly: true}
         {{- end }}
+        {{- if $isMigration }}
+        - {name: gaia-account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+        {{- end }}
         {{- with .volumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
   volumes:
     - {name: tmp, emptyDir: {}}
@@ -178,6 +148,58 @@ spec:
           - secret: {name: {{ quote $secret.name }}, items: [{key: {{ quote $secret.key }}, path: {{ quote $path }}}]}
           {{- end }}
     {{- end }}
+    {{- if $isMigration }}
+    {{- /* The script needs the account's token to store Secrets. With an automatic mount, each sidecar would get it too. */}}
+    - name: gaia-account
+      projected:
+        sources:
+          - serviceAccountToken: {path: token}
+          - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+          - downwardAPI:
+              items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]
+    {{- end }}
     {{- with .volumes }}{{ toYaml . | nindent 4 }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/*
+The sidecars and init containers of a part. A sidecar is an init container that keeps running: Kubernetes stops it after the main
+container. So it outlives a worker's drain, and does not keep the migration's Job from ending.
+*/}}
+{{- define "gaia.initContainers" -}}
+{{- $containers := list }}
+{{- range .sidecars }}{{ $containers = append $containers (set (deepCopy .) "restartPolicy" "Always") }}{{ end }}
+{{- $containers = concat $containers (deepCopy (.initContainers | default list)) }}
+{{- range $containers }}
+  {{- if and $.securityContext (not (hasKey . "securityContext")) }}{{ $_ := set . "securityContext" $.securityContext }}{{ end }}
+{{- end }}
+{{- toYaml $containers }}
+{{- end }}
+
+{{/* Kubernetes would find most of these conflicts too, but only after the migration has run. Takes a pod's `spec`, and the part's `path`. */}}
+{{- define "gaia.checkPod" -}}
+{{- $volumes := list }}
+{{- range .spec.volumes }}
+  {{- if has .name $volumes }}{{ fail (printf "%s: two volumes have the name %s; rename yours" $.path .name) }}{{ end }}
+  {{- $volumes = append $volumes .name }}
+{{- end }}
+{{- $names := list }}
+{{- range $container := concat .spec.containers (.spec.initContainers | default list) }}
+  {{- if has .name $names }}
+    {{- fail (printf "%s: two containers have the name %s; rename the sidecar or init container" $.path .name) }}
+  {{- end }}
+  {{- $names = append $names .name }}
+  {{- range .volumeMounts }}
+    {{- if not (has .name $volumes) }}
+      {{- fail (printf "%s: the container %s mounts the unknown volume %s; add it to volumes" $.path $container.name .name) }}
+    {{- end }}
+  {{- end }}
+  {{- range $port := .restartPolicy | empty | ternary list .ports }}
+    {{- range (first $.spec.containers).ports }}
+      {{- if or (eq (int .containerPort) (int $port.containerPort)) (eq .name ($port.name | default "")) }}
+        {{- fail (printf "%s: gaia has the port %s (%v); use another port name and number for %s" $.path .name .containerPort $container.name) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 {{- end }}

@@ -8,9 +8,11 @@ and never the secret.
 (?i)(^|[_.-])(secret|token|key|password|passwd|pwd)$|(password|apikey)$|^GAIA_(SECRET_)
 {{- end }}
 
-{{/* Checks the settings, variables and arguments of a part. */}}
+{{/* Checks the settings, variables and arguments of a part, a sidecar or an init container. */}}
 {{- define "gaia.refuseSecretsOfPart" -}}
 {{- $secretName := include "gaia.secretName" . }}
+{{- /* Other programs take the path of a key, or a variable that Kubernetes expands, under names such as --tls-key. */}}
+{{- $reference := "^(/[\\w/.-]+[.]\\w+|[$][(]\\w+[)])$" }}
 {{- range $section, $settings := .settings }}
   {{- range $key, $value := $settings }}
     {{- if and $value (regexMatch $secretName $key) (not (kindIs "map" $value)) }}
@@ -35,13 +37,16 @@ and never the secret.
   {{- end }}
 {{- end }}
 {{- range .env }}
-  {{- if and (or (regexMatch $secretName .name) (has .name $secretVariables)) (or .value (dig "valueFrom" "configMapKeyRef" "" .)) }}
+  {{- $isLiteral := and .value (or $.kind (not (regexMatch $reference .value))) }}
+  {{- if and (or (regexMatch $secretName .name) (has .name $secretVariables)) (or $isLiteral (dig "valueFrom" "configMapKeyRef" "" .)) }}
     {{- fail (printf "the variable %s in env is a secret; put it into a Secret, and use valueFrom.secretKeyRef" .name) }}
   {{- end }}
 {{- end }}
-{{- range concat (.command | default list) (.args | default list) }}
+{{- $words := concat (.command | default list) (.args | default list) }}
+{{- range $index, $_ := $words }}
   {{- $option := regexFind "^--[\\w-]+" . }}
-  {{- if and $option (regexMatch $secretName $option) }}
+  {{- $argument := eq . $option | ternary (index (append $words "") (add1 $index)) (trimPrefix (print $option "=") .) }}
+  {{- if and $option (regexMatch $secretName $option) (or $.kind (not (regexMatch $reference $argument))) }}
     {{- fail (printf "the option %s takes a secret; put it into a Secret, and pass that in env with valueFrom.secretKeyRef" $option) }}
   {{- end }}
 {{- end }}
@@ -61,7 +66,12 @@ and never the secret.
 {{- else if kindIs "string" .value }}
   {{- $inUser := "://[^/?#\\s]*:[^/?#\\s]*@|://[^/?#:@\\s\\[]*:[^/@\\s]*[^/@\\s0-9][^@\\s]*@|^[\\w.-]+:[^/@\\s]+@[\\w.-]+:[0-9]+/?$" }}
   {{- $inQuery := "(?i)[?&]([\\w-]*(password|secret|token|api[_-]?key)|key)=|(^|[ ;])(ssl)?password *= *[^$\" ]" }}
-  {{- if or (regexMatch $inUser .value) (regexMatch $inQuery .value) }}
+  {{- $text := .value }}
+  {{- /* In a container, Kubernetes fills in $(NAME). In a pod's annotation, a tool such as Vault's injector fills in a template. */}}
+  {{- if or (has "sidecars" $path) (has "initContainers" $path) (has "podAnnotations" $path) }}
+    {{- $text = regexReplaceAll "(:|= *)([$][(]\\w+[)]|[{][{][^}]*[}][}])" $text "" }}
+  {{- end }}
+  {{- if or (regexMatch $inUser $text) (regexMatch $inQuery $text) }}
     {{- fail (printf "%s contains a password; put it into a Secret (docs/how-to/kubernetes.md#secrets)" (join "." $path)) }}
   {{- end }}
 {{- end }}

@@ -5,7 +5,7 @@
 {{- if .keda }}
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
-{{ include "gaia.metadata" (dict "root" $ "name" $worker.name) }}
+{{ include "gaia.metadata" (dict "root" $ "name" $worker.name "from" (list $worker)) }}
 spec:
   scaleTargetRef: {name: {{ $worker.name }}}
   minReplicaCount: {{ .minReplicas }}
@@ -24,7 +24,7 @@ spec:
 {{- else }}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
-{{ include "gaia.metadata" (dict "root" $ "name" $worker.name) }}
+{{ include "gaia.metadata" (dict "root" $ "name" $worker.name "from" (list $worker)) }}
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: {{ $worker.name }}}
   minReplicas: {{ .minReplicas }}

@@ -2,7 +2,7 @@
 ---
 apiVersion: apps/v1
 kind: Deployment
-{{ include "gaia.metadata" (dict "root" $ "name" .name "labels" .selector) }}
+{{ include "gaia.metadata" (dict "root" $ "name" .name "from" (list . (dict "labels" .selector))) }}
 spec:
   {{- if not .autoscaling }}
   replicas: {{ dig "replicas" 2 . }}
@@ -17,7 +17,7 @@ spec:
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-{{ include "gaia.metadata" (dict "root" $ "name" .name) }}
+{{ include "gaia.metadata" (dict "root" $ "name" .name "from" (list .)) }}
 spec:
   maxUnavailable: 1
   {{- /* While the database is down, no pod is ready. That must not block the drain of a node. */}}

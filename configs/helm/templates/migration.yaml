@@ -1,56 +1,73 @@
-{{- $parts := include "gaia.parts" . | fromYaml }}
-{{- $part := $parts.migration }}
+{{- include "gaia.checkMigration" . }}
+{{- if .Values.migration.enabled }}
+{{- include "gaia.checkMigrationAccount" . }}
+{{- $part := (include "gaia.parts" . | fromYaml).migration }}
+{{- $steps := include "gaia.migrationSteps" . | fromYaml }}
 
 {{- /* The script, and the Secrets that it can read and write. */}}
-{{- $secrets := list (print .Release.Name "-metrics-token") }}
-{{- $script := list (.Files.Get "migrate.sh") (print "metrics_token " (last $secrets)) }}
-{{- if $part.firstToken }}
-  {{- $secrets = append $secrets (print .Release.Name "-first-token") }}
-  {{- $script = append $script (print "token " (last $secrets) " --role admin") }}
+{{- $script := list (.Files.Get "migrate.sh") }}
+{{- range $name, $map := dict "labels" .Values.commonLabels "annotations" .Values.commonAnnotations }}
+  {{- $script = append $script (printf "%s='%s'" $name (include "gaia.strings" (list $map) | replace "'" "'\\''")) }}
 {{- end }}
-{{- range $worker := $parts }}
-  {{- if has .kind (list "swift" "pull") }}
-    {{- range .subsystems }}
-      {{- $script = append $script (print "gaia subsystem add " . " --" $worker.kind) }}
-    {{- end }}
-  {{- end }}
-  {{- if eq .kind "pull" }}
-    {{- $secrets = append $secrets (print .name "-token") }}
-    {{- $grants := "" }}
-    {{- range .subsystems }}{{ $grants = print $grants " --grant work:" . }}{{ end }}
-    {{- range .grants }}{{ $grants = print $grants " --grant " (squote .) }}{{ end }}
-    {{- $script = append $script (print "worker_token " (last $secrets) $grants) }}
-  {{- end }}
+{{- $secrets := list (print .Release.Name "-metrics-token") }}
+{{- $script = concat $script (list (print "metrics_token " (first $secrets))) $steps.subsystems }}
+{{- range $steps.tokens }}
+  {{- $secrets = append $secrets .secret }}
+  {{- $script = append $script (join " " (list .function .secret .options)) }}
+{{- end }}
+{{- if or .Values.commonLabels .Values.commonAnnotations }}
+  {{- range $secrets }}{{ $script = append $script (print "update_metadata " .) }}{{ end }}
 {{- end }}
 {{- /* Kubernetes turns $$ into $, and would otherwise expand $(NAME). */}}
 {{- $_ := set $part "command" (list "bash" "-c" (join "\n" $script | replace "$" "$$")) }}
-{{- $_ := set $part "serviceAccountName" $part.name }}
+{{- $pod := include "gaia.pod" (dict "root" $ "part" $part) }}
 
-{{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade,pre-rollback" }}
-{{- $briefly := dict "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-{{- $before := include "gaia.metadata" (dict "root" $ "name" $part.name "annotations" (merge $briefly $hook)) -}}
+{{- /* The Job's name, and the annotations of the Job and of its rights. */}}
+{{- $isHook := dig "hook" "enabled" true $part }}
+{{- $name := $part.name }}
+{{- $job := dict }}
+{{- $rights := dict }}
+{{- if $isHook }}
+  {{- $events := dig "hook" "events" (list "pre-install" "pre-upgrade" "pre-rollback") $part | join "," }}
+  {{- $weight := dig "hook" "weight" 0 $part | int }}
+  {{- $job = dict "helm.sh/hook" $events "helm.sh/hook-weight" $weight "helm.sh/hook-output-log-policy" "hook-failed" }}
+  {{- $rights = dict "helm.sh/hook" $events "helm.sh/hook-weight" (sub $weight 1) "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- else }}
+  {{- /* A Job cannot be changed, so each upgrade needs a new name. With `helm template`, the revision is always 1. */}}
+  {{- $name = print (trunc 54 $name) "-" (print .Release.Revision $pod | sha256sum | trunc 8) }}
+{{- end }}
+{{- $rights = dict "annotations" $rights }}
+{{- if $part.serviceAccount.create }}
+---
 apiVersion: v1
 kind: ServiceAccount
-{{ $before }}
+{{ include "gaia.metadata" (dict "root" $ "name" $part.serviceAccount.name "from" (list $part $part.serviceAccount $rights)) }}
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-{{ $before }}
+{{ include "gaia.metadata" (dict "root" $ "name" $part.name "from" (list $part $rights)) }}
 rules:
   - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson $secrets }}, verbs: [get, create, patch, delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-{{ $before }}
+{{ include "gaia.metadata" (dict "root" $ "name" $part.name "from" (list $part $rights)) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $part.name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $part.name }}, namespace: {{ quote .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ quote $part.serviceAccount.name }}, namespace: {{ quote .Release.Namespace }}}
 ---
 apiVersion: batch/v1
 kind: Job
-{{ include "gaia.metadata" (dict "root" $ "name" $part.name "annotations" (set $hook "helm.sh/hook-output-log-policy" "hook-failed")) }}
+{{ include "gaia.metadata" (dict "root" $ "name" $name "from" (list $part (dict "annotations" $job))) }}
 spec:
-  backoffLimit: 1
-  {{- /* The Job stays for a day, so that you can read its log. */}}
+  backoffLimit: {{ dig "backoffLimit" 1 $part | int }}
+  {{- with $part.activeDeadlineSeconds }}
+  activeDeadlineSeconds: {{ int . }}
+  {{- end }}
+  {{- if $isHook }}
+  {{- /* A hook stays for a day, so that you can read its log. A plain Job must stay, or Argo CD and Flux would create it again. */}}
   ttlSecondsAfterFinished: 86400
-  template: {{- include "gaia.pod" (dict "root" $ "part" $part) | nindent 4 }}
+  {{- end }}
+  template: {{- $pod | nindent 4 }}
+{{- end }}

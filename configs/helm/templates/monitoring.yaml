@@ -1,7 +1,7 @@
 {{- with .Values.monitoring }}
 {{- if and .labels (not (or .podMonitor .rules)) }}{{ fail "monitoring.labels needs monitoring.podMonitor or monitoring.rules" }}{{ end }}
 {{- end }}
-{{- $metadata := include "gaia.metadata" (dict "root" $ "name" .Release.Name "labels" .Values.monitoring.labels) }}
+{{- $metadata := include "gaia.metadata" (dict "root" $ "name" .Release.Name "from" (list .Values.monitoring)) }}
 {{- if .Values.monitoring.podMonitor }}
 ---
 apiVersion: monitoring.coreos.com/v1

@@ -1,7 +1,7 @@
 {{- $web := (include "gaia.parts" . | fromYaml).web -}}
 apiVersion: v1
 kind: Service
-{{ include "gaia.metadata" (dict "root" $ "name" $web.name "annotations" $web.service.annotations) }}
+{{ include "gaia.metadata" (dict "root" $ "name" $web.name "from" (list $web $web.service)) }}
 spec:
   {{- omit $web.service "annotations" | toYaml | nindent 2 }}
   selector: {{- toYaml $web.selector | nindent 4 }}
@@ -11,7 +11,7 @@ spec:
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-{{ include "gaia.metadata" (dict "root" $ "name" $web.name "annotations" .annotations) }}
+{{ include "gaia.metadata" (dict "root" $ "name" $web.name "from" (list $web .)) }}
 spec:
   {{- with .className }}
   ingressClassName: {{ quote . }}
