@@ -1,7 +1,9 @@
-# For `promtool test rules`. Each alert is tested just before and just after it fires.
+# For `promtool test rules`. Each alert is tested just before and just after it fires. Other series in a test are near misses,
+# which must stay silent.
 # clients/python/tests/test_alerts.py tests them from their causes.
 rule_files: [alerts.yml]
 evaluation_interval: 30s
+group_eval_order: [gaia-records, gaia-decisions, gaia-jobs, gaia-processes, gaia-warnings]
 tests:
   # GaiaJobIndeterminate: one job, which the first sample already has. The alert outlasts a change of the leader
   - <<: &usual {interval: 1m, external_labels: {gaia_docs: "https://example.org/docs"}}
@@ -141,13 +143,27 @@ tests:
               summary: "The database has failed over or was restored, and may have lost commits"
               description: "gaia status says since when. Enqueue the jobs from that time again."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiadatabasewentback"
-  # GaiaJobErrors: programs can fail more often
+  # GaiaJobErrors: a frequent type, and a rare one in a busy subsystem. Programs can fail more often
   - <<: *usual
     input_series:
+      - series: 'gaia_type_discarded_jobs{subsystem="api",type="api.request.v1",window="1h"}'
+        values: '_x5 20x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="api",type="api.request.v1",window="1h"}'
+        values: '_x5 980x20'
       - series: 'gaia_subsystem_discarded_ratio{subsystem="api"}'
-        values: '0x4 0.02x40'
+        values: '0x4 0.02x20'
+      - series: 'gaia_type_discarded_jobs{subsystem="browser",type="browser.visit.v1",window="1h"}'
+        values: '_x5 20x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="browser",type="browser.visit.v1",window="1h"}'
+        values: '_x5 980x20'
       - series: 'gaia_subsystem_discarded_ratio{subsystem="browser"}'
-        values: '0x4 0.02x40'
+        values: '0x4 0.02x20'
+      - series: 'gaia_type_discarded_jobs{subsystem="shop",type="shop.refund.v1",window="24h"}'
+        values: '_x5 3x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="shop",type="shop.refund.v1",window="24h"}'
+        values: '_x5 0x20'
+      - series: 'gaia_subsystem_discarded_ratio{subsystem="shop"}'
+        values: '0x4 0.0001x20'
     alert_rule_test:
       - eval_time: 9m
         alertname: GaiaJobErrors
@@ -155,18 +171,92 @@ tests:
       - eval_time: 10m
         alertname: GaiaJobErrors
         exp_alerts:
-          - exp_labels: {severity: critical, subsystem: api}
+          - exp_labels: {severity: critical, subsystem: api, type: api.request.v1}
             exp_annotations:
-              summary: "2% of the last hour's jobs of api are discarded"
+              summary: "2% of the recent jobs of api.request.v1 are discarded"
               description: "gaia dead list shows the causes. Fix them, then retry or drop the jobs."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiajoberrors"
-  # GaiaRetryStorm: a single retry does not count
+          - exp_labels: {severity: critical, subsystem: shop, type: shop.refund.v1}
+            exp_annotations:
+              summary: "100% of the recent jobs of shop.refund.v1 are discarded"
+              description: "gaia dead list shows the causes. Fix them, then retry or drop the jobs."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiajoberrors"
+  # GaiaJobErrors: many types that each fail a little, but not a few failures in an idle subsystem
   - <<: *usual
     input_series:
-      - series: 'gaia_subsystem_retried_ratio{subsystem="api"}'
-        values: '0x4 0.5x40'
+      - series: 'gaia_type_discarded_jobs{subsystem="shop",type="shop.a.v1",window="1h"}'
+        values: '_x5 4x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="shop",type="shop.a.v1",window="1h"}'
+        values: '_x5 96x20'
+      - series: 'gaia_type_discarded_jobs{subsystem="shop",type="shop.b.v1",window="1h"}'
+        values: '_x5 4x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="shop",type="shop.b.v1",window="1h"}'
+        values: '_x5 96x20'
+      - series: 'gaia_type_discarded_jobs{subsystem="shop",type="shop.c.v1",window="1h"}'
+        values: '_x5 4x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="shop",type="shop.c.v1",window="1h"}'
+        values: '_x5 96x20'
+      - series: 'gaia_subsystem_discarded_ratio{subsystem="shop"}'
+        values: '0x4 0.04x20'
+      - series: 'gaia_type_discarded_jobs{subsystem="idle",type="idle.a.v1",window="1h"}'
+        values: '_x5 2x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="idle",type="idle.a.v1",window="1h"}'
+        values: '_x5 0x20'
+      - series: 'gaia_type_discarded_jobs{subsystem="idle",type="idle.a.v1",window="24h"}'
+        values: '_x5 2x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="idle",type="idle.a.v1",window="24h"}'
+        values: '_x5 0x20'
+      - series: 'gaia_type_discarded_jobs{subsystem="idle",type="idle.b.v1",window="24h"}'
+        values: '_x5 3x20'
+      - series: 'gaia_type_succeeded_jobs{subsystem="idle",type="idle.b.v1",window="24h"}'
+        values: '_x5 3x20'
+      - series: 'gaia_subsystem_discarded_ratio{subsystem="idle"}'
+        values: '0x4 1x20'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaJobErrors
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaJobErrors
+        exp_alerts:
+          - exp_labels: {severity: critical, subsystem: shop}
+            exp_annotations:
+              summary: "4% of the recent jobs of shop are discarded"
+              description: "gaia dead list shows the causes. Fix them, then retry or drop the jobs."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiajoberrors"
+  # GaiaRetryStorm: a rare type in a busy subsystem, and many types together. One job that retries, or one burst, does not count
+  - <<: *usual
+    input_series:
+      - series: 'gaia_type_retried_attempts{subsystem="shop",type="shop.refund.v1"}'
+        values: '_x5 10x40'
+      - series: 'gaia_type_attempts{subsystem="shop",type="shop.refund.v1"}'
+        values: '_x5 10x40'
       - series: 'gaia_subsystem_retried_ratio{subsystem="shop"}'
-        values: '0x4 1x9 0x30'
+        values: '0x4 0.001x40'
+      - series: 'gaia_type_retried_attempts{subsystem="mail",type="mail.a.v1"}'
+        values: '_x5 7x40'
+      - series: 'gaia_type_attempts{subsystem="mail",type="mail.a.v1"}'
+        values: '_x5 14x40'
+      - series: 'gaia_type_retried_attempts{subsystem="mail",type="mail.b.v1"}'
+        values: '_x5 7x40'
+      - series: 'gaia_type_attempts{subsystem="mail",type="mail.b.v1"}'
+        values: '_x5 14x40'
+      - series: 'gaia_type_retried_attempts{subsystem="mail",type="mail.c.v1"}'
+        values: '_x5 7x40'
+      - series: 'gaia_type_attempts{subsystem="mail",type="mail.c.v1"}'
+        values: '_x5 14x40'
+      - series: 'gaia_subsystem_retried_ratio{subsystem="mail"}'
+        values: '0x4 0.5x40'
+      - series: 'gaia_type_retried_attempts{subsystem="idle",type="idle.a.v1"}'
+        values: '_x5 9x40'
+      - series: 'gaia_type_attempts{subsystem="idle",type="idle.a.v1"}'
+        values: '_x5 9x40'
+      - series: 'gaia_subsystem_retried_ratio{subsystem="idle"}'
+        values: '0x4 1x40'
+      - series: 'gaia_type_retried_attempts{subsystem="burst",type="burst.a.v1"}'
+        values: '_x5 50x9 stale'
+      - series: 'gaia_type_attempts{subsystem="burst",type="burst.a.v1"}'
+        values: '_x5 50x9 stale'
     alert_rule_test:
       - eval_time: 19m
         alertname: GaiaRetryStorm
@@ -174,9 +264,14 @@ tests:
       - eval_time: 20m
         alertname: GaiaRetryStorm
         exp_alerts:
-          - exp_labels: {severity: warning, subsystem: api}
+          - exp_labels: {severity: warning, subsystem: shop, type: shop.refund.v1}
             exp_annotations:
-              summary: "More than 30 % of the attempts of api fail and are retried"
+              summary: "More than 30 % of the attempts of shop.refund.v1 fail and are retried"
+              description: "gaia job list --state retrying shows the jobs. Repair the service that they need, or pause their type."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaretrystorm"
+          - exp_labels: {severity: warning, subsystem: mail}
+            exp_annotations:
+              summary: "More than 30 % of the attempts of mail fail and are retried"
               description: "gaia job list --state retrying shows the jobs. Repair the service that they need, or pause their type."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaretrystorm"
   # GaiaNoWorker: in the backlog and in the broker, but not for a paused subsystem
@@ -431,15 +526,35 @@ tests:
               summary: "The database has used half of its transaction ids"
               description: "End old transactions, and check autovacuum's log."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiatransactionids"
-  # GaiaWebErrors
+  # GaiaWebErrors: a whole process, and one route or service of a busy one. Health checks and a few errors do not count
   - <<: *usual
     input_series:
       - series: 'gaia_web_errors_total{instance="web"}'
         values: '0x4 50+50x30'
-      - series: 'gaia_web_requests_total{instance="web",route="/v1/jobs"}'
+      - series: 'gaia_web_requests_total{instance="web",route="/v1/jobs",status="200"}'
         values: '0+100x45'
       - series: 'haproxy_frontend_http_responses_total{instance="gateway",proxy="gateway",code="5xx"}'
         values: '0x4 50+50x30'
+      - series: 'gaia_web_requests_total{instance="busy-web",route="/v1/jobs",status="200"}'
+        values: '0+100000x45'
+      - series: 'gaia_web_requests_total{instance="busy-web",route="/v1/runs",status="500"}'
+        values: '0x4 50+50x30'
+      - series: 'haproxy_backend_http_responses_total{job="haproxy",instance="busy-gateway",proxy="shop",code="2xx"}'
+        values: '0+100000x45'
+      - series: 'haproxy_backend_http_responses_total{job="haproxy",instance="busy-gateway",proxy="chat",code="5xx"}'
+        values: '0x4 50+50x30'
+      - series: 'gaia_web_errors_total{instance="idle-web"}'
+        values: '0x4 4x30'
+      - series: 'gaia_web_requests_total{instance="idle-web",route="/v1/jobs",status="500"}'
+        values: '0x4 4x30'
+      - series: 'gaia_web_requests_total{instance="idle-web",route="/health",status="503"}'
+        values: '0x4 50+50x30'
+      - series: 'gaia_web_requests_total{instance="idle-web",route="/healthz",status="503"}'
+        values: '0x4 50+50x30'
+      - series: 'haproxy_frontend_http_responses_total{instance="idle-gateway",proxy="gateway",code="5xx"}'
+        values: '0x4 4x30'
+      - series: 'haproxy_backend_http_responses_total{job="haproxy",instance="idle-gateway",proxy="shop",code="5xx"}'
+        values: '0x4 4x30'
     alert_rule_test:
       - eval_time: 9m
         alertname: GaiaWebErrors
@@ -449,13 +564,44 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: web}
             exp_annotations:
-              summary: "web answers more than 5 % of its requests with 5xx"
-              description: "Check its log and its GET /health. For a gateway, its Grafana dashboard shows which service fails."
+              summary: "web answers more than 5 % of the requests for a route or a service with 5xx"
+              description: "Its Grafana dashboard shows which one fails. Check its log and its GET /health."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaweberrors"
           - exp_labels: {severity: critical, instance: gateway}
             exp_annotations:
-              summary: "gateway answers more than 5 % of its requests with 5xx"
-              description: "Check its log and its GET /health. For a gateway, its Grafana dashboard shows which service fails."
+              summary: "gateway answers more than 5 % of the requests for a route or a service with 5xx"
+              description: "Its Grafana dashboard shows which one fails. Check its log and its GET /health."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaweberrors"
+          - exp_labels: {severity: critical, instance: busy-web}
+            exp_annotations:
+              summary: "busy-web answers more than 5 % of the requests for a route or a service with 5xx"
+              description: "Its Grafana dashboard shows which one fails. Check its log and its GET /health."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaweberrors"
+          - exp_labels: {severity: critical, instance: busy-gateway}
+            exp_annotations:
+              summary: "busy-gateway answers more than 5 % of the requests for a route or a service with 5xx"
+              description: "Its Grafana dashboard shows which one fails. Check its log and its GET /health."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaweberrors"
+  # GaiaWebErrors: a route that fails every five minutes, but not one that failed in a short outage
+  - <<: *usual
+    input_series:
+      - series: 'gaia_web_requests_total{instance="web",route="/v1/jobs",status="200"}'
+        values: '0+100000x60'
+      - series: 'gaia_web_requests_total{instance="web",route="/v1/runs",status="500"}'
+        values: '0x4 1x4 2x4 3x4 4x4 5x4 6x4 7x4 8x4 9x4 10x4 11x4'
+      - series: 'gaia_web_requests_total{instance="recovered",route="/v1/runs",status="500"}'
+        values: '0x4 9x55'
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: GaiaWebErrors
+        exp_alerts: []
+      - eval_time: 30m
+        alertname: GaiaWebErrors
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: web}
+            exp_annotations:
+              summary: "web answers more than 5 % of the requests for a route or a service with 5xx"
+              description: "Its Grafana dashboard shows which one fails. Check its log and its GET /health."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaweberrors"
   # GaiaGatewayNoInstance
   - <<: *usual
@@ -476,3 +622,514 @@ tests:
               summary: "A gateway has no healthy instance of shop"
               description: "Requests for this service fail. Start an instance, or check its health path."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiagatewaynoinstance"
+  # GaiaApiSlow: in a new fleet, but not for a type with few runs
+  - <<: *usual
+    input_series:
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.request.v1",stage="run",le="5"}'
+        values: '0x4 0x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.request.v1",stage="run",le="10"}'
+        values: '0x4 30+30x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.request.v1",stage="run",le="+Inf"}'
+        values: '0x4 30+30x120'
+      - series: 'gaia_job_stage_seconds_count{subsystem="api",type="api.request.v1",stage="run"}'
+        values: '0x4 30+30x120'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="api",type="api.request.v1",stage="run"}'
+        values: '0x4 30+30x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.rare.v1",stage="run",le="5"}'
+        values: '0x4 0x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.rare.v1",stage="run",le="10"}'
+        values: '0x4 1+1x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.rare.v1",stage="run",le="+Inf"}'
+        values: '0x4 1+1x120'
+      - series: 'gaia_job_stage_seconds_count{subsystem="api",type="api.rare.v1",stage="run"}'
+        values: '0x4 1+1x120'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="api",type="api.rare.v1",stage="run"}'
+        values: '0x4 1+1x120'
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: GaiaApiSlow
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: GaiaApiSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: api, type: api.request.v1}
+            exp_annotations:
+              summary: "Jobs of api.request.v1 take longer than 5 s, and are slower than usual"
+              description: "The 95th percentile is 9.75s. Check the hosts that they call, and gaia limit list."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaapislow"
+  # GaiaApiSlow: a type that was fast for an hour, but not one that has always been slow
+  - <<: *usual
+    input_series:
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.request.v1",stage="run",le="5"}'
+        values: '0+30x69 2070x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.request.v1",stage="run",le="30"}'
+        values: '0+30x69 2100+30x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.request.v1",stage="run",le="+Inf"}'
+        values: '0+30x69 2100+30x120'
+      - series: 'gaia_job_stage_seconds_count{subsystem="api",type="api.request.v1",stage="run"}'
+        values: '0+30x69 2100+30x120'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="api",type="api.request.v1",stage="run"}'
+        values: '0+30x69 2100+30x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.report.v1",stage="run",le="5"}'
+        values: '0x200'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.report.v1",stage="run",le="10"}'
+        values: '0+30x200'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",type="api.report.v1",stage="run",le="+Inf"}'
+        values: '0+30x200'
+      - series: 'gaia_job_stage_seconds_count{subsystem="api",type="api.report.v1",stage="run"}'
+        values: '0+30x200'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="api",type="api.report.v1",stage="run"}'
+        values: '0+30x200'
+    alert_rule_test:
+      - eval_time: 84m
+        alertname: GaiaApiSlow
+        exp_alerts: []
+      - eval_time: 85m
+        alertname: GaiaApiSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: api, type: api.request.v1}
+            exp_annotations:
+              summary: "Jobs of api.request.v1 take longer than 5 s, and are slower than usual"
+              description: "The 95th percentile is 28.75s. Check the hosts that they call, and gaia limit list."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaapislow"
+  # GaiaFileSlow: not for a type with few runs
+  - <<: *usual
+    input_series:
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",type="file.read.v1",stage="run",le="2.5"}'
+        values: '0x4 0x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",type="file.read.v1",stage="run",le="5"}'
+        values: '0x4 30+30x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",type="file.read.v1",stage="run",le="+Inf"}'
+        values: '0x4 30+30x120'
+      - series: 'gaia_job_stage_seconds_count{subsystem="file",type="file.read.v1",stage="run"}'
+        values: '0x4 30+30x120'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="file",type="file.read.v1",stage="run"}'
+        values: '0x4 30+30x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",type="file.copy.v1",stage="run",le="2.5"}'
+        values: '0x4 0x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",type="file.copy.v1",stage="run",le="5"}'
+        values: '0x4 1+1x120'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",type="file.copy.v1",stage="run",le="+Inf"}'
+        values: '0x4 1+1x120'
+      - series: 'gaia_job_stage_seconds_count{subsystem="file",type="file.copy.v1",stage="run"}'
+        values: '0x4 1+1x120'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="file",type="file.copy.v1",stage="run"}'
+        values: '0x4 1+1x120'
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: GaiaFileSlow
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: GaiaFileSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: file, type: file.read.v1}
+            exp_annotations:
+              summary: "Jobs of file.read.v1 take longer than 2.5 s, and are slower than usual"
+              description: "The 95th percentile is 4.875s. Check the disk or the store of each root in gaia root list."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiafileslow"
+  # GaiaJobsSlow: not for a type that is less slow, is still quick, has few runs, or had one slow minute
+  - <<: *usual
+    input_series:
+      - series: 'gaia_job_stage_seconds_count{subsystem="shop",type="shop.order.v1",stage="run"}'
+        values: '0+10x130'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="shop",type="shop.order.v1",stage="run"}'
+        values: '0+10x69 990+300x60'
+      - series: 'gaia_job_stage_seconds_count{subsystem="shop",type="shop.less.v1",stage="run"}'
+        values: '0+10x130'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="shop",type="shop.less.v1",stage="run"}'
+        values: '0+10x69 719+29x60'
+      - series: 'gaia_job_stage_seconds_count{subsystem="shop",type="shop.quick.v1",stage="run"}'
+        values: '0+10x130'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="shop",type="shop.quick.v1",stage="run"}'
+        values: '0+1x69 78+9x60'
+      - series: 'gaia_job_stage_seconds_count{subsystem="shop",type="shop.rare.v1",stage="run"}'
+        values: '0+1x130'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="shop",type="shop.rare.v1",stage="run"}'
+        values: '0+1x69 99+30x60'
+      - series: 'gaia_job_stage_seconds_count{subsystem="shop",type="shop.once.v1",stage="run"}'
+        values: '0+10x130'
+      - series: 'gaia_job_stage_seconds_sum{subsystem="shop",type="shop.once.v1",stage="run"}'
+        values: '0+10x69 6690+10x60'
+    alert_rule_test:
+      - eval_time: 84m
+        alertname: GaiaJobsSlow
+        exp_alerts: []
+      - eval_time: 85m
+        alertname: GaiaJobsSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: shop, type: shop.order.v1}
+            exp_annotations:
+              summary: "Jobs of shop.order.v1 take more than three times as long as usual"
+              description: "The mean is 30s. Check the last deploy, and the services that the handler calls."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiajobsslow"
+  # GaiaWebSlow: not for a health check, or a route with few requests
+  - <<: *usual
+    input_series:
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/v1/jobs",le="2.5"}'
+        values: '0x4 0x60'
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/v1/jobs",le="5"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/v1/jobs",le="+Inf"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_web_request_seconds_count{method="GET",route="/v1/jobs"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/health",le="2.5"}'
+        values: '0x4 0x60'
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/health",le="5"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/health",le="+Inf"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_web_request_seconds_count{method="GET",route="/health"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/v1/runs",le="2.5"}'
+        values: '0x4 0x60'
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/v1/runs",le="5"}'
+        values: '0x4 3+3x60'
+      - series: 'gaia_web_request_seconds_bucket{method="GET",route="/v1/runs",le="+Inf"}'
+        values: '0x4 3+3x60'
+      - series: 'gaia_web_request_seconds_count{method="GET",route="/v1/runs"}'
+        values: '0x4 3+3x60'
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: GaiaWebSlow
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: GaiaWebSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, method: GET, route: /v1/jobs}
+            exp_annotations:
+              summary: "GET /v1/jobs takes longer than 2.5 s"
+              description: "The 95th percentile is 4.875s. Check the database and the broker with gaia doctor."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiawebslow"
+  # GaiaDatabaseSlow: not for a process with few calls
+  - <<: *usual
+    input_series:
+      - series: 'gaia_database_seconds_bucket{instance="w1",le="0.25"}'
+        values: '0x4 0x60'
+      - series: 'gaia_database_seconds_bucket{instance="w1",le="0.5"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_database_seconds_bucket{instance="w1",le="+Inf"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_database_seconds_count{instance="w1"}'
+        values: '0x4 30+30x60'
+      - series: 'gaia_database_seconds_bucket{instance="idle",le="0.25"}'
+        values: '0x4 0x60'
+      - series: 'gaia_database_seconds_bucket{instance="idle",le="0.5"}'
+        values: '0x4 3+3x60'
+      - series: 'gaia_database_seconds_bucket{instance="idle",le="+Inf"}'
+        values: '0x4 3+3x60'
+      - series: 'gaia_database_seconds_count{instance="idle"}'
+        values: '0x4 3+3x60'
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: GaiaDatabaseSlow
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: GaiaDatabaseSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: w1}
+            exp_annotations:
+              summary: "The database answers w1 slowly"
+              description: "The 95th percentile is 487.5ms. Run gaia doctor, and look for locks in pg_stat_activity."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiadatabaseslow"
+  # GaiaThroughputFalling: work becomes slow, or all workers are gone, in a fleet that is half an hour old.
+  # It is silent at night, for a pause and the time after it, for a backlog at the usual rate, and for a subsystem with few jobs
+  - <<: *usual
+    input_series:
+      - series: 'gaia_jobs_total{subsystem="slow",outcome="succeeded"}'
+        values: '0+100x29 2910+10x30'
+      - series: 'gaia_subsystem_oldest_seconds{subsystem="slow"}'
+        values: '0x29 60+60x30'
+      - series: 'gaia_jobs_total{subsystem="gone",outcome="succeeded"}'
+        values: '0+100x29 stale'
+      - series: 'gaia_subsystem_oldest_seconds{subsystem="gone"}'
+        values: '0x29 60+60x30'
+      - series: 'gaia_jobs_total{subsystem="night",outcome="succeeded"}'
+        values: '0+100x29 2910+10x30'
+      - series: 'gaia_subsystem_oldest_seconds{subsystem="night"}'
+        values: '1x60'
+      - series: 'gaia_jobs_total{subsystem="paused",outcome="succeeded"}'
+        values: '0+100x29 2900x30'
+      - series: 'gaia_subsystem_oldest_seconds{subsystem="paused"}'
+        values: '0x60'
+      - series: 'gaia_jobs_total{subsystem="resumed",outcome="succeeded"}'
+        values: '0+100x29 2900x9 3000+100x20'
+      - series: 'gaia_subsystem_oldest_seconds{subsystem="resumed"}'
+        values: '0x39 600x20'
+      - series: 'gaia_jobs_total{subsystem="flooded",outcome="succeeded"}'
+        values: '0+100x60'
+      - series: 'gaia_subsystem_oldest_seconds{subsystem="flooded"}'
+        values: '0x29 60+60x30'
+      - series: 'gaia_jobs_total{subsystem="rare",outcome="succeeded"}'
+        values: '0+4x29 116x30'
+      - series: 'gaia_subsystem_oldest_seconds{subsystem="rare"}'
+        values: '0x29 60+60x30'
+    alert_rule_test:
+      - eval_time: 44m
+        alertname: GaiaThroughputFalling
+        exp_alerts: []
+      - eval_time: 45m
+        alertname: GaiaThroughputFalling
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: slow}
+            exp_annotations:
+              summary: "Jobs of slow wait, and fewer than half as many succeed as in the hour before"
+              description: "gaia top shows whether workers are missing, or whether jobs are slow or fail."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiathroughputfalling"
+          - exp_labels: {severity: warning, subsystem: gone}
+            exp_annotations:
+              summary: "Jobs of gone wait, and fewer than half as many succeed as in the hour before"
+              description: "gaia top shows whether workers are missing, or whether jobs are slow or fail."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiathroughputfalling"
+      - eval_time: 55m
+        alertname: GaiaThroughputFalling
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: slow}
+            exp_annotations:
+              summary: "Jobs of slow wait, and fewer than half as many succeed as in the hour before"
+              description: "gaia top shows whether workers are missing, or whether jobs are slow or fail."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiathroughputfalling"
+          - exp_labels: {severity: warning, subsystem: gone}
+            exp_annotations:
+              summary: "Jobs of gone wait, and fewer than half as many succeed as in the hour before"
+              description: "gaia top shows whether workers are missing, or whether jobs are slow or fail."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiathroughputfalling"
+  # GaiaMemoryHigh: a process alone, with its programs, and with its browsers
+  - <<: *usual
+    input_series:
+      - series: 'process_resident_memory_bytes{job="gaia",instance="web"}'
+        values: '199e6x4 201e6x20'
+      - series: 'process_resident_memory_bytes{job="gaia",instance="programs"}'
+        values: '100e6x25'
+      - series: 'gaia_process_memory_bytes{job="gaia",instance="programs"}'
+        values: '299e6x4 301e6x20'
+      - series: 'process_resident_memory_bytes{job="gaia",instance="browsers"}'
+        values: '100e6x25'
+      - series: 'gaia_browser_memory_bytes{job="gaia",instance="browsers"}'
+        values: '2.2e9x4 2.4e9x20'
+      - series: 'process_resident_memory_bytes{job="prometheus",instance="p"}'
+        values: '1e9x25'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaMemoryHigh
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaMemoryHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: web}
+            exp_annotations:
+              summary: "web uses 201MB of memory"
+              description: "Compare that with its memory limit. A heap profile shows what the process itself uses."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiamemoryhigh"
+          - exp_labels: {severity: warning, instance: programs}
+            exp_annotations:
+              summary: "programs uses 401MB of memory"
+              description: "Compare that with its memory limit. A heap profile shows what the process itself uses."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiamemoryhigh"
+          - exp_labels: {severity: warning, instance: browsers}
+            exp_annotations:
+              summary: "browsers uses 2.5GB of memory"
+              description: "Compare that with its memory limit. A heap profile shows what the process itself uses."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiamemoryhigh"
+  # GaiaDescriptorsHigh
+  - <<: *usual
+    input_series:
+      - series: 'process_open_fds{job="gaia",instance="w1"}'
+        values: '800x4 810x20'
+      - series: 'process_max_fds{job="gaia",instance="w1"}'
+        values: '1000x25'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaDescriptorsHigh
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaDescriptorsHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: w1}
+            exp_annotations:
+              summary: "w1 uses 81% of its file descriptors"
+              description: "Raise its limit (LimitNOFILE, or ulimits in Compose), and restart it."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiadescriptorshigh"
+  # GaiaSlotsExhausted: not if no job waits, if slots are free, or for browsers, which have their own alert
+  - <<: *usual
+    input_series:
+      - series: 'gaia_subsystem_running_jobs{subsystem="shop"}'
+        values: '20x9 18 20x30'
+      - series: 'gaia_subsystem_slots{subsystem="shop"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_ready_jobs{subsystem="shop"}'
+        values: '0x4 9x35'
+      - series: 'gaia_subsystem_running_jobs{subsystem="enough"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_slots{subsystem="enough"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_ready_jobs{subsystem="enough"}'
+        values: '0x40'
+      - series: 'gaia_subsystem_running_jobs{subsystem="free"}'
+        values: '17x40'
+      - series: 'gaia_subsystem_slots{subsystem="free"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_ready_jobs{subsystem="free"}'
+        values: '9x40'
+      - series: 'gaia_subsystem_running_jobs{subsystem="browser"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_slots{subsystem="browser"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_ready_jobs{subsystem="browser"}'
+        values: '9x40'
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: GaiaSlotsExhausted
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: GaiaSlotsExhausted
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: shop}
+            exp_annotations:
+              summary: "The slots of shop are busy, and jobs wait for them"
+              description: "Add workers. If their processors are idle, give them more slots."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaslotsexhausted"
+  # GaiaBrowserStarved: jobs wait in the queue
+  - <<: *usual
+    input_series:
+      - series: 'gaia_subsystem_running_jobs{subsystem="browser"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_slots{subsystem="browser"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_ready_jobs{subsystem="browser"}'
+        values: '0x4 9x35'
+      - series: 'gaia_subsystem_running_jobs{subsystem="shop"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_slots{subsystem="shop"}'
+        values: '20x40'
+      - series: 'gaia_subsystem_ready_jobs{subsystem="shop"}'
+        values: '9x40'
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: GaiaBrowserStarved
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: GaiaBrowserStarved
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Browser jobs wait for a tab"
+              description: "Add browser workers. If their machines have free memory, raise browser.tabs."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiabrowserstarved"
+  # GaiaBrowserStarved: jobs wait in a worker
+  - <<: *usual
+    input_series:
+      - series: 'gaia_browser_waiting{job="gaia",instance="w1"}'
+        values: '5x4 6x20'
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: GaiaBrowserStarved
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: GaiaBrowserStarved
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Browser jobs wait for a tab"
+              description: "Add browser workers. If their machines have free memory, raise browser.tabs."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiabrowserstarved"
+  # GaiaApiPoolFull: the whole pool, or the connections to one host
+  - <<: *usual
+    input_series:
+      - series: 'gaia_api_pool_utilisation{job="gaia",instance="w1"}'
+        values: '0.95x4 1x20'
+      - series: 'gaia_api_pool_utilisation{job="gaia",instance="w2"}'
+        values: '0.256x25'
+      - series: 'gaia_api_waiting{job="gaia",instance="w2"}'
+        values: '0x4 9x20'
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: GaiaApiPoolFull
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: GaiaApiPoolFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: w1}
+            exp_annotations:
+              summary: "The HTTP connections of w1 are in use, in total or for one host"
+              description: "Check whether the host is slow. If it can take more calls, raise api.connections or api.connections_per_host."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaapipoolfull"
+          - exp_labels: {severity: warning, instance: w2}
+            exp_annotations:
+              summary: "The HTTP connections of w2 are in use, in total or for one host"
+              description: "Check whether the host is slow. If it can take more calls, raise api.connections or api.connections_per_host."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaapipoolfull"
+  # GaiaDatabaseWaiting: not for short bursts
+  - <<: *usual
+    input_series:
+      - series: 'gaia_database_waiting{job="gaia",instance="w1"}'
+        values: '0x4 2x20'
+      - series: 'gaia_database_waiting{job="gaia",instance="bursts"}'
+        values: '0x4 90 0x2 90 0x2 90 0x2 0'
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: GaiaDatabaseWaiting
+        exp_alerts: []
+      - eval_time: 12m
+        alertname: GaiaDatabaseWaiting
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: w1}
+            exp_annotations:
+              summary: "Calls of w1 wait for a connection to the database most of the time"
+              description: "Check first whether statements are slow. If they are not, raise database.pool_size."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiadatabasewaiting"
+  # GaiaSessionsHigh
+  - <<: *usual
+    input_series:
+      - series: 'gaia_fleet_database_sessions'
+        values: '80x4 81x20'
+      - series: 'gaia_fleet_database_sessions_max'
+        values: '100x25'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaSessionsHigh
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaSessionsHigh
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "81% of the database server's connections are in use"
+              description: "pg_stat_activity shows who has them. Lower database.pool_size, or raise max_connections."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiasessionshigh"
+  # GaiaWebFull
+  - <<: *usual
+    input_series:
+      - series: 'gaia_web_utilisation{job="gaia",instance="web",bound="waits"}'
+        values: '0.8x4 0.81x20'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaWebFull
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaWebFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: web, bound: waits}
+            exp_annotations:
+              summary: "web is close to its bound for waits"
+              description: "It will soon refuse requests. Start another gaia web, or raise the bound."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiawebfull"
+  # GaiaGatewayFull
+  - <<: *usual
+    input_series:
+      - series: 'haproxy_frontend_current_sessions{instance="g1",proxy="gateway"}'
+        values: '800x4 810x20'
+      - series: 'haproxy_frontend_limit_sessions{instance="g1",proxy="gateway"}'
+        values: '1000x25'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaGatewayFull
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaGatewayFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: g1}
+            exp_annotations:
+              summary: "The gateway g1 uses 81% of its connections"
+              description: "Start another gateway, or raise gateway.connections."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiagatewayfull"

@@ -1,11 +1,56 @@
-# Alerts on which somebody must act. docs/how-to/monitoring.md has a section for each, with what to do; runbook_url points to it.
+# The alerts of a fleet. Only those with the severity critical should page somebody.
+# docs/how-to/monitoring.md has a section for each, with what to do; runbook_url points to it.
 # For these links, set the external label gaia_docs to the address of your copy of the folder docs.
 # Check the rules with `promtool check rules`, and test them with alerts-test.yml.
 #
 # An alert on a single event must read a gauge from the ledger, because a counter loses events when its process restarts.
 # Only the leader reports these gauges. `last_over_time` keeps an alert alive while the leader changes.
-# The metrics of queues are from RabbitMQ's Prometheus plugin, scraped from /metrics/detailed (docker/prometheus).
+# A ratio or a quantile needs a minimum number of events, so that one event in an idle fleet does not alert. It is computed for each
+# type or route, so that a busy one does not hide a rare one.
+# The metrics of queues are from RabbitMQ's Prometheus plugin, scraped from /metrics/detailed (configs/prometheus.yml).
 groups:
+  # Values that the alerts below use more than once, or compare with their past.
+  - name: gaia-records
+    rules:
+      - record: type:gaia_discarded_jobs:max
+        expr: 'max by (subsystem, type, window) (last_over_time(gaia_type_discarded_jobs[2m]))'
+      - record: type:gaia_discarded_jobs:ratio
+        expr: |
+          type:gaia_discarded_jobs:max
+          / (type:gaia_discarded_jobs:max + max by (subsystem, type, window) (last_over_time(gaia_type_succeeded_jobs[2m])))
+      - record: type:gaia_retried_attempts:max
+        expr: 'max by (subsystem, type) (last_over_time(gaia_type_retried_attempts[2m]))'
+      - record: subsystem:gaia_succeeded_jobs:increase10m
+        expr: 'sum by (subsystem) (increase(gaia_jobs_total{outcome="succeeded"}[10m]))'
+      # A type has a mean and a 95th percentile only while it has at least 20 runs in ten minutes.
+      - record: type:gaia_run_seconds:mean10m
+        expr: |
+          sum by (subsystem, type) (increase(gaia_job_stage_seconds_sum{stage="run"}[10m]))
+          / (sum by (subsystem, type) (increase(gaia_job_stage_seconds_count{stage="run"}[10m])) >= 20)
+      - record: type:gaia_run_seconds:p95_10m
+        expr: |
+          histogram_quantile(0.95, sum by (subsystem, type, le) (
+            rate(gaia_job_stage_seconds_bucket{subsystem=~"api|file",stage="run"}[10m])
+          )) and type:gaia_run_seconds:mean10m
+      # Responses for each route of gaia web, and for each service behind a gateway. HAProxy calls a service a proxy.
+      - record: route:gaia_responses:increase5m
+        expr: |
+          sum by (instance, method, route, status) (increase(gaia_web_requests_total{route!~"/healthz?"}[5m]))
+          or sum by (instance, proxy, status) (label_replace(
+            increase(haproxy_backend_http_responses_total{job="haproxy",proxy!~"gaia-(successor|table-.*)"}[5m]),
+            "status", "$1", "code", "(.*)"
+          ))
+      - record: route:gaia_responses:increase1h
+        expr: |
+          sum by (instance, method, route, status) (increase(gaia_web_requests_total{route!~"/healthz?"}[1h]))
+          or sum by (instance, proxy, status) (label_replace(
+            increase(haproxy_backend_http_responses_total{job="haproxy",proxy!~"gaia-(successor|table-.*)"}[1h]),
+            "status", "$1", "code", "(.*)"
+          ))
+      - record: route:gaia_errors:increase5m
+        expr: 'sum without (status) (route:gaia_responses:increase5m{status=~"5.."})'
+      - record: route:gaia_errors:increase1h
+        expr: 'sum without (status) (route:gaia_responses:increase1h{status=~"5.."})'
   # What waits for a person. These alerts last until somebody has decided.
   - name: gaia-decisions
     rules:
@@ -76,22 +121,39 @@ groups:
   # Jobs fail or do not start. A lack of slots, a slow database and other causes show here.
   - name: gaia-jobs
     rules:
+      # The window of a day finds a rare type that mostly fails. A subsystem alerts only if none of its types does.
       - alert: GaiaJobErrors
         expr: |
-          max by (subsystem) (last_over_time(gaia_subsystem_discarded_ratio[2m])) > 0.05
-          or max by (subsystem) (last_over_time(gaia_subsystem_discarded_ratio{subsystem!~"browser|process|session"}[2m])) > 0.01
+          max by (subsystem, type) (
+            (
+              type:gaia_discarded_jobs:ratio{window="1h"} > 0.05
+              or type:gaia_discarded_jobs:ratio{window="1h",subsystem!~"browser|process|session"} > 0.01
+            ) and type:gaia_discarded_jobs:max >= 5
+            or type:gaia_discarded_jobs:ratio{window="24h"} > 0.5 and type:gaia_discarded_jobs:max >= 3
+          )
+          or on (subsystem) (
+            (
+              max by (subsystem) (last_over_time(gaia_subsystem_discarded_ratio[2m])) > 0.05
+              or max by (subsystem) (last_over_time(gaia_subsystem_discarded_ratio{subsystem!~"browser|process|session"}[2m])) > 0.01
+            ) and sum by (subsystem) (type:gaia_discarded_jobs:max{window="1h"}) >= 10
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the last hour's jobs of {{ $labels.subsystem }} are discarded"
+          summary: "{{ $value | humanizePercentage }} of the recent jobs of {{ or $labels.type $labels.subsystem }} are discarded"
           description: "gaia dead list shows the causes. Fix them, then retry or drop the jobs."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiajoberrors'
       - alert: GaiaRetryStorm
-        expr: 'max by (subsystem) (last_over_time(gaia_subsystem_retried_ratio[2m])) > 0.3'
+        expr: |
+          (type:gaia_retried_attempts:max >= 10) / max by (subsystem, type) (last_over_time(gaia_type_attempts[2m])) > 0.3
+          or on (subsystem) (
+            max by (subsystem) (last_over_time(gaia_subsystem_retried_ratio[2m])) > 0.3
+            and sum by (subsystem) (type:gaia_retried_attempts:max) >= 20
+          )
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "More than 30 % of the attempts of {{ $labels.subsystem }} fail and are retried"
+          summary: "More than 30 % of the attempts of {{ or $labels.type $labels.subsystem }} fail and are retried"
           description: "gaia job list --state retrying shows the jobs. Repair the service that they need, or pause their type."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaretrystorm'
       # A paused subsystem has no consumers either, but none of its jobs are ready.
@@ -215,17 +277,25 @@ groups:
           summary: "The database has used half of its transaction ids"
           description: "End old transactions, and check autovacuum's log."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiatransactionids'
+      # The four cases are a whole gaia web, a whole gateway, one route or service, and a rare one that mostly fails.
+      # The rare one must have failed both in the last 15 minutes and before, so that a short outage does not alert for an hour.
       - alert: GaiaWebErrors
         expr: |
-          sum by (instance) (rate(gaia_web_errors_total[5m]))
-          / sum by (instance) (rate(gaia_web_requests_total{route!="/healthz"}[5m])) > 0.05
-          or sum by (instance) (rate(haproxy_frontend_http_responses_total{proxy="gateway",code="5xx"}[5m]))
-          / sum by (instance) (rate(haproxy_frontend_http_responses_total{proxy="gateway"}[5m])) > 0.05
+          max by (instance) (
+            (sum by (instance) (increase(gaia_web_errors_total[5m])) >= 5)
+            / sum by (instance) (increase(gaia_web_requests_total{route!~"/healthz?"}[5m])) > 0.05
+            or (sum by (instance) (increase(haproxy_frontend_http_responses_total{proxy="gateway",code="5xx"}[5m])) >= 5)
+            / sum by (instance) (increase(haproxy_frontend_http_responses_total{proxy="gateway"}[5m])) > 0.05
+            or (route:gaia_errors:increase5m >= 5) / sum without (status) (route:gaia_responses:increase5m) > 0.05
+            or (route:gaia_errors:increase1h >= 5) / sum without (status) (route:gaia_responses:increase1h) > 0.5
+            and max_over_time(route:gaia_errors:increase5m[10m]) > 0
+            and max_over_time(route:gaia_errors:increase5m[1h] offset 15m) > 0
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} answers more than 5 % of its requests with 5xx"
-          description: "Check its log and its GET /health. For a gateway, its Grafana dashboard shows which service fails."
+          summary: "{{ $labels.instance }} answers more than 5 % of the requests for a route or a service with 5xx"
+          description: "Its Grafana dashboard shows which one fails. Check its log and its GET /health."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaweberrors'
       - alert: GaiaGatewayNoInstance
         expr: 'min by (proxy) (haproxy_backend_active_servers{job="haproxy",proxy!~"gaia-(successor|web-sockets|table-.*)"}) == 0'
@@ -235,3 +305,164 @@ groups:
           summary: "A gateway has no healthy instance of {{ $labels.proxy }}"
           description: "Requests for this service fail. Start an instance, or check its health path."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiagatewaynoinstance'
+  # The fleet still works, but it is slow or close to a limit. These alerts page nobody.
+  - name: gaia-warnings
+    rules:
+      # The usual time is the median of a day, without the last hour. Without such a past, the fixed limit applies alone.
+      # Each latency alert waits for longer than its window, so that one burst of slow events does not fire it.
+      - alert: GaiaApiSlow
+        expr: |
+          type:gaia_run_seconds:p95_10m{subsystem="api"} > 5
+          unless type:gaia_run_seconds:p95_10m < 2 * quantile_over_time(0.5, type:gaia_run_seconds:p95_10m[1d] offset 1h)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.type }} take longer than 5 s, and are slower than usual"
+          description: "The 95th percentile is {{ $value | humanizeDuration }}. Check the hosts that they call, and gaia limit list."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaapislow'
+      - alert: GaiaFileSlow
+        expr: |
+          type:gaia_run_seconds:p95_10m{subsystem="file"} > 2.5
+          unless type:gaia_run_seconds:p95_10m < 2 * quantile_over_time(0.5, type:gaia_run_seconds:p95_10m[1d] offset 1h)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.type }} take longer than 2.5 s, and are slower than usual"
+          description: "The 95th percentile is {{ $value | humanizeDuration }}. Check the disk or the store of each root in gaia root list."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiafileslow'
+      # This uses the mean, because the buckets for long jobs are wide. A step from 59 s to 61 s would look like five times as long.
+      - alert: GaiaJobsSlow
+        expr: |
+          type:gaia_run_seconds:mean10m{subsystem!~"api|file"} > 1
+          and type:gaia_run_seconds:mean10m > 3 * quantile_over_time(0.5, type:gaia_run_seconds:mean10m[1d] offset 1h)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.type }} take more than three times as long as usual"
+          description: "The mean is {{ $value | humanizeDuration }}. Check the last deploy, and the services that the handler calls."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiajobsslow'
+      - alert: GaiaWebSlow
+        expr: |
+          histogram_quantile(0.95, sum by (method, route, le) (rate(gaia_web_request_seconds_bucket{route!~"/healthz?"}[5m]))) > 2.5
+          and sum by (method, route) (increase(gaia_web_request_seconds_count[5m])) >= 20
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.method }} {{ $labels.route }} takes longer than 2.5 s"
+          description: "The 95th percentile is {{ $value | humanizeDuration }}. Check the database and the broker with gaia doctor."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiawebslow'
+      - alert: GaiaDatabaseSlow
+        expr: |
+          histogram_quantile(0.95, sum by (instance, le) (rate(gaia_database_seconds_bucket[5m]))) > 0.25
+          and sum by (instance) (increase(gaia_database_seconds_count[5m])) >= 20
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The database answers {{ $labels.instance }} slowly"
+          description: "The 95th percentile is {{ $value | humanizeDuration }}. Run gaia doctor, and look for locks in pg_stat_activity."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiadatabaseslow'
+      # Ready jobs must have waited during the whole window. No job waits if producers send less, and paused jobs are not ready.
+      # If all workers are gone, there is no current value to compare. `unless` covers that case too.
+      - alert: GaiaThroughputFalling
+        expr: |
+          avg_over_time(subsystem:gaia_succeeded_jobs:increase10m[1h] offset 10m) >= 50
+          and min by (subsystem) (min_over_time(gaia_subsystem_oldest_seconds[10m])) > 30
+          unless subsystem:gaia_succeeded_jobs:increase10m
+          >= 0.5 * avg_over_time(subsystem:gaia_succeeded_jobs:increase10m[1h] offset 10m)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.subsystem }} wait, and fewer than half as many succeed as in the hour before"
+          description: "gaia top shows whether workers are missing, or whether jobs are slow or fail."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiathroughputfalling'
+      # Each threshold is about three quarters of a limit in docker/services.yaml: 3 GiB for a worker with its browsers, 512 MiB for a
+      # worker with its programs, and 256 MiB for a dispatcher or gaia web. The Helm chart gives each pod 512 MiB.
+      - alert: GaiaMemoryHigh
+        expr: |
+          max by (instance) (
+            process_resident_memory_bytes + gaia_browser_memory_bytes > 2.4e9
+            or process_resident_memory_bytes + gaia_process_memory_bytes > 400e6
+            or process_resident_memory_bytes{job="gaia"} > 200e6
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanize }}B of memory"
+          description: "Compare that with its memory limit. A heap profile shows what the process itself uses."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiamemoryhigh'
+      - alert: GaiaDescriptorsHigh
+        expr: 'max by (instance) (process_open_fds{job="gaia"} / process_max_fds) > 0.8'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+          description: "Raise its limit (LimitNOFILE, or ulimits in Compose), and restart it."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiadescriptorshigh'
+      # A slot is free for a moment between two jobs, so a mean of 90 % counts as full.
+      - alert: GaiaSlotsExhausted
+        expr: |
+          max by (subsystem) (avg_over_time(gaia_subsystem_running_jobs{subsystem!="browser"}[5m]))
+          / (max by (subsystem) (avg_over_time(gaia_subsystem_slots[5m])) > 0) >= 0.9
+          and min by (subsystem) (min_over_time(gaia_subsystem_ready_jobs[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The slots of {{ $labels.subsystem }} are busy, and jobs wait for them"
+          description: "Add workers. If their processors are idle, give them more slots."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaslotsexhausted'
+      # A worker has no more browser slots than tabs. So most jobs wait for a tab in the queue, and not in the worker.
+      - alert: GaiaBrowserStarved
+        expr: |
+          max(
+            gaia_browser_waiting > 5
+            or max by (subsystem) (avg_over_time(gaia_subsystem_running_jobs{subsystem="browser"}[5m]))
+            / (max by (subsystem) (avg_over_time(gaia_subsystem_slots[5m])) > 0) >= 0.9
+            and min by (subsystem) (min_over_time(gaia_subsystem_ready_jobs[5m])) > 0
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Browser jobs wait for a tab"
+          description: "Add browser workers. If their machines have free memory, raise browser.tabs."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiabrowserstarved'
+      # Calls also wait while the pool has room, if their host has reached its own limit.
+      - alert: GaiaApiPoolFull
+        expr: 'max by (instance) (gaia_api_pool_utilisation > 0.95 or gaia_api_waiting > 0)'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The HTTP connections of {{ $labels.instance }} are in use, in total or for one host"
+          description: "Check whether the host is slow. If it can take more calls, raise api.connections or api.connections_per_host."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaapipoolfull'
+      - alert: GaiaDatabaseWaiting
+        expr: 'max by (instance) (quantile_over_time(0.5, gaia_database_waiting[5m])) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Calls of {{ $labels.instance }} wait for a connection to the database most of the time"
+          description: "Check first whether statements are slow. If they are not, raise database.pool_size."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiadatabasewaiting'
+      - alert: GaiaSessionsHigh
+        expr: 'max(last_over_time(gaia_fleet_database_sessions[2m]) / last_over_time(gaia_fleet_database_sessions_max[2m])) > 0.8'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the database server's connections are in use"
+          description: "pg_stat_activity shows who has them. Lower database.pool_size, or raise max_connections."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiasessionshigh'
+      - alert: GaiaWebFull
+        expr: 'max by (instance, bound) (gaia_web_utilisation) > 0.8'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is close to its bound for {{ $labels.bound }}"
+          description: "It will soon refuse requests. Start another gaia web, or raise the bound."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiawebfull'
+      - alert: GaiaGatewayFull
+        expr: 'max by (instance) (haproxy_frontend_current_sessions{proxy="gateway"} / haproxy_frontend_limit_sessions) > 0.8'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections"
+          description: "Start another gateway, or raise gateway.connections."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiagatewayfull'

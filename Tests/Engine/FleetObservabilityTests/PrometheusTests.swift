@@ -13,9 +13,10 @@ struct PrometheusTests {
 
     private static let ruleTests = "\(packageRoot)/configs/prometheus/alerts-test.yml"
 
-    @Test("The alert rules are valid, and each alert fires when it should and not before")
+    @Test("The configuration and the alert rules are valid, and each alert fires when it should and not before")
     func rules() async throws {
         for arguments in [
+            ["check", "config", "\(packageRoot)/configs/prometheus.yml"],
             ["check", "rules", Self.rules.path],
             ["test", "rules", "\(packageRoot)/configs/prometheus/autoscaling-test.yml", Self.ruleTests],
         ] {
@@ -30,12 +31,15 @@ struct PrometheusTests {
         let docs = try String(
             contentsOf: Self.root.appendingPathComponent("docs/how-to/monitoring.md"), encoding: .utf8)
         let tests = try String(contentsOfFile: Self.ruleTests, encoding: .utf8)
-        #expect((18...25).contains(rules.count))
+        #expect(rules.count >= 40)
         #expect(docs.components(separatedBy: "\n### Gaia").count == rules.count + 1)
         // These counters start at zero, and rise for as long as their fault lasts. An alert on a single event needs a gauge.
         let counters = try Self.asked().counters.filter { !$0.hasPrefix("haproxy_") }.sorted()
-        #expect(
-            counters == ["gaia_broker_blocked_seconds_total", "gaia_database_failures_total", "gaia_web_errors_total"])
+        let expected = [
+            "gaia_broker_blocked_seconds_total", "gaia_database_failures_total",
+            #"gaia_jobs_total{outcome="succeeded"}"#, "gaia_web_errors_total",
+        ]
+        #expect(counters == expected)
         for rule in rules {
             let name = String(rule.prefix { !$0.isNewline })
             for word in ["\n        for: ", "{severity: ", " summary: ", " description: "] {
@@ -44,7 +48,7 @@ struct PrometheusTests {
             #expect(tests.contains("/how-to/monitoring.md#\(name.lowercased())\"\n"), "\(name)")
             #expect(rule.contains("runbook_url: '{{ or $externalLabels.gaia_docs "), "\(name)")
             #expect(docs.contains("\n### \(name)\n"), "\(name)")
-            #expect(tests.components(separatedBy: "alertname: \(name)\n").count == 3, "\(name)")
+            #expect(tests.components(separatedBy: "alertname: \(name)\n").count >= 3, "\(name)")
         }
     }
 
@@ -92,15 +96,15 @@ struct PrometheusTests {
             Self.root.appendingPathComponent("configs/grafana/make-dashboards").path, ["--check"])
         #expect(check.status == .exited(0), "\(check.output)")
         let dashboards = try Self.dashboards()
-        #expect(dashboards.count == 6)
-        #expect(Set(dashboards.compactMap { $0.document["uid"]?.string }).count == 6)
+        #expect(dashboards.count == 7)
+        #expect(Set(dashboards.compactMap { $0.document["uid"]?.string }).count == 7)
         #expect(dashboards.map { Self.panels($0.document).count }.reduce(0, +) >= 95)
         for (name, document) in dashboards {
             let variables = document["templating"]?["list"]?.array?.compactMap { $0["name"]?.string }
             #expect(
                 variables == ["datasource", "instance"] + (name == "subsystem.json" ? ["subsystem"] : []), "\(name)")
             // All the others.
-            #expect(document["links"]?.array?.count == 5, "\(name)")
+            #expect(document["links"]?.array?.count == 6, "\(name)")
             let all = document["panels"]?.array ?? []
             #expect(Set(all.compactMap { $0["id"]?.int }).count == all.count, "\(name)")
             var taken: Set<[Int]> = []
@@ -136,7 +140,7 @@ struct PrometheusTests {
             .appendingPathComponent("Resources/grafana-schema.py").path
         let directory = Self.root.appendingPathComponent("configs/grafana/dashboards").path
         let files = try FileManager.default.contentsOfDirectory(atPath: directory).sorted().map { "\(directory)/\($0)" }
-        #expect(files.count == 6)
+        #expect(files.count == 7)
         let run = try await Program.run(python, [script] + files)
         #expect(run.status == .exited(0), "\(run.output)")
         // The check detects errors: an unknown field, an invalid enum value, a string instead of a number.
@@ -174,12 +178,15 @@ struct PrometheusTests {
     private static func asked() throws -> (names: Set<String>, counters: Set<String>) {
         let text = try String(contentsOf: rules, encoding: .utf8).split(separator: "\n")
             .filter { !$0.contains(/description:|summary:|gaia_docs/) }.joined(separator: "\n")
-        let names = text.matches(of: /\b(gaia|process|rabbitmq)_[a-z_]+/).map { String($0.output.0) }
+        // The names of recorded series have colons. They come from the rules, and not from the fleet.
+        let scraped = text.replacing(/[a-z]+:gaia_[a-z_]+:/, with: "")
+        let names = scraped.matches(of: /\b(gaia|process|rabbitmq)_[a-z_]+/).map { String($0.output.0) }
         let counters = text.matches(of: /(rate|increase)\(([a-z_]+(\{[^}]*\})?)\[/).map { String($0.output.2) }
-        // Only schedules with a problem have series. Requests are only the divisor of the errors.
+        // Only schedules and types with a problem have series. Histograms, and the requests of a route, appear with their first
+        // event. Their alerts need several events, so they can miss that one.
         return (
-            Set(names.filter { !$0.hasPrefix("gaia_schedule_") }),
-            Set(counters.filter { !$0.hasPrefix("gaia_web_requests_total") })
+            Set(names.filter { !$0.hasPrefix("gaia_schedule_") && !$0.hasPrefix("gaia_type_") }),
+            Set(counters.filter { $0.contains("_total") && !$0.hasPrefix("gaia_web_requests_total") })
         )
     }
 
@@ -241,7 +248,7 @@ struct PrometheusTests {
                         let groups = try await prometheus("rules")["data"]?["groups"]?.array ?? []
                         let rules = groups.flatMap { $0["rules"]?.array ?? [] }
                         #expect(rules.allSatisfy { $0["health"] != .string("err") }, "\(rules)")
-                        return rules.count >= 18 && rules.allSatisfy { $0["health"] == .string("ok") }
+                        return rules.count >= 40 && rules.allSatisfy { $0["health"] == .string("ok") }
                     }
                     // A running browser is not a problem.
                     try await eventually("the browser's health check to pass") { () -> Bool in
@@ -277,7 +284,7 @@ struct PrometheusTests {
                     func isCount(_ query: Query) -> Bool { query.expression.hasSuffix("or vector(0)") }
                     // The gateway keeps running.
                     let stats = try Self.queries().filter { $0.isStat && !$0.place.hasPrefix("gateway") }
-                    #expect(stats.count(where: isCount) == 5)
+                    #expect(stats.count(where: isCount) == 6)
                     for stat in stats.filter(isCount) {
                         try await eventually("\(stat.place) to be above 0") { try await values(stat) != ["0"] }
                     }
