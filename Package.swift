@@ -143,7 +143,7 @@ let featureTargets: [Target] = [
             "FleetBrokerHealth", deque, .product(name: "HummingbirdCore", package: "hummingbird"),
             .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
         ], hasTexts: true),
-    features.tests("LiveTests", ["FleetStore", "WebTestKit"], exclude: ["Resources"]),
+    features.tests("LiveTests", ["FleetChaos", "FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("PullWorkersFeature", feature + ["CurlClient", "GAIAFleetClient"], hasTexts: true),
     features.tests("PullWorkersTests", ["PullWorkersFeature", "SessionsFeature", "FleetStore", "WebTestKit"]),
@@ -161,7 +161,7 @@ let featureTargets: [Target] = [
         hasTexts: true, isTestable: true),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("DashboardFeature", feature + ["FleetDoctor"]),
+    features.library("DashboardFeature", feature + ["Digests", "FleetDoctor"]),
     features.tests("DashboardTests", ["FleetChaos", "LabTestKit", "FleetModel", "FleetStore", "WebTestKit"]),
 
     features.library(

@@ -214,7 +214,7 @@ pages:
   # trace_url: http://localhost:16686/trace/TRACE
   # Where people open RabbitMQ's management UI. The default is management.url.
   # management_url: https://rabbitmq.example.org
-  # Where people open the pages. Sign-in links and OpenID Connect need it.
+  # Where people open the pages. QR codes and OpenID Connect need it.
   # url: https://fleet.example.org
   # The time limit for each database query of a page.
   timeout_ms: 5000

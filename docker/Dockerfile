@@ -37,7 +37,7 @@ FROM docker.io/library/debian:${DEBIAN} AS gaia
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get upgrade --yes \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-      ca-certificates curl haproxy libcurl4t64 libpq5 librabbitmq4 libssl3t64 libstdc++6 libxml2 tini zlib1g \
+      ca-certificates curl haproxy libcurl4t64 libpq5 libqrencode4 librabbitmq4 libssl3t64 libstdc++6 libxml2 tini zlib1g \
       libdw1t64 libgoogle-perftools4t64 libnss-wrapper \
  && rm -rf /var/lib/apt/lists/*
 # For heap profiles. This gperftools is newer than that of the build, and may not let the program switch sampling on.

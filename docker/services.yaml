@@ -119,7 +119,7 @@ services:
     ulimits: {nofile: 65536}
     deploy:
       resources:
-        # Each open request can hold three buffers of 16 KB, and gateway.connections allows 9,500.
+        # Each open request can hold three buffers of 16 KB, and gateway.connections allows 12,000.
         limits: {memory: 1G}
 
   worker:

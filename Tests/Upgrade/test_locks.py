@@ -1,10 +1,12 @@
-"""A migration and roles.sql lock all tables. Neither they nor another process may keep locks for long."""
+"""A migration and roles.sql lock tables. Neither they nor another process may keep locks for long."""
 
 import contextlib
 import os
 import signal
 import subprocess
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -97,6 +99,34 @@ def test_roles_are_refused_during_a_migration(url: str, is_repeat: bool) -> None
             assert ended(migration)[0] == 0
 
 
+def test_roles_finish_while_the_tables_are_never_free_at_the_same_time(url: str) -> None:
+    """As in a busy fleet, each transaction locks its tables in an order of its own, and none may fail."""
+    role, done = urlsplit(url).path[1:] + "_fleet", threading.Event()
+    tables = ["worker", "scheduled_job", "job", "backlog", "dependency", "history_entry"]
+    psql(url, f"drop schema gaia, usability cascade; create role {role}; grant create on database {role[:-6]} to {role}")
+    url_of_fleet = f"{url}?options=-crole%3D{role}"
+    migrate(THIS, url_of_fleet)
+
+    def work(names: list[str]) -> None:
+        with psycopg.connect(url_of_fleet) as connection:
+            while not done.is_set():
+                for name in names:
+                    connection.execute(f"select pg_sleep(0.15), (select count(*) from gaia.{name})".encode())
+                connection.commit()
+
+    with ThreadPoolExecutor(len(tables)) as pool:
+        fleet = [pool.submit(work, (tables * 2)[start : start + 3]) for start in range(len(tables))]
+        try:
+            succeed(url, *roles(url))
+        finally:
+            done.set()
+        for transactions in fleet:
+            transactions.result()
+    assert not exists(url, f"select from pg_class where relowner = '{role}'::regrole")
+    # It is still the role of the running processes.
+    assert exists(url_of_fleet, "select count(*) from gaia.job")
+
+
 def test_a_migration_waits_for_the_roles(url: str) -> None:
     with psycopg.connect(url) as holder:
         holder.execute("select from gaia.job")
@@ -107,6 +137,25 @@ def test_a_migration_waits_for_the_roles(url: str) -> None:
                 assert "waiting for another migration" in migration.stdout.readline()
                 holder.commit()
                 assert (ended(process)[0], ended(migration)[0]) == (0, 0)
+
+
+def test_a_migration_needs_no_right_to_create_what_an_administrator_has_created(url: str) -> None:
+    role = urlsplit(url).path[1:] + "_customer"
+    psql(
+        url,
+        f"""drop schema gaia, usability cascade; create role {role}; create schema tools;
+        create schema gaia authorization {role}; create schema usability authorization {role};
+        create function refuse() returns event_trigger language plpgsql as $$ begin
+            if current_user = '{role}' then raise insufficient_privilege using message = 'only the administrator'; end if;
+        end $$;
+        create event trigger provider on ddl_command_start when tag in ('CREATE EXTENSION') execute function refuse()""",
+    )
+    for advice in ("create extension unaccent", f"grant usage on schema tools to {role}"):
+        with started(f"{url}?options=-crole%3D{role}", THIS, "migrate") as process:
+            status, output = ended(process)
+        assert status != 0 and "ask the administrator to run" in output and advice in output, output
+        psql(url, f"set search_path = tools; {advice}")
+    migrate(THIS, f"{url}?options=-crole%3D{role}")
 
 
 def test_a_migration_waits_for_the_index_of_a_killed_one(url: str) -> None:

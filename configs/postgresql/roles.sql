@@ -84,7 +84,7 @@ select current_setting('server_version_num')::int < 160000 or pg_has_role('pg_mo
 -- The monitor has no right to write. With this setting, its commands fail at once and name the role that they need.
 alter role :"monitor" set default_transaction_read_only = on;
 
--- 'gaia migrate' runs "create schema if not exists", which needs this permission even if the schema exists.
+-- 'gaia migrate' creates the schemas of features, and the extension unaccent.
 grant create on database :"DBNAME" to :"owner";
 create schema if not exists gaia authorization :"owner";
 
@@ -95,41 +95,20 @@ select to_regclass('gaia.migration') is not null as is_migrated, 'gaia' as schem
 \endif
 \set namespaces '{' :schemas '}'
 
--- If another role migrated the fleet, change the owner. Sequences of identity columns follow their tables.
+-- If another role migrated the fleet, its processes may still run with that role. As a member of the new owner, it keeps its rights.
+select pg_get_userbyid(nspowner) as former from pg_namespace where nspname = 'gaia' \gset
+select not pg_has_role(:'former', :'owner', 'usage') as loses_rights \gset
+\if :loses_rights
+    grant :"owner" to :"former";
+    \echo The role :former keeps its rights. When no process uses it any more, run: revoke :owner from :former
+\endif
+
+-- Change the owner of all but the tables. That needs no lock that the fleet holds.
 select format('alter schema %s owner to %I', name, :'owner') from unnest(:'namespaces'::regnamespace[]) as name
 \gexec
-select string_agg(format('alter table %s owner to %I', c.oid::regclass, :'owner'), '; ' order by c.relkind <> 'v', c.relname) as changes,
-    string_agg(format('lock table %s in share update exclusive mode', c.oid::regclass), '; ') filter (where c.relkind in ('r', 'p')) as locks
-from pg_class c
-where c.relnamespace = any (:'namespaces'::regnamespace[]) and c.relowner <> (select oid from pg_roles where rolname = :'owner')
-  and (c.relkind in ('r', 'p', 'v', 'm')
-    or c.relkind = 'S' and not exists (select from pg_depend d where d.objid = c.oid and d.deptype in ('a', 'i')))
-\gset
-\if :{?changes}
-    \if :{?locks}
-        -- PostgreSQL cancels an autovacuum only for a request that has waited for a while. These weak locks do not block the fleet.
-        set local lock_timeout = '60s';
-        :locks;
-    \endif
-    -- These changes lock their tables, and the running fleet locks them in another order. To avoid a deadlock, a try that has to wait
-    -- gives up all its locks, and lets the fleet continue.
-    set local gaia.changes = :'changes';
-    do $$
-    begin
-        for round in 1..300 loop
-            begin
-                set local lock_timeout = '200ms';
-                execute current_setting('gaia.changes');
-                set local lock_timeout = 0;
-                return;
-            exception when lock_not_available or deadlock_detected then
-                perform pg_sleep(0.3);
-            end;
-        end loop;
-        raise exception 'the tables of the fleet are locked by other transactions'
-            using hint = 'end the long transactions that pg_stat_activity shows, and run this file again';
-    end $$;
-\endif
+-- The tables follow at the end of this file. Until then, the owner's functions and views must be able to use them.
+grant all on all tables in schema :schemas to :"owner";
+grant all on all sequences in schema :schemas to :"owner";
 select format('alter type %s owner to %I', t.oid::regtype, :'owner')
 from pg_type t left join pg_class c on c.oid = t.typrelid
 where t.typnamespace = any (:'namespaces'::regnamespace[]) and (t.typtype in ('d', 'e') or c.relkind = 'c')
@@ -177,3 +156,51 @@ grant usage on schema gaia to :"enqueue", :"signal", :"lock", :"step";
 \endif
 
 commit;
+
+-- To change the owner of a table, we must lock it against all others. A busy fleet never leaves all tables free at once, so each gets a
+-- transaction of its own. Sequences of identity columns follow their tables.
+select set_config('gaia.owner', :'owner', false) as owner, set_config('gaia.namespaces', :'namespaces', false) as namespaces \gset
+set search_path = pg_catalog, pg_temp;
+do $$
+declare
+    migration_lock constant int8 := x'4741494100000001';
+    relation record;
+    is_changed boolean;
+begin
+    perform pg_advisory_lock(migration_lock);
+    for relation in
+        select c.oid::regclass::text as name, c.relkind in ('r', 'p') as is_table
+        from pg_class c
+        where c.relnamespace = any (current_setting('gaia.namespaces')::regnamespace[])
+          and pg_get_userbyid(c.relowner) <> current_setting('gaia.owner')
+          and (c.relkind in ('r', 'p', 'v', 'm')
+            or c.relkind = 'S' and not exists (select from pg_depend d where d.objid = c.oid and d.deptype in ('a', 'i')))
+        order by 1
+    loop
+        is_changed := false;
+        for round in 1..60 loop
+            begin
+                if relation.is_table then
+                    -- PostgreSQL cancels an autovacuum only for a request that has waited for a while. This weak lock does not block the fleet.
+                    set local lock_timeout = '3s';
+                    execute format('lock table only %s in share update exclusive mode', relation.name);
+                end if;
+                -- Others queue up behind our request, so we wait only briefly. Their limit for a lock is a second or more.
+                perform set_config('lock_timeout', least(100 * round, 800)::text, true);
+                execute format('alter table %s owner to %I', relation.name, current_setting('gaia.owner'));
+                is_changed := true;
+            exception
+                when undefined_table then is_changed := true;
+                when lock_not_available or deadlock_detected then perform pg_sleep(0.3);
+            end;
+            commit;
+            exit when is_changed;
+        end loop;
+        if not is_changed then
+            perform pg_advisory_unlock(migration_lock);
+            raise exception 'the table % is locked by another transaction', relation.name
+                using hint = 'the fleet can go on; end the long transactions that pg_stat_activity shows, and run this file again';
+        end if;
+    end loop;
+    perform pg_advisory_unlock(migration_lock);
+end $$;

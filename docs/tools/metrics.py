@@ -58,6 +58,10 @@ def declarations(file: str, text: str) -> Iterator[tuple[str, str, list[str], st
         if name.startswith("gaia_"):
             yield name, "gauge", ["subsystem"], help
         else:
+            if name in ("discarded_jobs", "succeeded_jobs", "attempts", "retried_attempts"):
+                names = ["subsystem", "type", *(["window"] if name.endswith("_jobs") else [])]
+                yield f"gaia_type_{name}", "gauge", names, f"{help} Only the leader reports it."
+                continue
             prefix = re.search(r'report\(gauges, as: "(\w+)", by: "(\w+)"', text[match.end() :].split("func ")[0])
             names = [prefix[2]] if prefix else []
             yield f"{prefix[1] if prefix else 'gaia_fleet'}_{name}", "gauge", names, f"{help} Only the leader reports it."

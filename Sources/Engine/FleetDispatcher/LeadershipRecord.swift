@@ -105,6 +105,39 @@ package final class LeadershipRecord: Sendable {
         report(gauges, as: "gaia_subsystem", by: "subsystem", of: troubles) { $0.subsystem }
     }
 
+    /// Only types with failures have series.
+    func measured(_ troubles: [TypeTrouble]) {
+        func labels(_ trouble: TypeTrouble) -> [(String, String)] {
+            [("subsystem", String(trouble.type.prefix { $0 != "." })), ("type", trouble.type)]
+        }
+        func outcomes(_ discarded: @escaping (TypeTrouble) -> Int, _ succeeded: @escaping (TypeTrouble) -> Int)
+            -> [RowGauge<TypeTrouble>]
+        {
+            [
+                (
+                    "discarded_jobs", "Jobs from the window, 1h or 24h, that are still discarded.",
+                    { Double(discarded($0)) }
+                ),
+                (
+                    "succeeded_jobs", "Jobs that have succeeded in the window, if the type has failures.",
+                    { Double(succeeded($0)) }
+                ),
+            ]
+        }
+        let attempts: [RowGauge<TypeTrouble>] = [
+            ("attempts", "Attempts that have ended in ten minutes, if the type has failures.", { Double($0.attempts) }),
+            ("retried_attempts", "Attempts in ten minutes that led to a retry.", { Double($0.retriedAttempts) }),
+        ]
+        let hour = Self.samples(outcomes(\.discardedInHour, \.succeededInHour), "gaia_type", troubles) {
+            labels($0) + [("window", "1h")]
+        }
+        let day = Self.samples(outcomes(\.discardedInDay, \.succeededInDay), "gaia_type", troubles) {
+            labels($0) + [("window", "24h")]
+        }
+        let all = hour + day + Self.samples(attempts, "gaia_type", troubles, labels: labels)
+        state.withLock { if $0.term != nil { $0.fleet["\(TypeTrouble.self)"] = all } }
+    }
+
     /// Only schedules with a problem have series, and at most 100 for each kind of problem.
     func measured(_ problems: [CronProblem]) {
         func skips(_ problem: CronProblem) -> Bool { problem.isSkipping || problem.isBehind || problem.isInvalid }
@@ -122,14 +155,20 @@ package final class LeadershipRecord: Sendable {
     private func report<Row>(
         _ gauges: [RowGauge<Row>], as prefix: String, by label: String, of rows: [Row], name: (Row) -> String
     ) {
-        let samples = gauges.flatMap { gauge in
+        let samples = Self.samples(gauges, prefix, rows) { [(label, name($0))] }
+        state.withLock { if $0.term != nil { $0.fleet["\(Row.self)"] = samples } }
+    }
+
+    private static func samples<Row>(
+        _ gauges: [RowGauge<Row>], _ prefix: String, _ rows: [Row], labels: (Row) -> [(String, String)]
+    ) -> [MetricSample] {
+        gauges.flatMap { gauge in
             rows.map {
                 MetricSample(
-                    "\(prefix)_\(gauge.name)", .gauge, help: "\(gauge.help) Only the leader reports it.",
-                    [(label, name($0))], value: gauge.value($0))
+                    "\(prefix)_\(gauge.name)", .gauge, help: "\(gauge.help) Only the leader reports it.", labels($0),
+                    value: gauge.value($0))
             }
         }
-        state.withLock { if $0.term != nil { $0.fleet["\(Row.self)"] = samples } }
     }
 
     // MARK: Reading

@@ -34,6 +34,7 @@ extension DutyContext {
             by: "measure", try LeadershipRecord.fleetGauges.map { ($0.key, $0.value, try state.gauge($0.key)) })
         record.measured(try await store.backlogs(countMax: Demand.countMax))
         record.measured(try await store.subsystemTroubles())
+        record.measured(try await store.typeTroubles())
         record.measured(try await store.scheduleProblems())
         return .seconds(10)
     }

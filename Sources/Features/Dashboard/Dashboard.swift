@@ -51,6 +51,8 @@ final class Dashboard: Sendable {
             OpenLimit($0["limit"])
         }
         operation("remove limit", asking: "Remove this limit? Jobs then run without it.") { RemoveLimit($0["limit"]) }
+        action("enqueue") { try await $0.enqueue() }
+        action("set schedule") { try await $0.setSchedule() }
         action("signal") { try $0.signal() }
         action("retry") { try await $0.retry() }
         action("resolve") { try $0.resolve() }
@@ -70,9 +72,10 @@ final class Dashboard: Sendable {
 
     private var routes: [PageRoute] {
         func page(
-            _ path: String, menu: String? = nil, _ build: @escaping @Sendable (DashboardPages) async throws -> WebPage
+            _ path: String, menu: String? = nil, needs: Grant = .view,
+            _ build: @escaping @Sendable (DashboardPages) async throws -> WebPage
         ) -> PageRoute {
-            PageRoute(path, menu: menu, needs: .grant(.view), page: { try await build(self.pages($0)) })
+            PageRoute(path, menu: menu, needs: .grant(needs), page: { try await build(self.pages($0)) })
         }
         var jobs = page("/jobs", menu: "Jobs") { try await $0.jobsPage() }
         jobs.header =
@@ -81,6 +84,7 @@ final class Dashboard: Sendable {
             page("/", menu: "Overview") { await $0.overviewPage() },
             jobs,
             page("/job") { try await $0.jobPage() },
+            page("/enqueue", needs: .operate) { try await $0.enqueuePage() },
             page("/bulk") { try await $0.bulkPage() },
             PageRoute("/bulk-count", needs: .grant(.operate), post: { try await self.pages($0).countBulkAction() }),
             page("/runs", menu: "Runs") { try await $0.runsPage() },
@@ -91,9 +95,11 @@ final class Dashboard: Sendable {
             page("/messages") { try await $0.messagesPage() },
             page("/backlog", menu: "Backlog") { try await $0.backlogPage() },
             page("/workers", menu: "Workers") { await $0.workersPage() },
+            page("/worker") { try await $0.workerPage() },
             page("/types", menu: "Types") { try await $0.typesPage() },
             page("/type") { try await $0.historyPage() },
             page("/schedules", menu: "Schedules") { try await $0.schedulesPage() },
+            page("/schedule-form", needs: .operate) { try await $0.scheduleFormPage() },
             page("/limits", menu: "Limits") { try await $0.limitsPage() },
             page("/activity", menu: "Activity") { try await $0.activityPage() },
             PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),

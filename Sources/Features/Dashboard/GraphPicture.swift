@@ -7,8 +7,12 @@ import FleetPages
 struct GraphPicture {
     struct Box {
         let content: HTML
+        /// Its lines of text.
+        let lines: Int
         /// The indices of earlier boxes, each with the class of its edge.
         let sources: [(box: Int, style: String)]
+
+        fileprivate var height: Int { 12 + 17 * lines }
     }
 
     private var boxes: [Box] = []
@@ -16,7 +20,7 @@ struct GraphPicture {
     /// For each column, the height of each box in it, and of the edges that pass through it from a box further left.
     private var heights: [[Int: Int]] = []
 
-    private static let (width, height, columnGap, rowGap) = (160, 62, 44, 10)
+    private static let (width, columnGap, rowGap) = (160, 44, 10)
     /// The most columns that all edges together can cross. Further boxes are left out.
     private static let segmentsMax = 1_500
 
@@ -50,7 +54,7 @@ struct GraphPicture {
         var (placed, bottom, excess): ([Int: Int], Int, Int) = ([:], .min, 0)
         let wishes: [(Int, Int)] = members.map { (wish($0), $0) }
         for (wanted, index) in wishes.sorted(by: { $0 < $1 }) {
-            let half = ((columns[index] == column ? Self.height : 0) + Self.rowGap) / 2
+            let half = ((columns[index] == column ? boxes[index].height : 0) + Self.rowGap) / 2
             let middle = max(wanted, bottom + half)
             (placed[index], bottom, excess) = (middle, middle + half, excess + middle - wanted)
         }
@@ -59,9 +63,9 @@ struct GraphPicture {
     }
 
     var html: HTML {
-        let all = heights.flatMap(\.values)
-        let top = (all.min() ?? 0) - Self.height / 2
-        let bottom = (all.max() ?? 0) + Self.height / 2
+        let extents = heights.joined().map { (middle: $0.value, half: boxes[$0.key].height / 2 + 1) }
+        let top = extents.map { $0.middle - $0.half }.min() ?? 0
+        let bottom = extents.map { $0.middle + $0.half }.max() ?? 0
         func left(_ column: Int) -> Int { column * (Self.width + Self.columnGap) }
         func middle(_ index: Int, _ column: Int) -> Int { heights[column][index, default: 0] - top }
         var (edges, contents): ([HTML], [HTML]) = ([], [])
@@ -81,12 +85,14 @@ struct GraphPicture {
             }
             contents.append(
                 """
-                <foreignObject x='\(String(left(last)))' y='\(String(middle(index, last) - Self.height / 2))' \
-                width='\(Self.width)' height='\(Self.height)'>\(box.content)</foreignObject>
+                <foreignObject x='\(String(left(last)))' y='\(String(middle(index, last) - box.height / 2))' \
+                width='\(Self.width)' height='\(box.height)'>\(box.content)</foreignObject>
                 """)
         }
+        // The style sheet shrinks the picture to fit its frame, and the script zooms it.
+        let (width, height) = (String(left(heights.count) - Self.columnGap), String(bottom - top))
         return """
-            <div class='graph'><svg width='\(String(left(heights.count) - Self.columnGap))' height='\(String(bottom - top))'>\
+            <div class='graph' tabindex='0' role='group' aria-label='Picture of the run'><svg width='\(width)' height='\(height)' viewBox='0 0 \(width) \(height)'>\
             \(for: edges + contents, { $0 })</svg></div>
             """
     }

@@ -19,6 +19,7 @@ struct RunPicture {
     private let nodes: [[Int]]
     private let path: [Int: Int]
     private let jobs: [RunJob]
+    private let now = Double(WallClock.milliseconds) / 1_000
 
     private static let (boxesMax, rowsMax, lanesMax, stepsMax, namedMax) = (100, 300, 40, 20, 3)
 
@@ -69,9 +70,14 @@ struct RunPicture {
         }
         let more: HTML? = next.map { "<footer><a class='button' href='\($0)'>Later boxes</a></footer>" }
         let part: HTML = "Boxes \(first + 1) to \(end) of \(nodes.count). "
+        let zoom: HTML = """
+            <span class='zoom'><button data-zoom='out' aria-label='Zoom out'>−</button><button data-zoom='in' aria-label='Zoom in'>+</button>\
+            <button data-zoom='fit'>Fit</button><button data-zoom='full'>100 %</button></span>
+            """
         return .section(
             "Graph",
-            aside: "\(if: shown.count < nodes.count, part)◆ and thick edges: the longest path. Dashed: a call.",
+            aside:
+                "<span>\(if: shown.count < nodes.count, part)◆ and thick edges: the longest path. Dashed: a call.</span>\(zoom)",
             "\(shown.html)\(more ?? "")")
     }
 
@@ -89,21 +95,58 @@ struct RunPicture {
             }
             for index in node { boxOfJob[index] = box }
             let sources = styles.sorted { $0.key < $1.key }.map { (box: $0.key, style: $0.value) }
-            return GraphPicture.Box(content: content(of: node), sources: sources)
+            let notes = notes(on: node)
+            return GraphPicture.Box(content: content(of: node, notes), lines: 3 + notes.count, sources: sources)
         }
         return GraphPicture(boxes)
     }
 
-    private func content(of node: [Int]) -> HTML {
+    private func content(of node: [Int], _ notes: [HTML]) -> HTML {
         let (job, worst) = (jobs[node[0]], states(of: node)[0])
         let isOnPath = node.contains { path[$0] != nil }
         let target = node.count > 1 ? unfolding(node) : address("/job", ["id": job.identity.description])
         return """
-            <a href='\(target)'\(if: node.count == 1, " title='\(PrintableText.escaped(head(of: node)))'") \
-            class='\(Tone(state: worst.state).rawValue)\(if: isOnPath, " longest")\(if: node.count > 1, " folded")'>\
+            <div class='box \(Tone(state: worst.state).rawValue)\(if: isOnPath, " longest")\(if: node.count > 1, " folded")'>\
+            <a href='\(target)'\(if: node.count == 1, " title='\(PrintableText.escaped(head(of: node)))'")>\
             <b>\(if: isOnPath, "◆ ")\(name(of: node))</b><small>\(job.type, max: 100)</small>\
-            <span>\(if: node.count > 1, "\(worst.count) ")\(worst.state)</span></a>
+            <span>\(if: node.count > 1, "\(worst.count) ")\(worst.state)</span></a>\(for: notes, { $0 })</div>
             """
+    }
+
+    /// The lines in which a folded node names its failed jobs and its slowest job.
+    private func notes(on node: [Int]) -> [HTML] {
+        if node.count == 1 { return [] }
+        func link(_ index: Int, _ what: String, _ tone: Tone) -> HTML {
+            """
+            <a class='named \(tone.rawValue)' href='\(address("/job", ["id": head(of: [index])]))' \
+            title='\(PrintableText.escaped(head(of: [index])))'><i>\(what)</i>\(name(of: [index]))</a>
+            """
+        }
+        let failed = failed(in: node)
+        var notes = failed.prefix(Self.namedMax).map { link($0, "✕", .bad) }
+        if failed.count > Self.namedMax {
+            notes.append("<a class='named note' href='\(unfolding(node))'>and \(failed.count - Self.namedMax) more</a>")
+        }
+        if let slowest = slowest(in: node) {
+            notes.append(
+                "<small>slowest, \(Format.time(duration(of: slowest)))\(if: jobs[slowest].finished == nil, " so far"):</small>"
+            )
+            notes.append(link(slowest, "", .note))
+        }
+        return notes
+    }
+
+    private func failed(in node: [Int]) -> [Int] {
+        node.filter { ["discarded", "indeterminate"].contains(jobs[$0].state) }
+    }
+
+    private func slowest(in node: [Int]) -> Int? {
+        node.filter { duration(of: $0) != nil }.max { duration(of: $0) ?? 0 < duration(of: $1) ?? 0 }
+    }
+
+    /// Seconds from its first claim until its end, or until now.
+    private func duration(of index: Int) -> Double? {
+        jobs[index].started.map { max(0, (jobs[index].finished ?? now) - $0) }
     }
 
     /// The keys of a run often begin with its name, which says nothing here. The key of a called job ends with the name of its step.
@@ -143,12 +186,13 @@ struct RunPicture {
         if node.count == 1 { return [whole] }
         var named = node
         if !isUnfolded {
-            let failed = node.filter { ["discarded", "indeterminate"].contains(jobs[$0].state) }
             let retried = node.filter {
                 jobs[$0].errors > 0 && ["succeeded", "running", "retrying"].contains(jobs[$0].state)
             }
             let longest = isChain(nodes[number]) ? [] : node.filter { path[$0] != nil }
-            let chosen = Set([failed, retried, longest].flatMap { $0.prefix(Self.namedMax) })
+            let chosen = Set(
+                [failed(in: node), retried, longest].flatMap { $0.prefix(Self.namedMax) }
+                    + [slowest(in: node)].compactMap(\.self))
             named = node.filter { chosen.contains($0) }
         }
         return [whole] + named.map { Entry(jobs: [$0], lanes: [$0], node: number, depth: 1) }

@@ -11,6 +11,7 @@ package struct GatewayConfiguration: Sendable {
     package var statsListen: String?
     /// With the secrets read from their files.
     let jwt: JWTSettings
+    var connectionsMax = GatewaySettings.connectionsDefault
     package var traceRatio = 1.0
     package var startWait: Duration = .seconds(60)
     /// For `gaia up`: HAProxy prints nothing, and ends with this process even if that is killed.

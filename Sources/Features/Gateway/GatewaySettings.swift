@@ -6,7 +6,7 @@ struct GatewaySettings: SettingGroup {
     var statsListen: String?
     var directory: String?
     var socket: String?
-    var connectionsMax = 9_500
+    var connectionsMax: Int?
     var addressConnectionsMax = 2_000
     var clientRequestsMax = 1_000
     var strangerRequestsMax = 200
@@ -20,6 +20,9 @@ struct GatewaySettings: SettingGroup {
 
     /// Where `gaia gateway` listens if `gateway.listen` is not set.
     static let listenDefault = "127.0.0.1:8000"
+
+    /// Room for 10,000 clients, and for those that reconnect meanwhile.
+    static let connectionsDefault = 12_000
 
     static let sections = ["gateway": "The HAProxy that gaia gateway configures (docs/how-to/gateway.md)."]
 
@@ -44,9 +47,16 @@ struct GatewaySettings: SettingGroup {
             "gateway.socket", \.socket, example: "/var/lib/gaia/gateway/master.sock",
             "The master socket of an HAProxy that you start: haproxy -W -S SOCKET -f DIRECTORY/haproxy.cfg. Without it, "
                 + "gaia gateway starts HAProxy."),
-        .number(
-            "gateway.connections", \.connectionsMax, 1...1_000_000,
-            "The maximum number of connections from clients. Each needs two file descriptors."),
+        .value(
+            "gateway.connections", \.connectionsMax, example: "20000",
+            "The maximum number of connections from clients. Each needs two file descriptors. The default is 12000, or half of "
+                + "the hard limit on descriptors if that is less."
+        ) { text -> Int? in
+            guard let number = Int(text), (1...1_000_000).contains(number) else {
+                throw InvalidSetting("it must be a whole number from 1 to 1000000")
+            }
+            return number
+        },
         .number(
             "gateway.address_connections", \.addressConnectionsMax, 1...1_000_000,
             "The maximum number of connections from one address. Raise it if a load balancer is in front."),

@@ -19,7 +19,8 @@ struct ProxyFiles {
     init(_ configuration: GatewayConfiguration, _ state: GatewayState, pems: PEMFiles, account: Account?) {
         (self.configuration, self.pems, self.account) = (configuration, pems, account)
         func rank(_ route: GatewayRoute) -> Int { route.prefix.utf8.count * 2 + (route.host == nil ? 0 : 1) }
-        routes = state.routes.sorted { rank($0) > rank($1) }
+        let builtIn = state.routes.contains { $0.name == GatewayStatus.route.name } ? [] : [GatewayStatus.route]
+        routes = (state.routes + builtIn).sorted { rank($0) > rank($1) }
         fingerprint = Self.hash(render([]).utf8)
         text = render(state.servers)
     }
@@ -54,13 +55,13 @@ struct ProxyFiles {
         case "listen": configuration.listen
         case "tls": pems.certificate.map { "ssl crt \(copy(of: $0)) alpn h2,http/1.1" } ?? ""
         case "scheme": configuration.scheme
-        case "connections": "\(settings.connectionsMax)"
-        case "all_connections": "\(settings.connectionsMax + 30)"
+        case "connections": "\(configuration.connectionsMax)"
+        case "all_connections": "\(configuration.connectionsMax + 30)"
         case "address_connections": "\(settings.addressConnectionsMax)"
         case "client_requests": "\(settings.clientRequestsMax)"
         case "stranger_requests": "\(settings.strangerRequestsMax)"
         // An HTTP/2 connection has up to 100 requests. Entries use memory only while they exist.
-        case "table_entries": "\(settings.connectionsMax * 100 + 200_000)"
+        case "table_entries": "\(configuration.connectionsMax * 100 + 200_000)"
         case "request_ms": "\(settings.requestTimeout.milliseconds)"
         case "silence_ms": "\(settings.silenceTimeout.milliseconds)"
         case "body_bytes": "\(settings.bodyBytesMax)"

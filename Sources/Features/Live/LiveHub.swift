@@ -22,6 +22,13 @@ import Synchronization
 /// No client has a queue. One that cannot take more events keeps only its offset, and later continues from the history. Resuming
 /// after a reconnect is the same thing.
 package final class LiveHub: WebPart {
+    /// An event from a WebSocket client.
+    struct Publish: Sendable {
+        let data: RawJSON
+        let topic, sender: String
+        let answer: @Sendable (Problem?) -> Void
+    }
+
     private struct Admission {
         var clients = 0, lastID = 0
         var second = ContinuousClock.now, accepted = 0, refused = 0
@@ -35,6 +42,7 @@ package final class LiveHub: WebPart {
     let sentOverWebSocket = Atomic(0), sentAsEventStream = Atomic(0), acknowledged = Atomic(0)
     let closes = Mutex<[LiveClose.Code: Int]>([:])
     let authenticator: Authenticator
+    let publishBytes: Share
     private let configuration: HTTPConfiguration
     private let features: Features
     private let fleetSettings: FleetConfiguration
@@ -43,6 +51,8 @@ package final class LiveHub: WebPart {
     private let shards = EventLoopGroupProvider.singleton.eventLoopGroup.makeIterator().map(LiveShard.init)
     private let admission = Mutex(Admission())
     private let firstClient = AsyncSignal()
+    /// Each connection adds at most one at a time, so that its events stay in order.
+    private let publishes = AsyncStream.makeStream(of: Publish.self)
 
     init(_ context: WebContext) throws {
         (configuration, settings) = (context.configuration, try context.settings.settings(LiveSettings.self))
@@ -54,6 +64,9 @@ package final class LiveHub: WebPart {
             "clients of live events", total: total, perPrincipal: min(settings.principalClients, max(1, total / 2)),
             perStranger: min(LiveSettings.refusedMax, total / 8), setting: "http.connections sets the total"
         )
+        publishBytes = Share(
+            "bytes of unconfirmed events", total: LiveSettings.publishBytesMax,
+            perPrincipal: LiveSettings.principalPublishBytesMax, setting: "docs/how-to/live.md")
         stream = LiveStream(configuration, settings, publisher: context.publisher, logger: context.logger)
     }
 
@@ -70,8 +83,22 @@ package final class LiveHub: WebPart {
             shard.loop.scheduleRepeatedTask(initialDelay: .zero, delay: .milliseconds(250)) { _ in shard.tick() }
         }
         defer { for timer in timers { timer.cancel() } }
-        await stream.run { updates in await self.onShards { $0.apply(updates) } }
+        await withDiscardingTaskGroup { group in
+            group.addTask { await self.stream.run { updates in await self.onShards { $0.apply(updates) } } }
+            for await publish in publishes.stream {
+                group.addTask {
+                    do throws(Problem) {
+                        try await self.stream.publish(publish.data, to: publish.topic, from: publish.sender)
+                        publish.answer(nil)
+                    } catch {
+                        publish.answer(error)
+                    }
+                }
+            }
+        }
     }
+
+    func publish(_ publish: Publish) { publishes.continuation.yield(publish) }
 
     /// Tells all clients to come back, each after another time.
     package func beginShutdown() {

@@ -13,6 +13,10 @@ struct LiveSettings: SettingGroup {
     static let eventBytesMax = 64 << 10
     /// The most subscriptions of one connection.
     static let subscriptionsMax = 100
+    /// The most publishes of one connection that wait for the broker's confirm.
+    static let publishesMax = 32
+    /// The memory for such publishes, of all clients and of one principal.
+    static let publishBytesMax = 32 << 20, principalPublishBytesMax = 1 << 20
     /// The most refused WebSockets that get time to read why.
     static let refusedMax = 64
 

@@ -101,7 +101,7 @@ struct WebSocketChannel: ServerChildChannel {
                 ? try await SessionCookie(head.headers["cookie"], host: host).caller(hub.authenticator)
                 : try await hub.authenticator.caller(headers, queryToken: token, from: channel.remoteAddress?.ipAddress)
             let grant = hub.grant(of: caller, isPage: isPage)
-            if grant.topics.isEmpty { try caller.require(.scoped("topic")) }
+            if grant.topics.isEmpty { try caller.require(.scoped("topic", "publish")) }
             return .success(grant)
         } catch {
             return .failure(error)
@@ -121,7 +121,7 @@ struct WebSocketChannel: ServerChildChannel {
             FrameCheck(),
             NIOWebSocketFrameAggregator(
                 minNonFinalFragmentSize: 0, maxAccumulatedFrameCount: 256,
-                maxAccumulatedFrameSize: WebSocketCommands.messageBytesMax), WebSocketCommands(connection))
+                maxAccumulatedFrameSize: WebSocketCommands.messageBytesMax), WebSocketCommands(connection, hub: hub))
     }
 }
 

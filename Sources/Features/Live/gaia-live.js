@@ -32,12 +32,12 @@ const failure = (message) => Object.assign(new Error(message.message), {status: 
  * @param {(state: "connecting" | "live" | "reconnecting" | "closed", reason?: string) => void} [onState]
  */
 export function connect({token, url = new URL("ws", import.meta.url), onState = logClose}) {
-  const subscriptions = new Set();
+  const subscriptions = new Set(), publishes = new Map();
   // By topic: the offset after which the server's subscription began on this connection.
   const positions = new Map();
   // Topics whose request is not answered yet.
   const asked = new Set();
-  let socket, state, timer, ackTimer, silenceMs, received, liveSince, failures = 0;
+  let socket, state, timer, ackTimer, silenceMs, received, liveSince, failures = 0, lastID = 0;
 
   const send = (message) => state === "live" && socket.send(JSON.stringify(message));
   const of = (topic) => [...subscriptions].filter((one) => one.topic === topic);
@@ -76,6 +76,8 @@ export function connect({token, url = new URL("ws", import.meta.url), onState = 
     positions.clear();
     asked.clear();
     for (const one of subscriptions) one.isActive = false;
+    for (const {reject} of publishes.values()) reject(new Error(`${reason ?? "closed"}; the event may have been published`));
+    publishes.clear();
     enter(next, reason);
   }
 
@@ -129,7 +131,15 @@ export function connect({token, url = new URL("ws", import.meta.url), onState = 
         call(one.onGap);
       }
     },
+    published({id}) {
+      publishes.get(id)?.resolve();
+      publishes.delete(id);
+    },
     error(message) {
+      if (publishes.has(message.id)) {
+        publishes.get(message.id).reject(failure(message));
+        return publishes.delete(message.id);
+      }
       asked.delete(message.topic);
       const refused = of(message.topic);
       if (!refused.length) reportError(failure(message));
@@ -182,6 +192,14 @@ export function connect({token, url = new URL("ws", import.meta.url), onState = 
         },
       };
     },
+
+    /** Resolves when the broker has stored the event. Rejects unless the state is "live". */
+    publish: (topic, data) => new Promise((resolve, reject) => {
+      if (state !== "live") throw new Error("not connected; publish when the state is 'live'");
+      if (new Blob([JSON.stringify(data)]).size > 65536) throw new Error("the data can have at most 65536 bytes");
+      publishes.set(++lastID, {resolve, reject});
+      send({type: "publish", id: lastID, topic, data});
+    }),
 
     close() {
       acknowledge();

@@ -9,8 +9,11 @@ struct Memory: Codable, Sendable {
     let metadata: RawJSON
     let session, source: String?
     let createdAt, happenedAt: Date
-    let endedAt: Date?
+    let updatedAt, endedAt: Date?
     let replacedBy: Int64?
+    /// How often and when it was last read by its id, found by a search, or put into a context.
+    var accessCount: Int
+    var accessedAt: Date?
     /// Only in the results of a search. It orders them, and means nothing across searches.
     var score: Double?
     /// The cosine of its vector and that of the query, from -1 to 1. Nil if one of them has none.
@@ -18,9 +21,12 @@ struct Memory: Codable, Sendable {
 
     enum CodingKeys: String, CodingKey {
         case id, user, type, content, language, tags, metadata, session, source, score, similarity
+        case accessCount = "access_count"
         case happenedAt = "happened_at"
         case createdAt = "created_at"
+        case updatedAt = "updated_at"
         case endedAt = "ended_at"
+        case accessedAt = "accessed_at"
         case replacedBy = "replaced_by"
     }
 
@@ -45,29 +51,62 @@ struct StoreParameters: JobParameters {
         case happenedAt = "happened_at"
     }
 
-    /// The years 1900 to 2199, in seconds since 1970.
-    private static let times = -2_208_988_800.0..<7_258_118_400
-    private static let metadataBytesMax = 4_000
-
     static let schema = JSONSchema.object(
-        [
+        MemoryChange.members.merging([
             "user": Field.user,
-            "content": .string(description: "one fact or event", lengthMax: Memory.contentBytesMax),
-            "type": .string(description: "such as preference; fact when absent", lengthMax: Field.nameBytesMax),
-            "tags": Field.tags,
-            "metadata": .map(
-                of: .any(), description: "your own data, at most \(metadataBytesMax) bytes; it is not searched"),
-            "session": .string(description: "the session that it comes from", lengthMax: Field.nameBytesMax),
-            "happened_at": .time(description: "when it happened; now when absent"),
-            "source": .string(description: "where it comes from", lengthMax: Field.nameBytesMax),
             "language": .string(
                 description: "for stemming, such as german; memory.language when absent", lengthMax: Field.nameBytesMax),
             "replaces": .integer(description: "the id of a memory that is no longer true", min: 1),
-        ], required: ["user", "content"], additional: false)
+        ]) { $1 }, required: ["user", "content"], additional: false)
 
     func validate() throws(InvalidParameters) {
         try Field.check(["user": user, "language": language])
         guard replaces ?? 1 > 0 else { throw InvalidParameters("'replaces' must be the id of a memory") }
+        try MemoryChange(
+            content: content, type: type, session: session, source: source, tags: tags, metadata: metadata,
+            happenedAt: happenedAt
+        )
+        .validate()
+    }
+}
+
+/// The output of `memory.store.v1`.
+struct StoreOutput: Codable, Sendable {
+    let memory: Memory
+    /// False if the user already had a current memory with this type and text.
+    let created: Bool
+}
+
+/// The body of `PATCH /memories/{id}`. A property that is nil keeps its value. An empty session or source removes it.
+struct MemoryChange: Codable, Sendable {
+    var content, type, session, source: String?
+    var tags: [String]?
+    var metadata: RawJSON?
+    var happenedAt: Date?
+
+    enum CodingKeys: String, CodingKey {
+        case content, type, session, source, tags, metadata
+        case happenedAt = "happened_at"
+    }
+
+    /// The years 1900 to 2199, in seconds since 1970.
+    private static let times = -2_208_988_800.0..<7_258_118_400
+    private static let metadataBytesMax = 4_000
+
+    static let members: [String: JSONSchema] = [
+        "content": .string(description: "one fact or event", lengthMax: Memory.contentBytesMax),
+        "type": .string(description: "such as preference; fact when absent", lengthMax: Field.nameBytesMax),
+        "tags": Field.tags,
+        "metadata": .map(
+            of: .any(), description: "your own data, at most \(metadataBytesMax) bytes; it is not searched"),
+        "session": .string(description: "the session that it comes from", lengthMax: Field.nameBytesMax),
+        "happened_at": .time(description: "when it happened; now when absent"),
+        "source": .string(description: "where it comes from", lengthMax: Field.nameBytesMax),
+    ]
+
+    static let schema = JSONSchema.object(members)
+
+    func validate() throws(InvalidParameters) {
         try Field.check(text: content, "content", bytesMax: Memory.contentBytesMax, "split it into single facts")
         try Field.check(["type": type], tags: tags)
         try Field.check(["session": session, "source": source].filter { $0.value != "" })
@@ -79,13 +118,6 @@ struct StoreParameters: JobParameters {
             throw InvalidParameters("'metadata' must be an object of at most \(Self.metadataBytesMax) bytes")
         }
     }
-}
-
-/// The output of `memory.store.v1`.
-struct StoreOutput: Codable, Sendable {
-    let memory: Memory
-    /// False if the user already had a current memory with this type and text.
-    let created: Bool
 }
 
 /// `memory.search.v1`, and the body of `POST /memories/search`. Lists and contexts use its filters. ``schema`` describes the properties.

@@ -101,6 +101,12 @@ final class MemoryAPI: WebPart {
                 return try await store.context(call.filter(), budget: budget, as: principal)
             },
             route(.get, "{id}", about: .getMemory) { try await store.memory($0.memoryID(), as: $1) },
+            route(.patch, "{id}", about: .changeMemory.changing) { call, principal in
+                let (id, values): (Int64, MemoryChange) = try (call.memoryID(), call.decode(MemoryChange.schema))
+                return try await self.once(Change("change", on: "\(principal) #\(id)"), call) {
+                    StoreOutput(memory: try await store.change(id, values, as: principal), created: false)
+                }.memory
+            },
             route(.delete, "{id}", about: .deleteMemory.changing) { call, principal in
                 let id = try call.memoryID()
                 let change = Change("delete", on: "\(principal) #\(id)")
@@ -126,7 +132,7 @@ final class MemoryAPI: WebPart {
             return Receipt(id: output.memory.id, created: output.created)
         }
         if let first { return first }
-        let memory = try await store.memory(receipt.id, as: call.caller.principal)
+        let memory = try await store.memory(receipt.id, isAccess: false, as: call.caller.principal)
         return StoreOutput(memory: memory, created: receipt.created)
     }
 
@@ -136,7 +142,7 @@ final class MemoryAPI: WebPart {
             let isNew = (output as? StoreOutput)?.created == true
             return .json(isNew ? .created : .ok, Array(try PayloadCoding.encode(output).utf8))
         } catch  where error is InvalidParameters || error is InvalidJobDocument {
-            throw Problem(call.method == .post ? .unprocessableContent : .badRequest, "\(error)")
+            throw Problem([.post, .patch].contains(call.method) ? .unprocessableContent : .badRequest, "\(error)")
         }
     }
 }

@@ -13,6 +13,9 @@ extension APISchema {
         Memory.self,
         [
             "metadata": .object(), "ended_at": "When it was replaced.",
+            "updated_at": "When it was last corrected.",
+            "access_count":
+                "How often it was read by its id, found by a search, or put into a context. Lists do not count.",
             "replaced_by": "The current memory in its place.",
             "similarity": "The cosine of its vector and that of the query, if both have one.",
             "score": "Only in the results of a search.",
@@ -33,6 +36,17 @@ extension APISchema {
     ).closed.acceptingNull.with(
         "examples", json: #"[{"user": "mina", "content": "Mixes up numerator and denominator", "tags": ["fractions"]}]"#
     ).named("NewMemory")
+
+    static let memoryChange = APISchema.of(
+        MemoryChange.schema,
+        [
+            "content": .string(
+                "At most 8,000 bytes.", length: 0...8_000, pattern: #"^[^\u0000]*[^\u0000- ][^\u0000]*$"#),
+            "type": .memoryName, "tags": .memoryTags, "metadata": .object("At most 4,000 bytes."),
+            "session": .line(length: 0...200), "source": .line(length: 0...200),
+        ]
+    ).closed.acceptingNull.described("An absent member keeps its value. An empty `session` or `source` removes it.")
+        .named("MemoryChange")
 
     static let memorySearch = APISchema.of(
         SearchParameters.schema,
@@ -99,6 +113,10 @@ extension RouteDescription {
     static let getMemory = RouteDescription(
         "getMemory", .memories, "Get a memory.", path: memoryPath, returns: .memory,
         statuses: [404: "You have no such memory."])
+
+    static let changeMemory = RouteDescription(
+        "changeMemory", .memories, "Correct a memory.", path: memoryPath, body: .memoryChange, returns: .memory,
+        statuses: [404: "You have no such memory.", 409: "Another memory has this type and text."])
 
     static let deleteMemory = RouteDescription(
         "deleteMemory", .memories, "Delete a memory.", path: memoryPath,

@@ -90,7 +90,7 @@ extension FleetConfiguration {
         var api = try settings(APISettings.self)
         if (memory.embedding.url ?? memory.next.url) != nil { api.addresses.proxy = try proxy() }
         do {
-            return try MemoryStore(memory, api: api, metrics: metrics, pool: pool)
+            return try MemoryStore(memory, api: api, metrics: metrics, logger: logger, pool: pool)
         } catch let error as InvalidSetting {
             throw ConfigurationError(error.description)
         }

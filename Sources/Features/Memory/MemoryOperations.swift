@@ -5,6 +5,7 @@ import FleetObservability
 import FleetStore
 import FleetWeb
 import HTTPTypes
+import Logging
 import PostgresClient
 
 struct ListMemoryModels: FleetOperation {
@@ -50,7 +51,9 @@ extension OperationContext {
     {
         try await settings.withStore("gaia memory", statementTimeout: modelTimeout) { own in
             // Without models in its settings, it has no client that must be closed.
-            let memories = try MemoryStore(MemorySettings(), metrics: MetricsRegistry()) { own.pool }
+            let memories = try MemoryStore(MemorySettings(), metrics: MetricsRegistry(), logger: settings.logger) {
+                own.pool
+            }
             return try await body(memories)
         }
     }

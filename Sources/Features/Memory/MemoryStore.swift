@@ -3,6 +3,7 @@ import FleetModel
 import FleetWeb
 import FoundationEssentials
 import HTTPTypes
+import Logging
 import Metrics
 import PostgresClient
 import Synchronization
@@ -22,15 +23,23 @@ final class MemoryStore: Sendable {
     let cache: VectorCache
     let metrics: MemoryMetrics
     let pool: @Sendable () -> PostgresPool
+    private let logger: Logger
     private let areModelsAdded = Atomic(false)
+    private let postponed = Mutex<Accesses>([:])
+    private let hasPostponed = AsyncSignal()
+
+    /// If the database cannot be written for long, accesses to further memories are not counted.
+    private static let postponedMax = 100_000
 
     /// - Parameter pool: is called for each statement, so a process that uses no memories needs no connections.
     /// - Throws: ``InvalidSetting``.
     init(
-        _ settings: MemorySettings, api: APISettings = APISettings(), metrics: any MetricsFactory,
+        _ settings: MemorySettings, api: APISettings = APISettings(), metrics: any MetricsFactory, logger: Logger,
         pool: @escaping @Sendable () -> PostgresPool
     ) throws {
-        (self.settings, self.metrics, self.pool) = (settings, MemoryMetrics(factory: metrics), pool)
+        (self.settings, self.metrics, self.logger, self.pool) = (
+            settings, MemoryMetrics(factory: metrics), logger, pool
+        )
         models = try settings.models()
         embeddingAPI = models.isEmpty ? nil : try Embedder.client(for: models, api, metrics: metrics)
         cache = VectorCache(bytesMax: settings.cacheBytes)
@@ -54,6 +63,21 @@ final class MemoryStore: Sendable {
         return try StoreOutput(memory: Memory(row), created: row.get(1))
     }
 
+    func change(_ id: Int64, _ change: MemoryChange, as principal: String) async throws -> Memory {
+        try change.validate()
+        let row = try await execute(
+            SQL.change,
+            [
+                .text(principal), .int64(id), .optional(change.type), .optional(change.content),
+                change.tags.map { .textArray($0) } ?? .null, .optional(change.metadata?.text),
+                .optional(change.session),
+                .optional(change.source),
+            ] + quota(of: principal) + [.time(change.happenedAt)], as: principal
+        ).single()
+        guard try row.get(0, as: String?.self) != nil else { throw Self.missing(id) }
+        return try Memory(row)
+    }
+
     /// - Returns: 1, or 0 if there is no such memory.
     func delete(_ id: Int64, as principal: String) async throws -> Int {
         try await execute(SQL.delete, [.text(principal), .null, .int64(id)], as: principal).single().get(0)
@@ -73,14 +97,15 @@ final class MemoryStore: Sendable {
 
     // MARK: Reading
 
-    func memory(_ id: Int64, as principal: String) async throws -> Memory {
-        guard let memory = try await read([id], as: principal)[id] else {
-            throw Problem(.notFound, "you have no memory \(id); check the id")
-        }
-        return memory
+    /// - Parameter isAccess: false if the memory is read only to answer the repeat of a change.
+    func memory(_ id: Int64, isAccess: Bool = true, as principal: String) async throws -> Memory {
+        guard let memory = try await read([id], as: principal)[id] else { throw Self.missing(id) }
+        return isAccess ? await counting([memory], as: principal)[0] : memory
     }
 
-    /// A page of the memories that pass the filters, the last stored first.
+    private static func missing(_ id: Int64) -> Problem { Problem(.notFound, "you have no memory \(id); check the id") }
+
+    /// A page of the memories that pass the filters, the last stored first. This does not count as an access.
     ///
     /// - Parameter after: `next` of the page before.
     func list(_ filter: SearchParameters, after: Int64? = nil, as principal: String) async throws -> MemoryPage {
@@ -150,17 +175,68 @@ final class MemoryStore: Sendable {
         }
     }
 
+    // MARK: Access counts
+
+    private typealias Accesses = [Int64: (count: Int64, at: Date)]
+
+    /// Counts one access to each memory, and returns them with it.
+    ///
+    /// A read must neither wait nor fail because of a count. So if a memory is locked, ``run()`` writes its count later.
+    func counting(_ memories: [Memory], as principal: String) async -> [Memory] {
+        let now = Date()
+        let counts: Accesses = memories.reduce(into: [:]) { $0[$1.id] = (1, now) }
+        await PostgresPool.$client.withValue(principal) { await write(counts) }
+        return memories.map { memory in
+            var counted = memory
+            (counted.accessCount, counted.accessedAt) = (memory.accessCount + 1, now)
+            return counted
+        }
+    }
+
+    private func write(_ counts: Accesses) async {
+        if counts.isEmpty { return }
+        let values: [PostgresValue] = [
+            .int64Array(counts.map(\.key)), .int64Array(counts.map(\.value.count)),
+            .timestampArray(counts.map { PostgresTimestamp($0.value.at) }),
+        ]
+        do {
+            let locked = Set(try await execute(SQL.accessed, values).map { try $0.get(0, as: Int64.self) })
+            postpone(counts.filter { locked.contains($0.key) })
+        } catch {
+            logger.warning("the access counts of \(counts.count) memories were not written yet: \(error)")
+            postpone(counts)
+        }
+    }
+
+    private func postpone(_ counts: Accesses) {
+        if counts.isEmpty { return }
+        postponed.withLock { postponed in
+            for (id, new) in counts where postponed.count < Self.postponedMax || postponed[id] != nil {
+                postponed[id] = postponed[id].map { ($0.count + new.count, max($0.at, new.at)) } ?? new
+            }
+        }
+        hasPostponed.notify()
+    }
+
+    func writePostponedAccesses() async { await write(postponed.withLock { exchange(&$0, with: [:]) }) }
+
     // MARK: Upkeep
 
-    /// Removes old vectors from the cache. It throws when its task is cancelled.
+    /// Writes postponed access counts after a second, and removes old vectors from the cache. It throws when its task is cancelled.
     func run() async throws {
         while true {
-            try await Task.sleep(for: .seconds(60))
+            await hasPostponed.wait(atMost: .seconds(60))
+            try await Task.sleep(for: .seconds(1))
+            await writePostponedAccesses()
             cache.removeOldEntries()
         }
     }
 
-    func close() async { await embeddingAPI?.close() }
+    /// Writes the last access counts. The pool must still run.
+    func close() async {
+        await writePostponedAccesses()
+        await embeddingAPI?.close()
+    }
 }
 
 struct MemoryPage: Codable, Sendable {

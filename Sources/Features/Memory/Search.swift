@@ -103,6 +103,7 @@ extension MemoryStore {
             let left = try await execute(SQL.noteJob, values, as: principal).single().get(0, as: [Int64].self)
             output.memories.removeAll { !left.contains($0.id) }
         }
+        output.memories = await counting(output.memories, as: principal)
         return output
     }
 
@@ -133,6 +134,7 @@ extension MemoryStore {
         for hit in hits { found[hit.id]?.similarity = hit.similarity }
         var context = MemoryContext(ranked: hits.map(\.id), of: found, budget: budget)
         context.notice = notice
+        context.memories = await counting(context.memories, as: principal)
         return context
     }
 

@@ -45,9 +45,9 @@ struct Member: Equatable {
         detector.history.add(event, cohort: cohort, difficulty: difficulty)
     }
 
-    mutating func assess(at now: Milliseconds) {
+    mutating func assess(at now: Milliseconds, detects: Bool) {
         let assessment = detector.assess(
-            at: now, threshold: threshold, raise: raise, demand: demand, workingSince: workingSince)
+            at: now, threshold: threshold, raise: raise, demand: demand, workingSince: workingSince, detects: detects)
         let isWorse = assessment.score > score || assessment.isStuck && assessment.signals[0].text != reason
         if assessment.change != nil || detector.hasAlert && isWorse && !assessment.signals.isEmpty {
             decision = assessment

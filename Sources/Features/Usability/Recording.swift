@@ -64,7 +64,7 @@ extension UsabilityStore {
             }
             let latest = member.detector.history.activeAt
             if latest > before, now - latest > Self.delayMax { member.detector.history.noteSlowSystem(at: now) }
-            member.assess(at: now)
+            member.assess(at: now, detects: settings.detects)
             return member
         }
         try await Member.save(changed, on: session)
@@ -101,7 +101,7 @@ extension UsabilityStore {
                 texts(\.learner), .timestampArray(events.map { PostgresTimestamp(milliseconds: $0.at.milliseconds) }),
                 texts(\.id), texts(\.classID), texts(\.lesson), texts(\.item), texts(\.kind.name), texts(\.answer),
                 texts(\.target), texts(\.session), numbers(\.durationMs), numbers(\.waitMs), .text(app),
-                .int32(Int32(LearnerHistory.slowWaitMs)), texts(\.skill),
+                .int32(Int32(LearnerHistory.slowWaitMs)), texts(\.skill), .bool(settings.keepsMetrics),
             ])
         var stored: [EventKey: PostgresRow] = [:]
         for row in rows {
@@ -145,7 +145,7 @@ extension UsabilityStore {
                     if let enqueuedAt, now - enqueuedAt > Self.delayMax {
                         member.detector.history.noteSlowSystem(at: now)
                     }
-                    member.assess(at: now)
+                    member.assess(at: now, detects: settings.detects)
                     return member == before ? nil : member
                 }
                 try await Member.save(changed, on: session)

@@ -83,8 +83,9 @@ package struct UsabilityFeature: Feature {
         Routes(context.routes([ListClasses.self, SetClass.self, AddConsent.self]))
     }
 
-    package func pages(_: HTTPConfiguration, settings _: FleetConfiguration) -> PagePart? {
-        ClassPages.part
+    package func pages(_: HTTPConfiguration, settings: FleetConfiguration) throws -> PagePart? {
+        let own = try settings.settings(UsabilitySettings.self)
+        return own.hasPages ? ClassPages.part(detects: own.detects) : nil
     }
 
     package func forget(_ person: String, in store: FleetStore) async throws -> [Erasure] {

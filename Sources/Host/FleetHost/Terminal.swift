@@ -7,6 +7,8 @@ import Synchronization
 /// text from outside.
 package enum Terminal {
     package static let isInteractive = isatty(STDERR_FILENO) == 1
+    /// Whether standard output can have colours. See https://no-color.org.
+    package static let hasColours = isatty(STDOUT_FILENO) == 1 && (getenv("NO_COLOR")?.pointee ?? 0) == 0
     package static let canAsk = isInteractive && isatty(STDIN_FILENO) == 1
 
     package static func print(_ text: PrintableText) { write(text.description + "\n", to: .standardOutput) }

@@ -36,3 +36,9 @@ int gaia_heap_samples(void *context, void (*each)(void *, size_t, const uintptr_
     delete[] entries;
     return period;
 }
+
+size_t gaia_heap_bytes(void) {
+    size_t bytes = 0;
+    MallocExtension::instance()->GetNumericProperty("generic.current_allocated_bytes", &bytes);
+    return bytes;
+}

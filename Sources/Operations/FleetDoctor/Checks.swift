@@ -28,24 +28,31 @@ final class Checks {
     }
 
     private func rules() {
-        let queues = (deployment.broker?.queues ?? [:]).sorted { $0.key < $1.key }.map {
-            BrokerSnapshot.Queue(name: $0.key, ready: $0.value.messages, consumers: $0.value.consumers)
-        }
-        var broker = BrokerSnapshot(queues: queues, alarm: deployment.broker?.alarm)
-        if let nodes = deployment.broker?.server?.nodes.filter(\.isRunning) {
-            broker.alarms = nodes.flatMap {
-                ResourceAlarm.all(of: $0.name, memory: $0.memAlarm, disk: $0.diskFreeAlarm)
-            }
-        }
-        let server = deployment.database?.server
-        let rules = Rules(
-            deployment.database?.fleet, broker, isStandby: server?.isStandby == true,
-            connections: server.map { [$0.connections, $0.ownConnections] } ?? [], thresholds: thresholds)
-        for alarm in rules.alarms {
+        for alarm in deployment.suspicions where deployment.evidence?.confirms(alarm) ?? true {
             if let fault = alarm.fault {
                 // All viewers get the same findings, so these must not have the content of jobs.
                 add(fault, alarm.place, alarm.text(hiding: { _ in true }), remedy: alarm.remedy, advice: alarm.advice)
             }
         }
+    }
+}
+
+extension Deployment {
+    /// The alarms of this snapshot, before ``evidence`` is applied.
+    var suspicions: [Alarm] {
+        let queues = (broker?.queues ?? [:]).sorted { $0.key < $1.key }.map {
+            BrokerSnapshot.Queue(name: $0.key, ready: $0.value.messages, consumers: $0.value.consumers)
+        }
+        var snapshot = BrokerSnapshot(queues: queues, alarm: broker?.alarm)
+        if let nodes = broker?.server?.nodes.filter(\.isRunning) {
+            snapshot.alarms = nodes.flatMap {
+                ResourceAlarm.all(of: $0.name, memory: $0.memAlarm, disk: $0.diskFreeAlarm)
+            }
+        }
+        let server = database?.server
+        return Rules(
+            database?.fleet, snapshot, isStandby: server?.isStandby == true,
+            connections: server.map { [$0.connections, $0.ownConnections] } ?? [], thresholds: needs.thresholds
+        ).alarms
     }
 }

@@ -10,6 +10,8 @@ struct Deployment: Sendable {
     var broker: BrokerState?
     /// Nil if it could not be reached.
     var database: DatabaseState?
+    /// What earlier snapshots have shown. If it is nil, this one counts as proof.
+    var evidence: Evidence?
 
     /// Whether `gaia up` or a demo leads the fleet, on servers of this machine, and all its processes share one database role.
     /// It is no setting, because a setting could be copied to production.

@@ -27,8 +27,20 @@ package struct FleetDoctor: Sendable {
         self.logger = logger
     }
 
-    /// Runs all checks once. If a server cannot be reached, the report says so and contains the findings for the others.
+    /// Runs all checks. If a server cannot be reached, the report says so and contains the findings for the others.
     package func examine() async -> DoctorReport {
+        let (sample, evidence) = await Evidence.gather({ await read() }, alarms: \.deployment.suspicions)
+        var (deployment, notChecked) = (sample.deployment, sample.notChecked)
+        deployment.evidence = evidence
+        if !deployment.excused.isEmpty {
+            notChecked.append("queue limits and other precautions for production: this is a development fleet")
+        }
+        return DoctorReport(
+            seen: deployment.overviewLines, findings: deployment.findings, notChecked: notChecked,
+            unreachable: sample.unreachable)
+    }
+
+    private func read() async -> (deployment: Deployment, notChecked: [String], unreachable: [String]) {
         var unreachable: [String] = []
         var notChecked: [String] = []
 
@@ -72,13 +84,7 @@ package struct FleetDoctor: Sendable {
                     + "set management.url (GAIA_MANAGEMENT_URL)")
         }
 
-        let deployment = Deployment(needs: needs, broker: broker, database: database)
-        if !deployment.excused.isEmpty {
-            notChecked.append("queue limits and other precautions for production: this is a development fleet")
-        }
-        return DoctorReport(
-            seen: deployment.overviewLines, findings: deployment.findings, notChecked: notChecked,
-            unreachable: unreachable)
+        return (Deployment(needs: needs, broker: broker, database: database), notChecked, unreachable)
     }
 }
 

@@ -17,6 +17,21 @@ struct Profile {
         samples[stack] = (before.count + count, before.amount + amount)
     }
 
+    /// The amounts by place, such as `Cache.add(_:) ← Worker.run()`.
+    func amountsByPlace() throws -> [String: Int] {
+        let symbols = try Symbols(of: Set(samples.keys.joined())).byAddress
+        var amounts: [String: Int] = [:]
+        for (stack, sample) in samples {
+            var names: [String] = []
+            for symbol in stack.compactMap({ symbols[$0] }) where names.count < 2 && FrameName.isTelling(symbol) {
+                let name = FrameName.readable(symbol)
+                if names.last != name { names.append(name) }
+            }
+            amounts[names.isEmpty ? "unknown" : names.joined(separator: " ← "), default: 0] += sample.amount
+        }
+        return amounts
+    }
+
     /// The message `Profile` of https://github.com/google/pprof/blob/main/proto/profile.proto, which explains the field numbers.
     func encoded() throws -> [UInt8] {
         var strings = [""]

@@ -28,7 +28,9 @@ package enum Profiler {
             defer { close(file) }
             let path = "/proc/self/fd/\(file)"
             let duration = try await ContinuousClock().measure { try await sample(to: path, seconds: seconds) }
-            return try await encode { try cpuProfile(Data(contentsOf: URL(fileURLWithPath: path)), duration) }
+            return try await onThread {
+                try cpuProfile(Data(contentsOf: URL(fileURLWithPath: path)), duration).encoded()
+            }
         }
     }
 
@@ -63,7 +65,14 @@ package enum Profiler {
     }
 
     /// Estimates which functions have allocated the memory that is in use.
-    package static func heap() async throws -> [UInt8] { try await heapLock.hold { try await encode(heapProfile) } }
+    package static func heap() async throws -> [UInt8] {
+        try await heapLock.hold { try await onThread { try heapProfile().encoded() } }
+    }
+
+    /// The same estimate in bytes, by the innermost functions that are not the allocator's or the standard library's.
+    static func heapByPlace() async throws -> [String: Int] {
+        try await heapLock.hold { try await onThread { try heapProfile().amountsByPlace() } }
+    }
 
     private static func heapProfile() throws -> Profile {
         typealias Samples = [(bytes: Double, stack: [UInt])]
@@ -90,10 +99,11 @@ package enum Profiler {
     }
 
     /// Reading the symbols takes too long for a thread of Swift's pool.
-    private static func encode(_ read: @escaping @Sendable () throws -> Profile) async throws -> [UInt8] {
+    private static func onThread<Value: Sendable>(_ read: @escaping @Sendable () throws -> Value) async throws -> Value
+    {
         try await withCheckedThrowingContinuation { continuation in
             do {
-                try SystemThread.start("profile") { continuation.resume(with: Result { try read().encoded() }) }
+                try SystemThread.start("profile") { continuation.resume(with: Result { try read() }) }
             } catch { continuation.resume(throwing: error) }
         }
     }
@@ -102,7 +112,7 @@ package enum Profiler {
     private final class TryLock: Sendable {
         private let isTaken = Atomic(false)
 
-        func hold(_ body: () async throws -> [UInt8]) async throws -> [UInt8] {
+        func hold<Value>(_ body: () async throws -> Value) async throws -> Value {
             if isTaken.exchange(true, ordering: .acquiring) { throw ProfileError.busy }
             defer { isTaken.store(false, ordering: .releasing) }
             return try await body()

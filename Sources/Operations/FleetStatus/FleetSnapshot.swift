@@ -139,5 +139,17 @@ package struct FleetSnapshot: Sendable {
     /// Subsystems that are shown even if no worker serves them.
     package var known: [String]
 
+    /// What earlier answers have shown. If it is nil, the last answers count as proof.
+    package var evidence: Evidence?
+
     package init(known: [String]) { self.known = known }
+
+    /// The alarms of the last answers, before ``evidence`` is applied.
+    package var suspicions: [Alarm] {
+        let overview = ledger.content?.overview ?? FleetOverview()
+        return Rules(
+            ledger.content, broker.content, isStandby: overview.isStandby, isReadOnly: overview.isReadOnly,
+            connections: [(overview.sessions, overview.sessionsMax, "max_connections")]
+        ).alarms
+    }
 }

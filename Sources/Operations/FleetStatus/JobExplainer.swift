@@ -319,6 +319,7 @@ package struct JobExplainer: Sendable {
         func add(_ what: String, at time: String?) {
             if let time { events.append(JobExplanation.Event(at: time, what: what)) }
         }
+        func release(_ name: String?) -> String { name.map { " (release \($0))" } ?? "" }
         let producer = record.producer.map { " by \(shown($0))" } ?? ""
         if let at = record.queuedAt, at < record.createdAt {
             add("published\(producer)", at: at)
@@ -335,12 +336,15 @@ package struct JobExplainer: Sendable {
         for error in errors(record) {
             func text(_ name: String) -> String { error[name]?.plain ?? "" }
             let (kind, worker) = (text("kind"), text("worker"))
-            let attempt = "attempt \(text("attempt"))\(worker.isEmpty ? "" : " on \(worker)"): \(kind)"
+            let attempt =
+                "attempt \(text("attempt"))\(worker.isEmpty ? "" : " on \(worker)")\(release(error["release"]?.string)): \(kind)"
             let subject = ["retried", "resolved", "cancelled"].contains(kind) ? kind : attempt
             let code = error["code"].map { $0.plain == kind ? "" : " \($0.plain)" } ?? ""
             add("\(subject)\(code): \(text("message"))", at: text("at"))
         }
-        add("claimed\(by(job))\(job.claimedAt == record.startedAt ? wait : "")", at: job.claimedAt)
+        add(
+            "claimed\(by(job))\(release(record.release))\(job.claimedAt == record.startedAt ? wait : "")",
+            at: job.claimedAt)
         if let request = job.cancelRequest, !job.state.isFinal {
             add("cancelled: \(shown(request.reason))", at: request.at)
         }

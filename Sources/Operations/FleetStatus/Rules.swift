@@ -59,13 +59,9 @@ package final class Rules {
             let text = "The \(name) does not answer, \(since)\(answer.fault.map { ": \($0)" } ?? "")."
             return [Alarm(.bad, text, "start it, or check \(setting)", link: .checks)]
         }
-        let overview = snapshot.ledger.content?.overview ?? FleetOverview()
-        let rules = Rules(
-            snapshot.ledger.content, snapshot.broker.content, isStandby: overview.isStandby,
-            isReadOnly: overview.isReadOnly, connections: [(overview.sessions, overview.sessionsMax, "max_connections")]
-        )
+        let lasting = snapshot.suspicions.filter { snapshot.evidence?.confirms($0) ?? true }
         return silence(of: "database", snapshot.ledger, "database.url (GAIA_DATABASE_URL)")
-            + silence(of: "broker", snapshot.broker, "amqp.url (GAIA_AMQP_URL)") + rules.alarms.merged
+            + silence(of: "broker", snapshot.broker, "amqp.url (GAIA_AMQP_URL)") + lasting.merged
     }
 
     func add(

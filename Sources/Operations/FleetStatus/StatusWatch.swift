@@ -16,6 +16,20 @@ package final class StatusWatch: Sendable {
         var stats = BrokerStats()
         /// Queues that did not exist, and when that was checked.
         var missing: [String: ContinuousClock.Instant] = [:]
+        /// When the last sample was added to the evidence.
+        var sampledAt = -1.0
+
+        /// A sample needs a new answer from each server that answers. Otherwise a slow one would have its answer counted again.
+        mutating func addSample(at now: Double) {
+            let times = [
+                snapshot.ledger.fault == nil ? snapshot.ledger.seenAt : nil,
+                snapshot.broker.fault == nil ? snapshot.broker.seenAt : nil,
+            ]
+            guard let oldest = times.compactMap(\.self).min(), oldest > sampledAt else { return }
+            let alarms = snapshot.suspicions
+            snapshot.evidence?.add(alarms, at: now)
+            sampledAt = now
+        }
     }
 
     /// The timeout of one poll of the ledger.
@@ -44,7 +58,9 @@ package final class StatusWatch: Sendable {
     ) {
         (self.amqp, self.database, self.management) = (amqp, database, management)
         (self.parts, self.interval, self.isDetailed) = (parts, interval, isDetailed)
-        state = Mutex(State(snapshot: FleetSnapshot(known: known), subsystems: Set(known)))
+        var snapshot = FleetSnapshot(known: known)
+        snapshot.evidence = Evidence()
+        state = Mutex(State(snapshot: snapshot, subsystems: Set(known)))
     }
 
     /// Seconds since the start of the watch.
@@ -62,7 +78,8 @@ package final class StatusWatch: Sendable {
         let hasFailed = snapshot.ledger.fault != nil || snapshot.broker.fault != nil
         // Rates need at least two snapshots of the ledger, and three make good ones.
         let hasRates = history.snapshots >= 3 && frame.isComplete
-        return (frame, hasRates || hasFailed || now > 10 + 3 * seconds)
+        let isCertain = snapshot.suspicions.allSatisfy { snapshot.evidence?.confirms($0) ?? true }
+        return (frame, (hasRates || hasFailed) && isCertain || now > 10 + 3 * seconds)
     }
 
     /// Runs until it is cancelled.
@@ -102,7 +119,10 @@ package final class StatusWatch: Sendable {
     private func update(_ change: (inout State) -> Void) {
         // Cancellation causes errors that say nothing about a server.
         if Task.isCancelled { return }
-        state.withLock { change(&$0) }
+        state.withLock { state in
+            change(&state)
+            state.addSample(at: now)
+        }
         polls.continuation.yield()
     }
 

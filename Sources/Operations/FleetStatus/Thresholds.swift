@@ -2,6 +2,8 @@
 package struct Thresholds: Sendable {
     /// A server counts as silent if its last answer is older than three refreshes and three seconds.
     static func silentSeconds(interval: Double) -> Double { max(3 * interval, 3) }
+    /// An alarm that can be a passing state needs this many samples in a row, over this long.
+    static let lastingSamples = 3, lastingSeconds = 2.0
     static let overdueSeconds = 60.0
     /// A lease is late if less than this share of it is left.
     static let leaseShare = 0.4

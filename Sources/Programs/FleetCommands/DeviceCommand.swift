@@ -4,6 +4,7 @@ import FleetHost
 import FleetModel
 import FleetPages
 import FleetWeb
+import Glibc
 
 /// `gaia token device …`
 struct DeviceCommand: AsyncParsableCommand {
@@ -14,7 +15,9 @@ struct DeviceCommand: AsyncParsableCommand {
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "add", abstract: "Print a code that signs in one browser.",
-            discussion: "With pages.url, it also prints a link. The browser stays signed in for 90 days.")
+            discussion:
+                "With pages.url, it also prints a link and its QR code. The browser stays signed in for 90 days."
+        )
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The token's name.") var name: String
@@ -28,9 +31,11 @@ struct DeviceCommand: AsyncParsableCommand {
             Terminal.print("\(code.text)")
             Terminal.error("The code works once, within \(expires).")
             guard let site = own ?? answer.site else {
-                return Terminal.error("For a link, set pages.url (GAIA_PAGES_URL).")
+                return Terminal.error("For a link and a QR code, set pages.url (GAIA_PAGES_URL).")
             }
             Terminal.print("\(code.link(at: site))")
+            guard let picture = QRCode(code.link(at: site)) else { return Terminal.error("\(QRCode.advice)") }
+            Terminal.print(picture.text(hasColours: isatty(STDOUT_FILENO) == 1))
         }
     }
 

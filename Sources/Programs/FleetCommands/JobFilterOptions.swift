@@ -17,6 +17,15 @@ struct JobFilterOptions: ParsableArguments {
     var state: String?
     @Option(help: "A group of discarded jobs, from 'gaia dead list'.")
     var cause: String?
+    @Option(help: "The name of the worker that has claimed the job last.")
+    var worker: String?
+    @Option(
+        help: ArgumentHelp("A text in the code or the message of an error. Case does not matter.", valueName: "text"))
+    var error: String?
+    @Option(
+        name: .customLong("in-payload"),
+        help: ArgumentHelp("A text in the payload. Case does not matter.", valueName: "text"))
+    var payloadText: String?
     @Option(help: "Jobs created from then on: a time, or an age such as 2h.")
     var from: String?
     @Option(help: "Jobs created before then.")
@@ -26,7 +35,7 @@ struct JobFilterOptions: ParsableArguments {
     var fields: [String: String] {
         let all: [String: String?] = [
             "key": key, "subject": subject, "exact": exact ? "true" : nil, "type": type, "run": runName, "state": state,
-            "cause": cause, "from": from, "until": until,
+            "cause": cause, "worker": worker, "error": error, "payload": payloadText, "from": from, "until": until,
         ]
         return all.compactMapValues { $0 }
     }

@@ -28,6 +28,7 @@ package struct JobView {
             if let value { lines.append(Terminal.field(name, value, width: 11)) }
         }
         add("worker", members["worker"]?.plain)
+        add("release", members["release"]?.plain)
         if let progress = members["progress"] {
             let fraction = progress["fraction"].flatMap { Double($0.text) } ?? 0
             add("progress", "\(Int(fraction * 100)) % \(progress["note"]?.plain ?? "")")
@@ -71,7 +72,8 @@ package struct JobView {
                 func field(_ name: String) -> String { error[name]?.plain ?? "" }
                 let (kind, code, worker) = (field("kind"), field("code"), field("worker"))
                 // Entries for an operator's action have no worker.
-                let place = worker.isEmpty ? "" : "attempt \(field("attempt")) on \(worker): "
+                let release = error["release"].map { " (release \($0.plain))" } ?? ""
+                let place = worker.isEmpty ? "" : "attempt \(field("attempt")) on \(worker)\(release): "
                 lines.append(
                     "    \(field("at"))  \(place)\(kind == code ? kind : "\(kind) \(code)"): \(field("message"))")
             }

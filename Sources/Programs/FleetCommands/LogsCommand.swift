@@ -38,7 +38,7 @@ extension JobCommand {
                 } else {
                     for line in answer.lines {
                         let object = PrintableText(json: try PayloadCoding.encode(line, snakeCase: true))
-                        Terminal.print(json ? object : line.printable)
+                        Terminal.print(json ? object : line.printable(hasColours: Terminal.hasColours))
                     }
                 }
                 if answer.more { continue }

@@ -56,3 +56,35 @@ extension WorkerTasks {
         return parts
     }
 }
+
+extension LeakReport {
+    func text(of samples: Int) -> PrintableText {
+        func amount(_ number: Int, _ resource: Resource) -> String {
+            resource.isBytes ? Terminal.megabytes(number) : Terminal.grouped(number)
+        }
+        let words: [Trend: String] = [.level: "level", .settled: "grew, then settled", .grows: "GROWS"]
+        let growing = resources.filter { $0.trend == .grows }.map(\.name)
+        var parts: [PrintableText] = [
+            growing.isEmpty
+                ? "✓ Nothing keeps growing." : "✗ Still growing at the end: \(growing.joined(separator: ", ")).",
+            Terminal.table(
+                ["", "start", "middle", "end", "trend"],
+                resources.map { resource in
+                    [resource.name] + resource.lows.map { amount($0, resource) } + [words[resource.trend] ?? ""]
+                })
+                + "\nEach number is the lowest in its third of \(samples) profiles.",
+        ]
+        for resource in resources where !resource.places.isEmpty {
+            let lines: [PrintableText] = resource.places.map { "  +\(amount($0.growth, resource))  \($0.name)" }
+            parts.append(
+                "\(resource.name)\(resource.isBytes ? ", estimated from samples" : ""):\n\(lines.joined(separator: "\n"))"
+            )
+        }
+        if let heap = resources.first, heap.trend == .grows, heap.places.isEmpty {
+            parts.append(
+                "The heap has grown too little to tell where. Watch for longer, or start the process with TCMALLOC_SAMPLE_PARAMETER=65536."
+            )
+        }
+        return parts.joined(separator: "\n\n")
+    }
+}

@@ -66,7 +66,8 @@ extension PageBuilder {
         // Each button repeats it, so it must be short.
         let names = JobFilter.fieldNames + ["group", "name", "after"]
         let kept = fields.filter {
-            context.path == "/job" ? $0.key == "id" : names.contains($0.key) && $0.value.utf8.count <= 200
+            ["/job", "/worker"].contains(context.path)
+                ? $0.key == "id" : names.contains($0.key) && $0.value.utf8.count <= 200
         }
         let back = address(context.path, kept)
         return """

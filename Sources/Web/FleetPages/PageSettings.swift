@@ -48,7 +48,7 @@ package struct PageSettings: SettingGroup {
         },
         .value(
             "pages.url", \.url, example: "https://fleet.example.org",
-            "Where people open the pages. Sign-in links and OpenID Connect need it."
+            "Where people open the pages. QR codes and OpenID Connect need it."
         ) { text -> String? in
             guard let match = text.wholeMatch(of: #/(https?://[A-Za-z0-9.:\[\]\-]{1,260})/?/#) else {
                 throw InvalidSetting("it must be an HTTP address without a path, such as https://fleet.example.org")

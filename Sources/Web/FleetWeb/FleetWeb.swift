@@ -3,7 +3,7 @@
 /// # FleetWeb
 ///
 /// The host of `gaia web`. It has the listener, the connections to the servers, and the checks of each request. Except for
-/// `/healthz` and `/openapi.json`, it serves what the features give it, each as a ``WebPart``.
+/// `/health`, `/healthz` and `/openapi.json`, it serves what the features give it, each as a ``WebPart``.
 ///
 /// ```
 ///  client ─▶ HTTPService ─▶ Responder ─┬─▶ Pages

@@ -7,6 +7,8 @@ import FleetDispatcher
 import FleetModel
 import FleetObservability
 import FleetStore
+import HTTPTypes
+import Hummingbird
 import Logging
 import NIOCore
 import PostgresClient
@@ -25,6 +27,7 @@ package final class HTTPService: Service {
     private let listener: PostgresListener
     private let publishing = LinkStatus(role: "publish", part: "web")
     private let databaseRecord: DatabaseRecord
+    package let health: [HealthCheck]
 
     /// - Parameters:
     ///   - metrics: nil for the factory of the process.
@@ -76,8 +79,20 @@ package final class HTTPService: Service {
         self.context = context
         let channels = Set(context.parts.flatMap { $0.notifications.keys }).sorted()
         listener = PostgresListener(configuration: database, channels: channels, logger: logger)
+        // The process is ready without the broker: clients must still reach it for all that needs only the database.
+        health =
+            [
+                HealthCheck("database", isNeeded: true) { [databaseRecord, pool] in await databaseRecord.health(pool) },
+                HealthCheck("broker", isNeeded: false) { [publishing] in
+                    var health = ComponentHealth(.pass)
+                    publishing.describe(in: &health)
+                    return health
+                },
+            ] + context.parts.flatMap(\.health)
+        let monitor = HealthMonitor()
+        monitor.add(health)
         responder = Responder(
-            Self.addingOwnRoutes(to: context.parts.flatMap(\.routes), configuration.grants),
+            Self.addingOwnRoutes(to: context.parts.flatMap(\.routes), configuration.grants, monitor),
             pages: context.parts.compactMap(\.pages), context)
     }
 
@@ -87,12 +102,19 @@ package final class HTTPService: Service {
     package var services: [any Service] { context.parts.flatMap(\.services) + [self] }
 
     /// Adds the routes that exist without any part.
-    private static func addingOwnRoutes(to groups: [RouteGroup], _ kinds: GrantKinds) -> [RouteGroup] {
+    private static func addingOwnRoutes(to groups: [RouteGroup], _ kinds: GrantKinds, _ monitor: HealthMonitor)
+        -> [RouteGroup]
+    {
         func all(_ document: ByteBuffer) -> [RouteGroup] {
-            let health = Route(.get, needs: .anyone, about: .health) { _ in .json(.ok, Array(#"{"status":"ok"}"#.utf8))
+            let liveness = Route(.get, needs: .anyone, about: .liveness) { _ in
+                .json(.ok, Array(#"{"status":"ok"}"#.utf8))
             }
+            let health = Route(.get, needs: .anyone, about: .health) { _ in response(await monitor.report()) }
             let description = Route(.get, needs: .anyone, about: .describe) { _ in .json(.ok, document) }
-            return [RouteGroup("/healthz", [health]), RouteGroup("/openapi.json", [description])] + groups
+            return [
+                RouteGroup("/healthz", [liveness]), RouteGroup("/health", [health]),
+                RouteGroup("/openapi.json", [description]),
+            ] + groups
         }
         // The document also describes its own route.
         return all(ByteBuffer(string: OpenAPI(all(ByteBuffer()), kinds).text))
@@ -171,16 +193,17 @@ package final class HTTPService: Service {
 
     // MARK: Health and metrics
 
-    /// The process is ready without the broker: clients must still reach it for all that needs only the database.
-    package var health: [HealthCheck] {
-        [
-            HealthCheck("database", isNeeded: true) { await self.databaseRecord.health(self.pool) },
-            HealthCheck("broker", isNeeded: false) {
-                var health = ComponentHealth(.pass)
-                self.publishing.describe(in: &health)
-                return health
-            },
-        ] + context.parts.flatMap(\.health)
+    /// Anybody can read it, so it gives no reasons: they can name servers. The admin listener has them.
+    private static func response(_ report: HealthReport) -> Response {
+        let document = JSONWriter.object { json in
+            json.member("status", report.status.rawValue)
+            json.beginObject("parts")
+            for part in report.parts {
+                json.member(named: part.name, json: #"{"status":"\#(part.health.status.rawValue)"}"#)
+            }
+            json.endObject()
+        }
+        return .json(report.status < .fail ? .ok : .serviceUnavailable, document.bytes)
     }
 
     /// For `MetricsRegistry.collect(_:)`.

@@ -36,7 +36,12 @@ package struct RouteDescription: Sendable {
     }
 
     static let health = RouteDescription(
-        "health", .service, "Check that the process runs. This does not check the broker and the database.",
+        "health", .service, "Check whether the process can serve requests, and which of its parts work.",
+        returns: .health,
+        statuses: [200: "It can serve requests.", 503: .health.described("It cannot reach the database.")])
+
+    static let liveness = RouteDescription(
+        "liveness", .service, "Check that the process runs. This does not check the broker and the database.",
         returns: .object(required: ["status": .choice(["ok"])]))
 
     static let describe = RouteDescription(
@@ -73,6 +78,10 @@ extension APISchema {
             "next_at": .string("The next tick of a schedule."),
         ]
     ).closed.named("EnqueueResult")
+    package static let healthStatus = APISchema.choice(["pass", "warn", "fail"])
+    static let health = APISchema.object(required: [
+        "status": .healthStatus, "parts": .map(of: .object(required: ["status": .healthStatus])),
+    ]).named("Health")
     package static let jobState = APISchema.cases(of: JobState.self, "The last four are final.").named("State")
     static let problem = APISchema.object(
         "An error as defined by RFC 9457.",

@@ -42,7 +42,7 @@ final class WebMetrics: Sendable {
             return made
         }
         requests.increment()
-        if status >= 500, key.route != "/healthz" { errors.increment() }
+        if status >= 500, !["/health", "/healthz"].contains(key.route) { errors.increment() }
         if !labels.waits { time?.took(took) }
     }
 

@@ -189,9 +189,9 @@ struct ConfigurationTests {
         }
     }
 
-    @Test("There are at most 155 settings, and the twenty that matter most come first")
+    @Test("There are at most 160 settings, and the twenty that matter most come first")
     func count() {
-        #expect(allSettings.count <= 155, "make a value a constant unless real deployments change it")
+        #expect(allSettings.count <= 160, "make a value a constant unless real deployments change it")
         #expect(allSettings.prefix(20).map(\.key) == FleetConfiguration.mainKeys)
     }
 

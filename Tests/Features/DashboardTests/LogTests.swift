@@ -20,7 +20,7 @@ struct JobLogPageTests {
                 context.log(Self.hostile, level: .error)
                 throw JobFailure(.transient, code: "again", message: "again")
             }
-            context.log("connecting")
+            context.log("\u{1B}[1;32mconnecting\u{1B}[0m")
             try await second.pass()
             context.log("connected")
             try await flood.pass()
@@ -34,9 +34,11 @@ struct JobLogPageTests {
             try await eventually("the job to start") { try await web.fleet.job("k") != nil }
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/job?id=test/k", showing: "connecting")
-                for text in ["Attempt 1", "<img src=x>\\u001b", "Attempt 2"] {
+                for text in ["Attempt 1", "<img src=x>\\u202e", "Attempt 2"] {
                     try await visitor.sees(text, in: ".log")
                 }
+                try await visitor.sees("connecting", in: ".log .in-green.bold")
+                #expect(try await visitor.value("$('.log').textContent.includes('u001b')") == "false")
                 second.open()
                 try await visitor.sees("connected", in: ".log")
                 #expect(try await web.fleet.job("k")?.state == "running")

@@ -37,6 +37,12 @@ struct GatewayTests {
     @Test("A client that holds requests or connections open does not stop another")
     func bounds() async throws { try await run("bounds") }
 
+    @Test("Every gateway has /api/status, which names services only for a token with a grant")
+    func status() async throws { try await run("status") }
+
+    @Test("A gateway holds 10,000 connections, or as many as its descriptors allow", .long)
+    func connections() async throws { try await run("connections") }
+
     @Test("Instances come, drain, fail and go without a failed request", .long)
     func balancing() async throws { try await run("balancing") }
 

@@ -2,6 +2,7 @@ import AMQPClient
 import AddressPolicy
 import BrowserPool
 import DevTools
+import FleetChaos
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -68,11 +69,65 @@ struct LiveTests {
             "timeouts", "pacing", settings: ["GAIA_LIVE_TIMEOUT_MS": "1000", "GAIA_LIVE_CONNECTS_PER_S": "2"])
     }
 
+    @Test("While the broker is away, the unconfirmed events of one user cannot take the memory for those of others")
+    func unconfirmed() async throws {
+        try await withRisingLimit(from: .milliseconds(500), until: "the events to pile up") { limit in
+            try await Isolated.use { place in
+                var answers: [String] = []
+                let link = try await FaultyLink.start(to: place.amqp.endpoints[0].port)
+                try await HTTPInProcess.use(place) { configuration in
+                    (configuration.amqp.endpoints[0].port, configuration.backendTimeout) = (link.port, limit)
+                } _: { (address: HTTPAddress) async throws -> Void in
+                    link.setDown(true)
+                    // Fewer than a connection can have, but more than 1 MiB.
+                    let mallory = try await Self.publish(20, as: "mallory", to: address)
+                    let ada = try await Self.publish(1, as: "ada", to: address)
+                    answers = [mallory.text, ada.text]
+                    for client in [mallory, ada] { client.socket.shutdown() }
+                }
+                try await link.close()
+                return answers[0].contains("bytes of unconfirmed events") && answers[1].contains("the broker")
+            }
+        }
+    }
+
+    /// Sends large events over a new WebSocket.
+    ///
+    /// - Returns: what has arrived until the first error, or until the server has refused the client.
+    private static func publish(_ count: Int, as user: String, to address: HTTPAddress) async throws
+        -> (socket: LoopbackSocket, text: String)
+    {
+        let handshake =
+            "GET /ws?access_token=\(HTTPFleet.jwt(user, "publish:a")) HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\n"
+            + "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+        let command = Array(#"{"type":"publish","topic":"a","data":"\#(String(repeating: "x", count: 60_000))"}"#.utf8)
+        // A text frame with a length of two bytes, and a mask of zeros.
+        let frame: [UInt8] = [0x81, 0xFE, UInt8(command.count >> 8), UInt8(command.count & 0xFF), 0, 0, 0, 0] + command
+        return try await onThread {
+            let socket = try LoopbackSocket.connected(to: UInt16(address.port))
+            var text = ""
+            func receive(until word: String) throws -> Bool {
+                while !text.contains(word) {
+                    let piece = try socket.receive()
+                    text += String(decoding: piece.filter { (0x20..<0x7F).contains($0) }, as: UTF8.self)
+                    if piece.isEmpty || text.contains(#""close""#) { return false }
+                }
+                return true
+            }
+            try socket.send(Array(handshake.utf8))
+            if try receive(until: "hello") {
+                for _ in 1...count { try socket.send(frame) }
+                _ = try receive(until: #""message""#)
+            }
+            return (socket, text)
+        }
+    }
+
     @Test("The module for browsers and the examples continue where they were after gaia web is killed", .long)
     func browser() async throws {
         let address = "127.0.0.1:\(try Ports(count: 1).numbers[0])"
         let settings = ["GAIA_HTTP_LISTEN": address]
-        let token = HTTPFleet.jwt("ada", "topic:broadcast", "topic:user.ada")
+        let token = HTTPFleet.jwt("ada", "topic:broadcast", "topic:user.ada", "publish:user.ada")
         let page = try String(contentsOfFile: "\(Program.root)/docs/examples/live.html", encoding: .utf8)
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
             let example = try Program.start(
@@ -96,7 +151,7 @@ struct LiveTests {
                 try await eventually("the page to subscribe") {
                     try await web.get("/connections").text.ranges(of: "user.ada").count == 2
                 }
-                #expect(try await web.http.send("POST", web.url + "/v1/events?topic=user.ada", body: "1").status == 204)
+                _ = try await evaluate("await live.publish('user.ada', 1)")
                 let shown = "return [...document.querySelectorAll('li code')].map(one => one.textContent).join()"
                 try await eventually("the first event") { try await evaluate(shown) == "1" }
                 _ = try await evaluate(

@@ -89,14 +89,14 @@ struct MemoryEmbeddingTests {
         }
     }
 
-    @Test("The vector of a text that was deleted during the call is not saved")
+    @Test("The vector of a text that was changed or deleted during the call is not saved")
     func overtaken() async throws {
         try await Memories.use { memories in
-            let deleted = try await memories.add("dog")
+            let (changed, deleted) = try await (memories.add("cat"), memories.add("dog"))
             let key = try #require(try await memories.tick().first)
-            try await memories.add("fish")
+            _ = try await memories.store.change(changed, MemoryChange(content: "fish"), as: Memories.principal)
             _ = try await memories.store.delete(deleted, as: Memories.principal)
-            let save = "select gaia.memory_save_vectors('\(key)', '{\(deleted)}', '{1,0}')"
+            let save = "select gaia.memory_save_vectors('\(key)', '{\(changed),\(deleted)}', '{1,0,0,1}')"
             #expect(try await memories.column(save) == [0])
             try await memories.embedAll()
             #expect(memories.server.requests.value.map(\.input) == [["fish"]])

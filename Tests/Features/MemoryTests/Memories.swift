@@ -53,7 +53,7 @@ struct Memories: Sendable {
 
     private init(_ pool: PostgresPool, _ server: EmbeddingServer, _ settings: MemorySettings) throws {
         (self.pool, self.server) = (pool, server)
-        store = try MemoryStore(settings, metrics: TestMetrics()) { pool }
+        store = try MemoryStore(settings, metrics: TestMetrics(), logger: testLogger) { pool }
     }
 
     private func closing(after body: (Memories) async throws -> Void) async throws {

@@ -97,7 +97,9 @@ struct MemoryTests {
             }
 
             let eve = try await client.web.addToken("eve", "memory")
-            #expect(try await client("GET", "/\(cat)", as: eve).isProblem(404))
+            for (method, body) in [("GET", nil), ("PATCH", #"{"content": "x"}"#)] {
+                #expect(try await client(method, "/\(cat)", body, as: eve).isProblem(404))
+            }
             for path in ["/\(cat)", "?user=ada"] {
                 #expect(try await client("DELETE", path, as: eve).json["deleted"]?.int == 0)
             }
@@ -106,7 +108,12 @@ struct MemoryTests {
             }
 
             #expect(
+                try await client("PATCH", "/\(cat)", #"{"content": "Has a dog"}"#).json["tags"]?[0]?.string == "pet")
+            #expect(try await [client.find("cat"), client.find("dogs")] == [[], [cat]])
+            #expect(
                 try await client("GET", "/context?user=ada&about=tea").json["text"]?.string?.hasSuffix("tea\n") == true)
+            let count = try #require(try await client("GET", "/\(cat)").json["access_count"]?.int)
+            #expect(try await client("GET", "/\(cat)").json["access_count"]?.int == count + 1)
             #expect(try await client("DELETE", "?user=ada").json["deleted"]?.int == 2)
             #expect(try await client("GET", "/\(tea)").isProblem(404))
         }

@@ -1,5 +1,6 @@
 import FleetModel
 import FleetTestKit
+import FleetWeb
 import Foundation
 import TestSupport
 import Testing
@@ -149,15 +150,19 @@ struct MemorySearchTests {
             let again = try await memories.add("Came late") { $0.happenedAt = day(2) }
             #expect(again == second)
             #expect(try await memories.search("late") { $0.until = day(2) }.ids == [first])
+            await #expect(throws: Problem.self) {
+                try await memories.store.change(first, MemoryChange(happenedAt: day(2)), as: Memories.principal)
+            }
+            _ = try await memories.store.change(first, MemoryChange(happenedAt: day(3)), as: Memories.principal)
             let context = try await memories.store.context(
                 SearchParameters(user: "ada"), budget: 100, as: Memories.principal)
             #expect(
-                context.memories.map(\.id) == [today, second, first]
-                    && context.text.hasSuffix("[1970-01-01] Came late\n"))
+                context.memories.map(\.id) == [today, first, second]
+                    && context.text.hasSuffix("[1970-01-02] Came late\n"))
         }
     }
 
-    @Test("A cache of any size follows what other processes add and delete", arguments: [0, 3_000, 1 << 20])
+    @Test("A cache of any size follows what other processes add, change and delete", arguments: [0, 3_000, 1 << 20])
     func cache(bytesMax: Int) async throws {
         try await Memories.use(.plain, { $0.cacheBytes = bytesMax }) { memories in
             func first(_ query: String, user: String = "ada") async throws -> [Int64] {
@@ -172,10 +177,11 @@ struct MemorySearchTests {
                 #expect(try await first("bird", user: "bo").count == 1)
 
                 let fish = try await other.add("fish")
+                _ = try await other.store.change(dog, MemoryChange(content: "horse"), as: Memories.principal)
                 _ = try await other.store.delete(cat, as: Memories.principal)
                 try await other.embedAll()
                 #expect(try await first("fish") == [fish])
-                #expect(try await first("dog") == [dog])
+                #expect(try await first("horse") == [dog])
                 #expect(try await first("kitten").count == 1)
             }
         }
@@ -205,6 +211,30 @@ struct MemorySearchTests {
 
             _ = try await memories.store.delete(oslo, as: Memories.principal)
             #expect(try await context("Paris", budget: 100).text == "")
+        }
+    }
+
+    @Test("Each read by id, search and context counts at once, and none waits for a locked row")
+    func accesses() async throws {
+        try await Memories.use { memories in
+            let (store, principal) = (memories.store, Memories.principal)
+            let (cat, dog) = try await (memories.add("cat"), memories.add("dog"))
+            let counts = "select access_count from gaia.memory order by id"
+            #expect(try await memories.search("cat", .text).memories.map(\.accessCount) == [1])
+            #expect(try await store.memory(cat, as: principal).accessCount == 2)
+            _ = try await store.context(SearchParameters(user: "ada"), budget: 100, as: principal)
+            #expect(
+                try await store.list(SearchParameters(user: "ada"), as: principal).memories.map(\.accessCount) == [
+                    1, 3,
+                ])
+            let whileLocked = try await memories.pool.withTransaction { session in
+                try await session.script("select from gaia.memory where id = \(cat) for update")
+                for id in [cat, cat, dog] { _ = try await store.memory(id, as: principal) }
+                return try await memories.column(counts, as: Int.self)
+            }
+            #expect(whileLocked == [3, 2])
+            await store.writePostponedAccesses()
+            #expect(try await memories.column(counts) == [5, 2])
         }
     }
 }

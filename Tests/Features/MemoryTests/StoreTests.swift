@@ -46,7 +46,10 @@ struct MemoryStoreTests {
             try await memories.add("dog")
 
             let long = String(repeating: "x", count: 1_000)
-            _ = try await store.store(.init(user: "bo", content: "short"), as: "user:bo")
+            let id = try await store.store(.init(user: "bo", content: "short"), as: "user:bo").memory.id
+            #expect(
+                await Self.refusal { try await store.change(id, .init(content: long), as: "user:bo") } == "memory_quota"
+            )
             #expect(
                 await Self.refusal { try await store.store(.init(user: "bo", content: long), as: "user:bo") }
                     == "memory_quota")
@@ -110,7 +113,7 @@ struct MemoryStoreTests {
             try await Self.addJob("one", memories)
             let new = StoreParameters(user: "ada", content: "secret")
             let id = try await store.store(new, as: Memories.principal, job: "one").memory.id
-            try await memories.add("secret 2") { $0.replaces = id }
+            _ = try await store.change(id, MemoryChange(content: "secret 2"), as: Memories.principal)
             #expect(try await store.store(new, as: Memories.principal, job: "one").memory.id == id)
             #expect(await Self.refusal { try await store.delete(id, as: Memories.principal) } == "unavailable")
 
@@ -133,7 +136,7 @@ struct MemoryStoreTests {
         }
     }
 
-    @Test("Stores, replacements, deletions and embeddings of the same users neither deadlock nor lose count", .long)
+    @Test("Stores, changes, deletions and embeddings of the same users neither deadlock nor lose count", .long)
     func concurrent() async throws {
         try await Memories.use { memories in
             try await memories.store.addModels()
@@ -167,7 +170,9 @@ struct MemoryStoreTests {
             switch (random.next() % 20, other) {
             case (0, _): _ = try await memories.store.delete(user: user, as: Memories.principal)
             case (1...3, let id?): _ = try await memories.store.delete(id, as: Memories.principal)
-            case (4...10, let id?): try await memories.add(text, user: user) { $0.replaces = id }
+            case (4...7, let id?): _ = try await memories.store.change(id, .init(content: text), as: Memories.principal)
+            case (8...10, let id?): try await memories.add(text, user: user) { $0.replaces = id }
+            case (11...12, _): await memories.store.writePostponedAccesses()
             default: try await memories.add(text, user: user)
             }
         } catch let error as Problem where ["not_found", "conflict"].contains(error.code) {

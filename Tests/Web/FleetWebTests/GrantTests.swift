@@ -163,7 +163,8 @@ struct GrantTests {
                 let named = operation?["x-grants"]?.array?.map { String(($0.string ?? "").prefix { $0 != ":" }) }
                 #expect(named == needed && operation?["security"] == nil, "\(route.method) \(route.path)")
             }
-            let served = server.routes.map { "\($0.method) \($0.path)" } + ["GET /healthz", "GET /openapi.json"]
+            let served =
+                server.routes.map { "\($0.method) \($0.path)" } + ["GET /health", "GET /healthz", "GET /openapi.json"]
             for (path, item) in paths {
                 for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] where item[method.lowercased()] != nil {
                     #expect(served.contains("\(method) \(path)"), "\(method) \(path) has no route")

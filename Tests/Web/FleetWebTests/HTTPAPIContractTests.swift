@@ -13,7 +13,7 @@ struct HTTPAPIContractTests {
         "Requests generated from the document, valid and invalid, get the documented responses", .long,
         arguments: [
             (["jobs", "schedules", "registry", "service"], 21), (["workers", "handlers"], 22), (["control"], 18),
-            (["runs"], 5), (["bulk"], 6), (["memories"], 7),
+            (["runs"], 5), (["bulk"], 6), (["memories"], 8),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
         try await Schemathesis.check(tags: tags, operations: operations)

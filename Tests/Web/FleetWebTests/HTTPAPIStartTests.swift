@@ -1,3 +1,4 @@
+import AMQPClient
 import FleetStack
 import FleetTestKit
 import FleetWeb
@@ -55,6 +56,26 @@ struct HTTPAPIStartTests {
                 #expect(run.output.contains("GAIA_HTTP_LISTEN"))
             }
             #expect(try await fleet.get("/healthz").status == 200)
+        }
+    }
+
+    @Test("GET /health needs no token on the port of the API, and names the parts without their reasons")
+    func health() async throws {
+        try await Isolated.use { place in
+            let away = try AMQPConfiguration(url: "amqp://gaia:secret@127.0.0.1:1/")
+            try await HTTPInProcess.use(place, parts: []) {
+                $0.amqp = away
+            } _: { (address: HTTPAddress) async throws -> Void in
+                try await HTTPClient.use { http in
+                    let answer = try await eventually("the broker to fail") { () -> HTTPAnswer? in
+                        let answer = try await http.send("GET", "http://\(address)/health", authorization: nil)
+                        return answer.json["parts"]?["broker"]?["status"]?.string == "fail" && answer.status == 200
+                            ? answer : nil
+                    }
+                    #expect(answer.json["status"]?.string == "warn" && answer.json["parts"]?["database"] != nil)
+                    #expect(!answer.text.contains("127.0.0.1"))
+                }
+            }
         }
     }
 

@@ -54,7 +54,8 @@ struct RouteGroupTests {
                     }
                     #expect(try await get("/http%2Fnotes/a").isProblem(404))
                     let paths = try await get("/openapi.json").json["paths"]?.members?.keys.sorted()
-                    #expect(paths == ["/anyone/notes/{name}", "/healthz", "/http/notes/{name}", "/openapi.json"])
+                    #expect(
+                        paths == ["/anyone/notes/{name}", "/health", "/healthz", "/http/notes/{name}", "/openapi.json"])
                 }
             }
         }

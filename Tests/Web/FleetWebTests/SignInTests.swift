@@ -35,6 +35,21 @@ struct SignInTests {
         return run.output
     }
 
+    /// What a scanner reads in a QR code that was printed as text.
+    private func scan(_ output: String) async throws -> String {
+        var rows: [String] = []
+        for line in output.split(separator: "\n") where line.hasPrefix("    ") {
+            for dark in ["█▀", "█▄"] {
+                rows += Array(repeating: line.map { dark.contains($0) ? "1111" : "0000" }.joined(), count: 4)
+            }
+        }
+        let path = temporaryDirectory("qr") + ".pbm"
+        try "P1 \(rows.first?.count ?? 0) \(rows.count)\n\(rows.joined(separator: "\n"))\n".write(
+            toFile: path, atomically: false, encoding: .utf8)
+        defer { unlink(path) }
+        return try await Program.run("zbarimg", ["--quiet", "--nodbus", path]).output
+    }
+
     @Test("A code signs in one browser for 90 days, no link does without a click, and each device can be removed")
     func codes() async throws {
         try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
@@ -42,7 +57,7 @@ struct SignInTests {
             let laptop = try await anybody.signedIn(web.addToken(Self.kim, "view"))
             let printed = try await device(web, "add")
             let code = String(try #require(printed.firstMatch(of: /\w{4}-\w{4}-\w{4}/)).0)
-            #expect(printed.contains("\(Self.site)/sign-in#code=\(code)"))
+            #expect(try await scan(printed).contains("\(Self.site)/sign-in#code=\(code)"))
             #expect(
                 try await web.http.send("GET", web.url + "/v1/status", authorization: "Bearer \(code)").status == 401)
             #expect(

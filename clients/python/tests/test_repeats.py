@@ -200,10 +200,14 @@ class Cases:
     def deleteMemories(self) -> Case:
         return self.reverse(self.storeMemory())
 
-    def deleteMemory(self) -> Case:
+    def changeMemory(self) -> Case:
         case = self.storeMemory()
         path = f"/memories/{self.client.ok(*case.request)['memory']['id']}"
-        return Case(("DELETE", path, None), case.state)
+        return Case(("PATCH", path, {"content": "b"}), case.state, ("PATCH", path, {"content": "a"}))
+
+    def deleteMemory(self) -> Case:
+        case = self.changeMemory()
+        return Case(("DELETE", case.request[1], None), case.state)
 
     def answerQuestion(self) -> Case:
         self.client.ok("POST", "/v1/jobs", {"type": "session.task.v1", "key": self.name, "payload": {"title": "a"}})

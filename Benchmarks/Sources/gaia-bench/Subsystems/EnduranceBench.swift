@@ -15,7 +15,8 @@ struct EnduranceBench: Benchmark {
         discussion: """
             Of 100 jobs, 40 call an HTTP server that takes 50 ms, 40 write or read 4 KB, 9 run a program, 5 look up a name, \
             5 download 64 KB and 1 visits a page. They are published at a steady rate. A job's time runs from when it was due \
-            until its result is read. The fleet adds all of a call's time but the server's 50 ms. It uses the settings \
+            until its result is read. The fleet adds all of a call's time but the server's 50 ms. Meanwhile gaia web gets \
+            ten requests a second: for jobs, for the status, and for events and memories. It uses the settings \
             browser.executable, browser.user and browser.sandbox. It fails if the private memory, descriptors or threads of a \
             process grow by more than a tenth and by more than 4.
             """)
@@ -59,7 +60,11 @@ struct EnduranceBench: Benchmark {
                 try await withSlowServer(milliseconds: Self.serverMilliseconds) { url in
                     let count = Int(length.components.seconds) * rate
                     let load = Load(count: count, keys: "endurance-", kinds: try Self.cycle(calling: url, web))
-                    try await Lab.run(report, settings: own.merging(browser) { $1 }) { try await measure(load, $0) }
+                    try await Lab.run(report, settings: own.merging(browser) { $1 }) { lab in
+                        let names = try lab.launch("dispatcher") + lab.launch("worker", count: workers)
+                        try await lab.awaitReady(workers: workers)
+                        try await lab.withWeb { try await measure(load, of: names + ["web"], $0, lab) }
+                    }
                 }
             }
         }
@@ -81,9 +86,27 @@ struct EnduranceBench: Benchmark {
         return ([visit] + rare.dropFirst()).flatMap { [$0, call, write, call, read] }
     }
 
-    private func measure(_ load: Load, _ lab: Lab) async throws {
-        let names = try lab.launch("dispatcher") + lab.launch("worker", count: workers)
-        try await lab.awaitReady(workers: workers)
+    /// Sends ten requests a second until the end of the run.
+    private func visit(_ web: WebClient, from begin: ContinuousClock.Instant) async throws {
+        for number in 0..<Int(length.components.seconds) * 10 {
+            try await Task.sleep(until: begin + .milliseconds(100 * number), clock: .continuous)
+            switch number % 10 {
+            case 0: try await web.send("GET", number % 100 == 0 ? "/v1/status?quick=true" : "/health")
+            case 1: try await web.send("GET", "/v1/jobs?key=endurance-\(number)&limit=5")
+            case 2, 3:
+                try await web.send("POST", "/v1/events?topic=broadcast", Array("\(number)".utf8), expecting: [204])
+            case 4:
+                let memory = #"{"user":"u\#(number % 7)","content":"likes the number \#(number % 1_000)"}"#
+                try await web.send("POST", "/memories", Array(memory.utf8), expecting: [200, 201])
+            case 5: try await web.send("POST", "/memories/search", Array(#"{"user":"u1","query":"number"}"#.utf8))
+            default:
+                let job = #"{"type":"gaia.noop.v1","key":"web-\#(number)","payload":{}}"#
+                try await web.send("POST", "/v1/jobs?wait=30", Array(job.utf8))
+            }
+        }
+    }
+
+    private func measure(_ load: Load, of names: [String], _ web: WebClient, _ lab: Lab) async throws {
         var times: [Int: Duration] = [:]
         var failures: [String] = []
         do {
@@ -91,6 +114,7 @@ struct EnduranceBench: Benchmark {
                 let begin = ContinuousClock.now
                 let due: @Sendable (Int) -> ContinuousClock.Instant = { [rate] in begin + .seconds($0) / rate }
                 async let offering: Void = lab.publish(load, at: due)
+                async let visiting: Void = visit(web, from: begin)
                 var nextSample = begin
                 try await results.read { batch in
                     let now = ContinuousClock.now
@@ -109,6 +133,7 @@ struct EnduranceBench: Benchmark {
                     return times.count == load.count
                 }
                 try await offering
+                try await visiting
             }
         } catch {
             // The samples so far can show why the run has ended.

@@ -127,7 +127,7 @@ begin
                 array(select subsystem || '/' || key from gaia.bulk_job where action = bulk.id), followed_max);
         end if;
         -- The filter can name a person who is already erased. Their id must not stay in the ledger.
-        if gaia.erased_among(array[bulk.filter ->> 'subject']) <> '{}' then
+        if gaia.erased_among(array[bulk.filter ->> 'subject', bulk.filter ->> 'error', bulk.filter ->> 'payload']) <> '{}' then
             bulk.filter := null;
         end if;
     end if;

@@ -110,7 +110,11 @@ extension FleetStore {
     }
 
     private func applyFunctions(of schema: Schema, isNew: Bool, in session: PostgresSession) async throws {
-        if isNew { try await session.script("create schema if not exists \(schema.namespace);\n\(schema.tables)") }
+        if isNew {
+            let exists: Bool = try await session.execute(SQL.migrationSchemaExists, [.text(schema.namespace)]).single()
+                .get(0)
+            try await session.script((exists ? "" : "create schema \(schema.namespace);\n") + schema.tables)
+        }
         let functions: [PostgresValue] = [.int64(schema.functionsHash), .text(schema.functions)]
         let drops = try await session.execute(SQL.migrationRecord, schema.record(version: schema.version) + functions)
         for drop in drops { try await session.script(try drop.get(0, as: String.self)) }

@@ -7,13 +7,18 @@ select pg_try_advisory_xact_lock($1::int8) and not exists (
     where datname = current_database() and application_name = current_setting('application_name')
         and (pid in (select pid from pg_stat_progress_create_index) or state = 'active' and query ~ '(?n)^[a-z ]+ index concurrently '));
 
+-- name: migrationSchemaExists
+-- $1 schema
+select to_regnamespace($1::text) is not null;
+
 -- name: migrationBegin
 set local client_min_messages = warning;
 -- Otherwise a role that can create functions in the schema public could have one of them called with the owner's rights.
 set local search_path = pg_catalog, pg_temp;
 -- Otherwise the server would go on trying to lock the tables after this program was killed.
 set local client_connection_check_interval = '1s';
-create schema if not exists gaia;
+-- "create schema if not exists" would need the right to create schemas, even if an administrator has created this one.
+do $$ begin if to_regnamespace('gaia') is null then create schema gaia; end if; end $$;
 -- The other roles get their rights only on what the schema's owner creates.
 select set_config('role', pg_get_userbyid(nspowner), true) from pg_namespace where nspname = 'gaia' and pg_has_role(nspowner, 'usage');
 -- One row for each migration, and for each time that a schema's functions were applied. Programs of all releases read this table, so its

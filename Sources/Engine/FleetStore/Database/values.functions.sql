@@ -19,9 +19,9 @@ language sql immutable as $$ select (extract(epoch from span) * 1000)::bigint $$
 create or replace function gaia.text_hash(value text) returns bytea
 language sql stable as $$ select sha256(convert_to(value, 'UTF8')) $$;
 
--- Returns a job's last error for its published result, without the internal fields 'at', 'claimed_at' and 'lost'.
+-- Returns a job's last error for its published result, without the internal fields 'at', 'claimed_at', 'release' and 'lost'.
 create or replace function gaia.result_error(errors jsonb) returns jsonb
-language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'lost'] $$;
+language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'release', 'lost'] $$;
 
 -- Builds a command to paste into a shell: replaces each %s with the next word, quoted if needed. `ShellCommand` does the same in Swift.
 create or replace function gaia.shell_command(template text, variadic words text[]) returns text
@@ -42,3 +42,7 @@ begin
 exception when data_exception or program_limit_exceeded then
     return false;
 end $$;
+
+-- What an error records about the attempt that it ended: when that was claimed, and by which release.
+create or replace function gaia.claim_note(claimed_at timestamptz, release text) returns jsonb
+language sql stable as $$ select jsonb_strip_nulls(jsonb_build_object('claimed_at', gaia.time_text(claimed_at), 'release', release)) $$;

@@ -43,3 +43,13 @@ begin
 end $$;
 create or replace trigger worker_release after insert or update of release on gaia.worker
 for each row when (new.release is not null) execute function gaia.note_release();
+
+-- How many jobs of a type or subsystem have succeeded in the last `steps` minutes (60), hours (3600) or days, including the current one.
+create or replace function gaia.recent_successes(the_scope text, step_seconds integer, steps integer) returns bigint
+language sql stable as $$
+    select coalesce(sum(succeeded), 0)::bigint
+    from make_interval(secs => step_seconds) step, generate_series(0, steps - 1) steps_ago, lateral (
+        select succeeded from gaia.history
+        where step_s = step_seconds and at = date_bin(step, now(), 'epoch') - steps_ago * step and scope = the_scope
+        limit 1) stored
+$$;

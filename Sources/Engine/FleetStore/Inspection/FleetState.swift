@@ -23,7 +23,23 @@ package struct SubsystemTrouble: Decodable, Sendable {
     package let discardedRatio, retriedRatio: Double
 }
 
+/// How often the jobs of a type fail, for alerts. See `SQL.typeTroubles`.
+package struct TypeTrouble: Decodable, Sendable {
+    package let type: String
+    /// A discarded job no longer counts once an operator has retried or dropped it.
+    package let discardedInHour, succeededInHour, discardedInDay, succeededInDay: Int
+    /// In the last ten minutes.
+    package let attempts, retriedAttempts: Int
+
+    /// It bounds the number of series.
+    fileprivate static let countMax = 200
+}
+
 extension FleetStore {
+    package func typeTroubles() async throws -> [TypeTrouble] {
+        try await pool.execute(SQL.typeTroubles, [.limit(TypeTrouble.countMax)]).records(TypeTrouble.self)
+    }
+
     package func subsystemTroubles() async throws -> [SubsystemTrouble] {
         try await pool.execute(SQL.subsystemTroubles, [.limit(Demand.countMax)]).records(SubsystemTrouble.self)
     }

@@ -11,7 +11,10 @@ package struct JobRecord: Decodable, Sendable {
     package let attempt: Int
     package let attemptsMax: Int
     package let token: Int64
+    /// The worker that has claimed it last, and that worker's release.
     package let worker: String?
+    package let workerID: Int64?
+    package let release: String?
     package internal(set) var payload: String
     package internal(set) var replyTo: String?
     package internal(set) var correlationID: String?
@@ -19,6 +22,8 @@ package struct JobRecord: Decodable, Sendable {
     package internal(set) var producer: String?
     package let createdAt: String
     package let notBefore: String?
+    /// The total time that it can take, and when that ends.
+    package let deadline: Duration?
     package let deadlineAt: String?
     /// Nil once it has started or ended.
     package let expiresAt: String?
@@ -59,7 +64,7 @@ package struct JobRecord: Decodable, Sendable {
         case subsystem, key, type, state, attempt, attemptsMax, token, worker, payload, replyTo, correlationID, subject
         case producer, createdAt, notBefore, deadlineAt, expiresAt, queuedAt, startedAt, waitedMicroseconds
         case lacksPublishTime, claimedAt, finishedAt, output, errors, progress, crashes, backoff, priority, replacedBy
-        case run, traceparent, wait, areDetailsRemoved
+        case run, traceparent, wait, areDetailsRemoved, workerID, release, deadline
     }
 }
 

@@ -15,7 +15,11 @@ package struct JobAccess: Codable, Sendable, Equatable {
 
         /// A text that comes from a job, such as an error's message. Nil if the caller must not see it.
         package func shown(_ text: String) -> String? {
-            self == .whole ? text : self == .masked ? ViewerMask.text(text) : nil
+            guard self == .masked else { return self == .whole ? text : nil }
+            // A colour between a name and its value must not keep the value from being recognised.
+            let plain = text.utf8.contains(0x1B) ? TerminalText(text).plain : text
+            let masked = ViewerMask.text(plain)
+            return plain == text || masked != plain ? masked : ViewerMask.text(text)
         }
     }
 
@@ -64,6 +68,8 @@ package struct JobAccess: Codable, Sendable, Equatable {
     private static func covers(_ scope: String, _ name: String) -> Bool {
         scope == "*" || scope == name || name.hasPrefix("\(scope).")
     }
+
+    package var readsAll: Bool { readable.contains("*") && concealed.isEmpty }
 
     var hidesSubjects: Bool { hides("*") && !(hidden + concealed).isEmpty }
 }

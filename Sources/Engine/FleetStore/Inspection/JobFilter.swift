@@ -10,6 +10,11 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
     package var isExact: Bool
     /// A type or a subsystem; the whole name of a run; one of ``states``; the name of a ``DiscardedGroup``.
     package var type, run, state, cause: String
+    /// The name of the worker that has claimed it last.
+    package var worker = ""
+    /// A text in the code or the message of one of its errors, and a text in its payload. Case does not matter. Messages and payloads are
+    /// searched only if the caller can read them whole, or a search could guess what ``ViewerMask`` hides.
+    package var error = "", payload = ""
     /// The job was created at or after `from`, and before `until`. In microseconds since 1970.
     package var from, until: Int64?
     /// The jobs that an operator has selected from a page, as `SUBSYSTEM/KEY`. It is not one of the ``fields``.
@@ -20,7 +25,9 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
     package static let waits = ["waiting", "blocked", "sleeping", "awaiting-signal", "awaiting-call"]
     package static let states = JobState.allCases.map(\.rawValue) + waits
     /// The names of ``fields``, as in a form, a query and a command's options.
-    package static let fieldNames = ["key", "subject", "exact", "type", "run", "state", "cause", "from", "until"]
+    package static let fieldNames = [
+        "key", "subject", "exact", "type", "run", "state", "cause", "worker", "error", "payload", "from", "until",
+    ]
 
     package init(
         key: String = "", subject: String = "", isExact: Bool = false, type: String = "", run: String = "",
@@ -52,15 +59,19 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         self.init(
             key: text("key"), subject: text("subject"), isExact: isExact, type: text("type"), run: text("run"),
             state: text("state"), cause: cause, from: from, until: until)
+        (worker, error, payload) = (text("worker"), text("error"), text("payload"))
     }
 
     /// The conditions that are set, without ``access``.
     package var fields: [String: String] {
         [
             "key": key, "subject": subject, "exact": isExact ? "true" : "", "type": type, "run": run, "state": state,
-            "cause": cause, "from": from.map(Self.text) ?? "", "until": until.map(Self.text) ?? "",
+            "cause": cause, "worker": worker, "error": error, "payload": payload, "from": from.map(Self.text) ?? "",
+            "until": until.map(Self.text) ?? "",
         ].filter { !$0.value.isEmpty }
     }
+
+    package var searchesContent: Bool { !error.isEmpty || !payload.isEmpty }
 
     /// Such as `discarded jobs of mail.send.v1 whose subject starts with 'acme'`.
     package var description: String {
@@ -68,15 +79,19 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         var names: [String] = []
         if !subject.isEmpty { names.append("whose subject \(isExact ? "is" : "starts with") '\(subject)'") }
         if !key.isEmpty { names.append("whose key starts with '\(key)'") }
+        if !error.isEmpty { names.append("whose errors contain '\(error)'") }
+        if !payload.isEmpty { names.append("whose payload contains '\(payload)'") }
         let times = [from.map { "from \(Self.text($0))" }, until.map { "before \(Self.text($0))" }].compactMap(\.self)
         let parts: [String] = [
             jobs == nil ? "" : "selected", state, "jobs", type.isEmpty ? "" : "of \(type)",
             run.isEmpty ? "" : "in the run '\(run)'",
+            worker.isEmpty ? "" : "on the worker '\(worker)'",
             cause.isEmpty ? "" : "with the cause \(cause)", names.joined(separator: " and "),
         ]
         return parts.filter { !$0.isEmpty }.joined(separator: " ")
             + (times.isEmpty ? "" : ", created " + times.joined(separator: " and "))
             + (!subject.isEmpty && access.hidesSubjects ? ", except those of hidden types" : "")
+            + (searchesContent && !access.readsAll ? ", searching only the content that you can read" : "")
     }
 
     private static func text(_ microseconds: Int64) -> String {

@@ -57,18 +57,11 @@ package struct StoredLogLine: Codable, Sendable {
     package let attempt: Int
     package let at, level, text: String
 
-    /// The text, split at its line breaks and with spaces for tabs. The last part has the rest.
-    package func parts(atMost count: Int = .max) -> [String] {
-        text.utf8.split(separator: UInt8(ascii: "\n"), maxSplits: count - 1, omittingEmptySubsequences: false).map {
-            String(decoding: $0.flatMap { $0 == UInt8(ascii: "\t") ? Array("    ".utf8) : [$0] }, as: UTF8.self)
-        }
-    }
-
     /// For a terminal or a text file. Further lines of its text are indented, so that they cannot pass for other entries.
-    package var printable: PrintableText {
+    package func printable(hasColours: Bool = false) -> PrintableText {
         let gap: PrintableText = leftOut == 0 ? "" : "… \(leftOut) \(leftOut == 1 ? "line" : "lines") left out\n"
-        return
-            "\(gap)\(at) attempt \(attempt) \(level): \(parts().map { PrintableText($0) }.joined(separator: "\n    "))"
+        let lines = TerminalText(text).lines().map { $0.printable(hasColours: hasColours) }
+        return "\(gap)\(at) attempt \(attempt) \(level): \(lines.joined(separator: "\n    "))"
     }
 }
 

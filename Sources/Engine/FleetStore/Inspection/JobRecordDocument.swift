@@ -18,6 +18,7 @@ extension JobRecord {
         json.member("max_attempts", attemptsMax)
         json.member("token", token)
         add("worker", worker)
+        add("release", release)
         add("subject", subject)
         add("producer", producer)
         add("reply_to", replyTo)

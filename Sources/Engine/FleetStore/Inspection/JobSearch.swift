@@ -21,6 +21,8 @@ package struct JobMatches: Sendable {
     package var searchedTo: String?
     /// The matches in each state, if they were counted and the filter has no state.
     fileprivate var states: [String: Int] = [:]
+    /// If counting has stopped early: jobs that were created beyond this time were not counted.
+    fileprivate var countedTo: String?
 }
 
 /// How far a job has come.
@@ -61,7 +63,7 @@ extension FleetStore {
         if (cursor ?? "").isEmpty { return try await read(filter, atMost: limit, enough: Self.jobCountMax, time) }
         var page = try await jobs(matching: filter, after: cursor, atMost: limit, within: time / 2)
         let (counted, total) = try await read(filter, atMost: 0, enough: Self.jobCountMax, time / 2)
-        page.states = counted.states
+        (page.states, page.countedTo) = (counted.states, counted.countedTo)
         return (page, JobCount(jobs: max(total.jobs, page.jobs.count), isExact: total.isExact))
     }
 
@@ -79,34 +81,55 @@ extension FleetStore {
         try await read(filter, atMost: 0, enough: Self.jobCountMax, time).total
     }
 
-    /// A page of matches, and their number if the filter had each of the states. The empty name stands for no state.
+    /// A page of matches, and their number if the filter had each of the states.
     ///
+    /// - Parameter longTime: if set, counting can take this long, and does not stop at 100,000 jobs.
     /// - Throws: ``InvalidCursor``.
     package func searchByState(
-        _ filter: JobFilter, after cursor: String? = nil, within time: Duration = .milliseconds(160)
+        _ filter: JobFilter, after cursor: String? = nil, within time: Duration = .milliseconds(160),
+        countingFor longTime: Duration? = nil
     )
-        async throws -> (page: JobMatches, counts: [String: JobCount])
+        async throws -> (page: JobMatches, counts: [String: JobCount], countedTo: String?)
     {
-        let end = ContinuousClock.now + time
         let found = try await search(filter, after: cursor, within: time / 2)
         var (all, varied) = (found, filter)
         varied.state = ""
-        if !filter.state.isEmpty { all = try await read(varied, atMost: 0, enough: Self.jobCountMax, time / 4) }
+        if let longTime {
+            all = try await read(varied, atMost: 0, enough: .max, longTime)
+        } else if !filter.state.isEmpty {
+            all = try await read(varied, atMost: 0, enough: Self.jobCountMax, time / 4)
+        }
+        // The empty name stands for no state.
         var counts = ["": all.total]
         for state in JobState.allCases.map(\.rawValue) {
             counts[state] = JobCount(jobs: all.page.states[state] ?? 0, isExact: all.total.isExact)
         }
         func keepIfBetter(_ count: JobCount, of state: String) {
+            guard counts[state]?.isExact != true || count.isExact else { return }
             if count.isExact || count.jobs > counts[state]?.jobs ?? -1 { counts[state] = count }
         }
         keepIfBetter(found.total, of: filter.state)
         // In a large ledger, that has reached only the newest jobs. Some states have tables of their own, which have the old ones too.
-        for state in ["indeterminate", "discarded", "retrying", "scheduled"] where state != filter.state {
-            guard !all.total.isExact, ContinuousClock.now < end else { break }
+        for state in ["indeterminate", "discarded", "retrying", "scheduled"]
+        where state != filter.state && !all.total.isExact && filter.payload.isEmpty {
             varied.state = state
             keepIfBetter(try await count(varied, within: time / 16), of: state)
         }
-        return (found.page, counts)
+        return (found.page, counts, all.page.countedTo)
+    }
+
+    /// The jobs that a worker runs now, the newest first. A job that has just begun can be missing if it was created long ago.
+    package func runningJobs(of worker: WorkerRecord, for access: JobAccess, atMost limit: Int) async throws
+        -> [JobMatches.Job]
+    {
+        var filter = JobFilter(state: JobState.running.rawValue)
+        (filter.worker, filter.access) = (worker.name, access)
+        let recent = try await jobs(matching: filter, atMost: limit).jobs
+        let held: [String] = try await pool.execute(SQL.workerJobs, [.int64(worker.id), .limit(limit)]).map {
+            try $0.get(0)
+        }
+        filter.jobs = Array(Set(held + recent.map(\.identity.description)))
+        return try await jobs(matching: filter, atMost: limit).jobs
     }
 
     package func listings(of jobs: [JobIdentity]) async throws -> [JobIdentity: JobListing] {
@@ -142,10 +165,11 @@ extension FleetStore {
                     state: row.get("state"), attempt: row.get("attempt"), subject: row.get("subject"),
                     createdAt: PostgresTimestamp(microsecondsSinceUnixEpoch: created).iso8601))
         }
+        page.countedTo = lastRead.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0).iso8601 }
         if total.jobs > page.jobs.count {
             page.next = lastJob
         } else if page.jobs.count < limit {
-            page.searchedTo = lastRead.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0).iso8601 }
+            page.searchedTo = page.countedTo
         }
         return (page, total)
     }

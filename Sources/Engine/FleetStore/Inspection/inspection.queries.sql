@@ -3,6 +3,7 @@
 -- name: jobShow
 -- All columns of one job. $1 subsystem or null for any, $2 key
 select subsystem, key, type, job.state, attempt, attempts_max, token, coalesce(worker.name, '#' || job.worker) as worker,
+    job.worker as worker_id, job.release, gaia.to_ms(deadline) as deadline_ms,
     payload, reply_to, correlation_id, subject, producer, created_at, nullif(not_before, 'infinity') as not_before, deadline_at,
     case when claimed_at is null and finished_at is null then expires_at end as expires_at,
     steps > 0 or (select true from gaia.signal where key = job.key and subsystem = job.subsystem limit 1) is true as has_steps_or_signals,
@@ -242,7 +243,8 @@ select gaia.scheduled_count() as scheduled_jobs,
     coalesce((select extract(epoch from now() - min(renewed_at)) from gaia.worker where state <> 'gone'), 0)::float8 as lease_age_seconds,
     (select count(*) from gaia.lock) as locks, (select count(*) from gaia.lock_waiter where until > now()) as lock_waiters,
     coalesce((select max(late_seconds) from gaia.cron_status), 0)::float8 as schedule_late_seconds,
-    (select count(*) from pg_stat_activity where datname = current_database()) as database_sessions,
+    -- max_connections is for the whole server, so the sessions of other databases count too.
+    (select count(*) from pg_stat_activity where datname is not null) as database_sessions,
     current_setting('max_connections')::int8 as database_sessions_max,
     -- The age of the oldest open transaction, among the sessions that our role can see.
     coalesce((select extract(epoch from now() - min(xact_start)) from pg_stat_activity
@@ -283,6 +285,41 @@ cross join lateral (
         where step_s = 60 and at = date_bin('1 minute', now(), 'epoch') - minutes_ago * interval '1 minute' and scope = known.name
         limit 1) stored
 ) outcomes;
+
+-- name: typeTroubles
+-- The types that have discarded jobs from the last day, or retries in the last ten minutes, with the counts that alerts compare them to.
+-- $1 the most types, the worst first
+with discards as materialized (
+    select parent as type, sum(jobs) filter (where minute > now() - interval '1 hour') as of_hour, sum(jobs) as of_day
+    from gaia.cause_count
+    where length(name) = 12 and minute < 'infinity' and minute > now() - interval '1 day'
+    group by parent having sum(jobs) > 0
+), attempts as materialized (
+    select scope as type, sum(retried) as retried, sum(succeeded + retried + discarded + indeterminate) as ended
+    from gaia.history
+    where step_s = 60 and at > date_bin('1 minute', now(), 'epoch') - interval '10 minutes' and strpos(scope, '.') > 0
+    group by scope
+), troubled as materialized (
+    select type, coalesce(of_hour, 0) as of_hour, coalesce(of_day, 0) as of_day, coalesce(retried, 0) as retried, coalesce(ended, 0) as ended
+    from discards full join attempts using (type)
+    where of_day > 0 or retried > 0
+    order by coalesce(of_hour, 0) + coalesce(retried, 0) desc, of_day desc nulls last, type
+    limit $1
+)
+select type, of_hour::int8 as discarded_in_hour, of_day::int8 as discarded_in_day, retried::int8 as retried_attempts,
+    ended::int8 as attempts, gaia.recent_successes(type, 60, 61) as succeeded_in_hour,
+    gaia.recent_successes(type, 3600, 25) as succeeded_in_day
+from troubled;
+
+-- name: workerJobs
+-- The jobs of a worker that have a row elsewhere: those that it has picked, and those that have run for ten seconds. A search by time of
+-- creation could miss them in a large ledger. $1 worker, $2 the most jobs
+select subsystem || '/' || key from gaia.worker, lateral (
+    select subsystem, key from gaia.backlog where backlog.worker = worker.id and backlog.epoch = worker.epoch
+    union
+    select subsystem, key from gaia.scheduled_job scheduled where scheduled.worker = worker.id and scheduled.epoch = worker.epoch) held
+where worker.id = $1
+limit $2;
 
 -- name: overview
 -- Summarizes the fleet for `gaia top`. That command runs this every second, so we limit how many jobs we count.

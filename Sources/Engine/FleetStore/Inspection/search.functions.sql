@@ -77,6 +77,22 @@ language sql stable as $$
     having bool_and(last is not null)
 $$;
 
+-- Returns the patterns for `like` that find a text in JSON that is in lower case. Encoders differ in what they escape: Python writes ü
+-- as \u00fc, and PHP writes / as \/. The text can also be a piece of the document itself, as pages show it with a space after each name.
+create or replace function gaia.json_patterns(wanted text) returns text[]
+language sql stable as $$
+    select array_agg(distinct '%' || regexp_replace(spelling, '[\\%_]', '\\\&', 'g') || '%')
+    from unnest(array[wanted, lower(wanted), upper(wanted), initcap(wanted)]) cased,
+        lateral (select substr(to_json(cased)::text, 2, length(to_json(cased)::text) - 2) as quoted) string,
+        unnest(array[replace(cased, '": ', '":'), cased, quoted]) plain,
+        lateral (
+            select string_agg(case when code < 128 then letter
+                when code < 65536 then '\u' || lpad(to_hex(code), 4, '0')
+                else '\u' || to_hex(55232 + code / 1024) || '\u' || to_hex(56320 + code % 1024) end, '' order by place) as in_ascii
+            from string_to_table(plain, null) with ordinality as letters (letter, place), ascii(letter) code) escaped,
+        unnest(array[lower(plain), lower(in_ascii), lower(replace(plain, '/', '\/')), lower(replace(in_ascii, '/', '\/'))]) spelling
+$$;
+
 -- Returns up to `at_most` matching jobs after the cursor (after_time, after_hash), or one row without a job if none match. We read on until
 -- we have counted `enough` matches or reach `time_limit`. Each row has that count, and a cursor for how far we read (no `read_time`: done).
 -- `states` has the same count by state, without the discarded jobs that were dropped or resolved. It is empty if a state is asked for.
@@ -92,10 +108,19 @@ declare
     few_jobs constant integer := 5000;
     few_subjects constant integer := 64;
     -- We read jobs in batches of `step`, and check the time in between. Disk reads can be slow, so batches start small and grow while fast.
-    step_min constant integer := least(500, greatest(64, at_most + 1));
+    -- A payload can have a megabyte, so a search in payloads starts with even smaller batches.
+    reads_payloads constant boolean := (filter ->> 'payload' <> '') is true;
+    step_min constant integer := case when reads_payloads then 16 else least(500, greatest(64, at_most + 1)) end;
+    step_max constant integer := case when time_limit >= interval '1 second' and not reads_payloads then 10000 else 500 end;
     step integer := step_min;
     step_began timestamptz;
     stop_at constant timestamptz := clock_timestamp() + time_limit;
+    -- A busy database can need the whole time for one batch. People expect a few hundred jobs to be counted exactly even then. So if we
+    -- count, we read at least `counted_min` jobs, unless that takes two seconds more.
+    is_counting constant boolean := enough > at_most + 1;
+    counted_min constant integer := 2000;
+    give_up_at constant timestamptz := stop_at + case when time_limit > '0' then interval '2 seconds' else '0' end;
+    jobs_read bigint := 0;
 
     access constant jsonb := filter -> 'access';
     from_time constant timestamptz := gaia.moment(coalesce((filter ->> 'from')::bigint, 0));
@@ -118,12 +143,14 @@ declare
         else last_time + interval '1 microsecond' end;
     at_hash bigint := case when is_ascending then ~(1::bigint << 63) else 1::bigint << 63 end;
     end_time constant timestamptz := case when is_ascending then last_time else from_time end;
-    fields constant text := 'subsystem, key, type, state, attempt, subject, run, waits_for';
+    fields constant text := 'subsystem, key, type, state, attempt, subject, run, waits_for, worker'
+        || case when filter ->> 'error' <> '' then ', errors' else '' end || case when reads_payloads then ', payload' else '' end;
     in_order constant text := format(
         'select created_at, %s as hash, %s from gaia.job where %s and %%s %s limit $4', hash, fields, ahead, ordering);
 
     is_readable text;
     shows_subject text;
+    shows_content text;
     test text;
     source text;
     lookup text;
@@ -145,11 +172,14 @@ begin
     shows_subject := format(
         '((%s or not gaia.names_job(%L, type, subsystem)) and not gaia.names_job(%L, type, subsystem))', is_readable,
         array(select jsonb_array_elements_text(access -> 'hidden')), array(select jsonb_array_elements_text(access -> 'concealed')));
+    shows_content := format(
+        '(%s and not gaia.names_job(%L, type, subsystem))', is_readable, array(select jsonb_array_elements_text(access -> 'concealed')));
     select coalesce(string_agg(format(condition, filter ->> name), ' and '), 'true') into test
     from (values
         ('key', case when access ->> 'keyPrefix' is null then 'starts_with(key, %L)'
             else format('(starts_with(key, %%1$L) or starts_with(key, %L || %%1$L))', access ->> 'keyPrefix') end),
         ('type', '%L in (type, subsystem)'), ('run', 'run = %L'), ('jobs', '%L::jsonb ? (subsystem || ''/'' || key)'),
+        ('worker', 'worker = any (array(select id from gaia.worker where name = %L))'),
         ('subject', case when (filter -> 'isExact')::boolean then 'subject = %L' else 'starts_with(subject, %L)' end),
         ('state', case when filter ->> 'state' in ('waiting', 'blocked', 'sleeping', 'awaiting-signal', 'awaiting-call')
             then 'waits_for is not null and gaia.wait_of(subsystem, key, waits_for) = %L'
@@ -161,6 +191,13 @@ begin
     test := concat_ws(' and ', test,
         case when filter ->> 'subject' <> '' then shows_subject end,
         case when not (access -> 'seesAll')::boolean then is_readable end,
+        case when filter ->> 'error' <> '' then format(
+            'errors <> ''[]'' and exists (
+                select from jsonb_array_elements(errors) error
+                where strpos(lower(error ->> ''code''), %1$L) > 0 or %2$s and strpos(lower(error ->> ''message''), %1$L) > 0)',
+            lower(filter ->> 'error'), shows_content) end,
+        case when reads_payloads then format(
+            '%s and lower(payload) like any (%L::text[])', shows_content, gaia.json_patterns(filter ->> 'payload')) end,
         case when filter ->> 'state' = 'discarded' or filter ->> 'cause' <> '' then format(
             'state = ''discarded'' and (select %L in ('''', cause, fingerprint) from gaia.discarded_by_key(job.subsystem, job.key))',
             filter ->> 'cause') end);
@@ -176,7 +213,11 @@ begin
             'select created_at, %s as hash, %s
             from (select distinct * from (%s) found) found (its_subsystem, its_key), gaia.job_by_key(its_subsystem, its_key)
             where %s', hash, fields, lookup, ahead);
-        step := few_jobs + 1;
+        if reads_payloads then
+            source := format('select * from (%s) job %s limit $4', source, ordering);
+        else
+            step := few_jobs + 1;
+        end if;
         exit;
     end loop;
 
@@ -238,14 +279,17 @@ begin
             from (select) one left join (select created_at, hash from seen order by created_at %5$s, hash %5$s limit 1) last on true',
             test, source, ordering, shows_subject, case when is_ascending then 'desc' else 'asc' end)
         into result using at_time, at_hash, end_time, step, at_most - jsonb_array_length(page),
-            enough > at_most + 1 and filter ->> 'state' = '';
+            is_counting and filter ->> 'state' = '';
         counted := counted + result.matches;
         states := gaia.add_counts(states, result.states);
         page := page || coalesce(result.page, '[]');
         at_time := case when result.size >= step then result.created_at end;
         at_hash := result.hash;
-        exit when at_time is null or counted >= enough or clock_timestamp() >= stop_at;
-        step := case when clock_timestamp() - step_began < time_limit / 4 then least(500, step * 2) else step_min end;
+        jobs_read := jobs_read + result.size;
+        exit when at_time is null or counted >= enough
+            or clock_timestamp() >= case when is_counting and jobs_read < counted_min then give_up_at else stop_at end;
+        step := case when clock_timestamp() - step_began < time_limit / 4 then least(step_max, step * 2)
+            when is_counting and jobs_read < counted_min then least(500, step * 2) else step_min end;
     end loop;
 
     return query

@@ -28,6 +28,8 @@ create table gaia.job (
     token bigint not null default 0,
     worker bigint,
     epoch integer,
+    -- The release of the worker that claimed the job last. It is a copy, because a job is kept longer than the row of its worker.
+    release text,
     -- How many workers died while they ran the job.
     crashes smallint not null default 0,
     -- True if the worker runs no other job during this attempt. After repeated crashes, that shows whether this job causes them.
@@ -96,7 +98,7 @@ create table gaia.job (
     message_seen_at timestamptz,
 
     output text,
-    -- The failed attempts: kind, code, message, attempt, worker, at. An entry that ended a running attempt also has its claimed_at.
+    -- The failed attempts: kind, code, message, attempt, worker, at. An entry that ended a running attempt also has gaia.claim_note.
     errors jsonb not null default '[]',
     -- The progress that the handler last reported.
     progress jsonb,

@@ -50,8 +50,9 @@ with screened as materialized (
 select count(*) from screened where rest is distinct from payload;
 
 -- name: eraseFilters
--- Clears each bulk action's filter that names a person, as a subject or in a run's name. An action that has counted its jobs can go on
--- without a filter. An action's patch can name the person too. Then we clear it and end the action, so the id gets into no more payloads.
+-- Clears each bulk action's filter that names a person, as a subject, in a run's name or in a text to search for. An action that has
+-- counted its jobs can go on without a filter. An action's patch can name the person too. Then we clear it and end the action, so the id
+-- gets into no more payloads.
 -- $1 id
 update gaia.bulk_action
 set filter = null, search_cursor = '', (state, patch) = (
@@ -61,7 +62,8 @@ set filter = null, search_cursor = '', (state, patch) = (
             else state end,
         case when not is_named then patch end
     from gaia.patch_names(patch, $1) is_named)
-where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0 or gaia.patch_names(patch, $1);
+where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0 or gaia.patch_names(patch, $1)
+   or strpos(lower(concat(filter ->> 'error', ' ', filter ->> 'payload')), lower($1)) > 0;
 
 -- name: eraseScreen
 -- Checks each given job for erased people. If the job names any, `rest` is its payload without them, or null if the job is only for them.

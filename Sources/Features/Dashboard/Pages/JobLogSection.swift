@@ -8,6 +8,7 @@ extension DashboardPages {
     private static let logStart = (lines: 20, bytes: 8_000), logEnd = (lines: 150, bytes: 24_000)
     /// A line with more line breaks shows the others as `\n`.
     private static let logPartsMax = 20
+    private static let logRunsMax = 40
 
     func log(of record: JobRecord) async throws -> HTML {
         if record.level < .masked { return .section("Log", .concealed) }
@@ -36,16 +37,35 @@ extension DashboardPages {
     private func rows(_ lines: some Sequence<StoredLogLine>, bytes: Int) -> [(line: StoredLogLine, row: HTML)] {
         var (rows, left): ([(line: StoredLogLine, row: HTML)], Int) = ([], bytes)
         for line in lines where left > 0 {
-            let parts = line.parts(atMost: Self.logPartsMax)
+            let parts = TerminalText(line.text).lines(atMost: Self.logPartsMax)
             let bytesMax = max(300, 2 * AttemptLog.lineBytesMax / parts.count)
             let row: HTML = """
                 <li><small data-at='\(line.at)'>\(String(line.at.dropFirst(11).prefix(12)))</small><small class='\(line.level)'>\(line.level)</small>\
-                <span>\(for: parts.indices, { "\(if: $0 > 0, "<br>")\(parts[$0], max: bytesMax)" })</span></li>
+                <span>\(for: parts.indices, { "\(if: $0 > 0, "<br>")\(Self.coloured(parts[$0], max: bytesMax))" })</span></li>
                 """
             rows.append((line, row))
             left -= row.text.utf8.count
         }
         return rows
+    }
+
+    private static func coloured(_ line: TerminalText, max bytesMax: Int) -> HTML {
+        // Each change of style costs markup, so a line with very many has none.
+        guard line.runs.count <= logRunsMax, line.plain.utf8.count <= bytesMax else {
+            return "\(line.plain, max: bytesMax)"
+        }
+        let runs = line.runs.map { run -> HTML in
+            let style = run.style
+            let classes: [String?] = [
+                style.colour.map { "in-\($0)" }, style.background.map { "on-\($0)" }, style.isBold ? "bold" : nil,
+                style.isFaint ? "faint" : nil, style.isItalic ? "italic" : nil, style.isUnderlined ? "underlined" : nil,
+            ]
+            let (names, text): (String, HTML) = (
+                classes.compactMap(\.self).joined(separator: " "), "\(run.text, max: bytesMax)"
+            )
+            return names.isEmpty ? text : "<samp class='\(names)'>\(text)</samp>"
+        }
+        return "\(for: runs, { $0 })"
     }
 
     func wholeLog() async throws -> PageResponse {
@@ -55,6 +75,6 @@ extension DashboardPages {
         }
         if record.areDetailsRemoved { throw PageError("Retention has removed this log.", status: 410) }
         let lines = try await store.log(of: record)
-        return PageResponse(lines.map { $0.printable.description + "\n" }.joined(), type: "text/plain")
+        return PageResponse(lines.map { $0.printable().description + "\n" }.joined(), type: "text/plain")
     }
 }

@@ -6,31 +6,32 @@ import FleetStore
 import FleetWeb
 
 extension DashboardPages {
-    func identity() throws -> JobIdentity {
-        guard let job = JobIdentity(self["id"]), JobType.isSubsystem(job.subsystem), Job.flaw(inKey: job.key) == nil
+    /// - Parameter field: the field that names the job.
+    func identity(_ field: String = "id") throws -> JobIdentity {
+        guard let job = JobIdentity(self[field]), JobType.isSubsystem(job.subsystem), Job.flaw(inKey: job.key) == nil
         else {
             throw PageError("Name the job as SUBSYSTEM/KEY.", status: 404)
         }
         return job
     }
 
-    private var missing: PageError {
+    private func missing(_ job: JobIdentity) -> PageError {
         PageError(
-            "The ledger has no job \(self["id"]). It may still be in a queue, or retention has deleted it.", status: 404
+            "The ledger has no job \(job). It may still be in a queue, or retention has deleted it.", status: 404
         )
     }
 
-    func record() async throws -> JobRecord {
-        let job = try identity()
+    func record(_ field: String = "id") async throws -> JobRecord {
+        let job = try identity(field)
         guard let record = try await store.job(job.key, subsystem: job.subsystem, for: access).first else {
-            throw missing
+            throw missing(job)
         }
         return record
     }
 
     func jobPage() async throws -> WebPage {
         let record = try await record()
-        guard let job = try await store.diagnostics(of: record.identity) else { throw missing }
+        guard let job = try await store.diagnostics(of: record.identity) else { throw missing(record.identity) }
         let isHidden = record.level < .masked
         var explainer = JobExplainer(
             store: store, parts: dashboard.servers.parts, level: record.level
@@ -52,6 +53,8 @@ extension DashboardPages {
             .stepToResolveAgain(of: record.identity)
         let repair: HTML = isOperator ? "\(with: undecodable, { resultForm(record, step: $0) })" : ""
         let controls = buttons(job, record, suggestsRetry: undecodable == nil)
+        let canCopy = isOperator && job.state.isFinal && record.level == .whole && !record.areDetailsRemoved
+        let copy: HTML = "<a class='button' href='\(address("/enqueue", ["copy": self["id"]]))'>Run again as a copy</a>"
         let bars = try await timeline(of: record)
         let tree = try await JobTree(record.identity, store)
         // A large tree reads many jobs.
@@ -68,7 +71,7 @@ extension DashboardPages {
         return WebPage(
             title: PrintableText.escaped(record.identity.key), menu: "/jobs", refresh: isSettled || isLarge ? 10 : 1,
             content: """
-                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(controls)</div></header>
+                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(if: canCopy, copy)\(controls)</div></header>
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))\(repair)
                 \(bars)\(for: added, { $0 })\(if: canRetry, repeatForm(record))\(unreadSignals(of: record))
@@ -113,10 +116,13 @@ extension DashboardPages {
         let replacement: HTML? = record.replacedBy.map {
             "<a href='\(address("/job", ["id": record.identity.subsystem + "/" + $0]))'>\($0, max: 400)</a>"
         }
+        let worker: HTML? = record.workerID.map {
+            "<a href='\(address("/worker", ["id": String($0)]))'>\(record.worker ?? "", max: 400)</a>"
+        }
         let facts: [(name: String, value: HTML?)] = [
             ("Type", "\(HTML.link(toType: record.type))"), ("Subject", record.level < .masked ? .concealed : subject),
             ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
-            ("Worker", text(record.worker)),
+            ("Worker", worker), ("Release", text(record.release)),
             ("Priority", text(record.priority == 0 ? nil : String(record.priority))),
             ("Group", text(record.group?.name)), ("Replaced by", replacement),
             ("Run", record.run.map { HTML.link(toRun: $0) }),

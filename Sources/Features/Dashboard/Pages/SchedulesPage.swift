@@ -35,7 +35,7 @@ extension DashboardPages {
         return WebPage(
             title: "Schedules", menu: "/schedules", refresh: 5,
             content: """
-                <header><h1>Schedules</h1></header>
+                <header><h1>Schedules</h1>\(if: isOperator, "<a class='button' href='/schedule-form'>Add a schedule</a>")</header>
                 <section>\(table)\(with: next, { "<footer><a class='button' rel='next' href='\($0)'>More</a></footer>" })</section>
                 """)
     }
@@ -56,6 +56,7 @@ extension DashboardPages {
         let latest = try await store.latestRuns(ofSchedules: [name])[ExactText(name)] ?? []
         let view = ScheduleView(schedule, runs: latest, in: operations)
         let runs: HTML = "<a class='button' href='\(Self.runsAddress(name))'>Show runs</a>"
+        let edit: HTML = "<a class='button' href='\(address("/schedule-form", ["name": name]))'>Edit</a>"
         let personal = access.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []
         let shown = view.facts.filter { !personal.contains($0.0) }
         let facts: HTML = """
@@ -67,7 +68,7 @@ extension DashboardPages {
             title: "Schedule", menu: "/schedules", refresh: 5,
             content: """
                 <header><h1>\(name, max: 200)\(Self.failing(schedule))</h1>\
-                <div>\(runs)\(pauseButton(schedule))\(runButton(schedule, isPrimary: true))</div></header>
+                <div>\(runs)\(if: isOperator && access.level(of: schedule.type) == .whole, edit)\(pauseButton(schedule))\(runButton(schedule, isPrimary: true))</div></header>
                 <div class='columns'><div>\(HTML.section("Latest runs", aside: "\(view.tally ?? "")", Self.table(latest)))</div>
                 <div>\(HTML.section("Schedule", facts))\(HTML.section("Latest skipped ticks", skipped))</div></div>
                 """)

@@ -40,6 +40,7 @@ extension DashboardPages {
             ["Type", "#Succeeded", "#Discarded", "#Mean wait", "#Mean run", ""],
             usedFirst, empty: "No types found.", bytesMax: 42_000
         ) { type in
+            let enqueue: HTML = "<a class='button' href='\(address("/enqueue", ["type": type]))'>Enqueue</a>"
             let about: HTML? = records[type].map {
                 """
                 <small>\($0.summary, max: 240)</small>\
@@ -50,7 +51,7 @@ extension DashboardPages {
                 "\(name(type))\(about ?? "")", "\(sums[type]?.outcomes.succeeded ?? 0)",
                 "\(sums[type]?.outcomes.discarded ?? 0)", "\(Format.time(sums[type]?.meanWait))",
                 "\(Format.time(sums[type]?.meanRun))\(Self.change(sums[type], earlier[type]))",
-                pauseButton(type, paused),
+                "\(if: isOperator && !access.internalTypes.contains(type), enqueue)\(pauseButton(type, paused))",
             ]
         }
         let hint: HTML = """

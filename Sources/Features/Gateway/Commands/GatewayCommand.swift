@@ -59,9 +59,29 @@ extension FleetConfiguration {
             name: name, settings: settings, database: database(name),
             listen: bindable("gateway.listen", settings.listen ?? listen), jwt: jwt)
         configuration.statsListen = try settings.statsListen.map { try bindable("gateway.stats_listen", $0) }
+        configuration.connectionsMax = try connectionsMax(settings)
         configuration.traceRatio = traceRatio
         configuration.startWait = shared.startWait
         return configuration
+    }
+
+    /// A connection needs one descriptor for the client and one for the service. Beyond its limit, HAProxy lets new clients wait. That is
+    /// better than running out of descriptors, which fails the requests of all clients.
+    private func connectionsMax(_ settings: GatewaySettings) throws -> Int {
+        let wanted = settings.connectionsMax ?? GatewaySettings.connectionsDefault
+        var limit = rlimit()
+        // An HAProxy that you start has a limit of its own.
+        guard settings.socket == nil, getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit) == 0,
+            limit.rlim_max / 2 < wanted
+        else { return wanted }
+        let possible = Int(limit.rlim_max / 2)
+        let reason = "the hard limit of \(limit.rlim_max) file descriptors allows only \(possible) connections"
+        let advice = "raise it to \(2 * wanted) with LimitNOFILE or ulimit -Hn"
+        guard settings.connectionsMax == nil else {
+            throw ConfigurationError("gateway.connections", "\(reason); \(advice), or lower this setting")
+        }
+        logger.info("gateway: \(reason); for \(wanted), \(advice)")
+        return possible
     }
 
     /// The gateway, and its entry in the registry.

@@ -18,10 +18,10 @@ struct ServiceCommand: AsyncParsableCommand {
 
         func run() async throws {
             let rows = try await settings.load().perform(ListInstances()).instances
-            let head = ["service", "instance", "address", "health", "weight", "metadata"]
+            let head = ["service", "instance", "address", "health", "last seen", "weight", "metadata"]
             try format.printTable(head, rows, empty: "no service is registered") { row in
                 let metadata = row.metadata.map { "\($0)=\($1)" }.sorted().joined(separator: " ")
-                return [row.service, row.name, row.endpoint, row.health, String(row.weight), metadata]
+                return [row.service, row.name, row.endpoint, row.health, row.lastSeenAt, String(row.weight), metadata]
             }
         }
     }

@@ -25,7 +25,7 @@ delete from gaia.instance where service = $1 and name = coalesce($2::text, name)
 -- All instances. One is failing only if all gateways say so: a single gateway can have a fault of its own.
 select json_build_object(
         'service', service, 'name', name, 'address', host(address), 'port', port, 'weight', weight, 'metadata', metadata,
-    'state', case when state <> 'draining' and is_failing then 'failing' else state end)::text
+    'state', case when state <> 'draining' and is_failing then 'failing' else state end, 'lastSeenAt', gaia.time_text(renewed_at))::text
 from gaia.instance,
   lateral (select bool_and(service || '/' || name = any (failing)) as is_failing from gaia.gateway_check where expires_at > now()) checks
 order by service, name;

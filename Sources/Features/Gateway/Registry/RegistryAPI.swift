@@ -38,9 +38,10 @@ final class RegistryAPI: WebPart {
     init(_ context: WebContext, _ settings: RegistrySettings) {
         let store = context.store
         (self.store, self.settings) = (store, settings)
-        operations = context.routes([
-            ListRoutes.self, AddRoute.self, RemoveRoute.self, ListInstances.self, RemoveService.self,
-        ])
+        operations =
+            context.routes([
+                ListRoutes.self, AddRoute.self, RemoveRoute.self, ListInstances.self, RemoveService.self,
+            ]) + [GatewayStatus(context).routes]
         documents = CachedRead {
             let instances = try await retryingOnce { try await store.instances() }
             let services = Dictionary(grouping: instances, by: \.service).sorted { $0.key < $1.key }

@@ -25,6 +25,8 @@ package struct ServiceInstance: Sendable, Hashable, Decodable {
     package var state = State.up
     /// Empty in a ``GatewayState``.
     package var metadata: [String: String] = [:]
+    /// The time of its last heartbeat. Nil in a ``GatewayState``, which must not change with each one.
+    package var lastSeenAt: String?
 
     /// Only processes of the fleet register in services whose names begin with this.
     package static let reservedPrefix = "gaia-"

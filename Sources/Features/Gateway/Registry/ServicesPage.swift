@@ -19,7 +19,7 @@ struct ServicesPage: PageBuilder {
         let rows = known.filter { matches($0.id) }
         func table(isFleet: Bool, empty: HTML) -> HTML {
             .table(
-                ["Instance", "Health", "Address", "#Weight", "Details"],
+                ["Instance", "Health", "Address", "#Last seen", "#Weight", "Details"],
                 rows.filter { $0.service.hasPrefix(ServiceInstance.reservedPrefix) == isFleet }, empty: empty,
                 bytesMax: 30_000
             ) { instance in
@@ -27,7 +27,7 @@ struct ServicesPage: PageBuilder {
                 return [
                     "<b>\(instance.id, max: 200)</b>",
                     .badge(instance.state.rawValue, tones[instance.state] ?? .warning),
-                    "\(instance.endpoint)", "\(instance.weight)", Self.details(of: instance),
+                    "\(instance.endpoint)", .time(instance.lastSeenAt), "\(instance.weight)", Self.details(of: instance),
                 ]
             }
         }

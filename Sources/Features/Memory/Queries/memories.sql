@@ -6,6 +6,11 @@
 select document, is_new
 from gaia.memory_add($1, $2, $3, $4, $5, $6, $7::text::json, $8, $9, $10::int8, $11, $12::text, $13, $14, $15::timestamptz);
 
+-- name: change
+-- $1 principal, $2 id; each of these or null: $3 type, $4 content, $5 tags, $6 metadata, $7 session, $8 source; $9 and $10 the quota;
+-- $11 when it happened or null
+select gaia.memory_change($1, $2, $3::text, $4::text, $5::text[], $6::text::json, $7::text, $8::text, $9, $10, $11::timestamptz);
+
 -- name: delete
 -- $1 principal; $2 user or $3 id
 select gaia.memory_delete($1, $2::text, $3::int8);
@@ -55,6 +60,19 @@ from gaia.memory m, lateral (
      where owner = m.owner and session = m.session and session <> '' and (happened_at, id) > (m.happened_at, m.id)
      order by happened_at, id limit 1)) n
 where m.id = any ($1::int8[]) and octet_length(m.session) > 0;
+
+-- name: accessed
+-- Adds to the access counts. It skips locked rows, so it cannot deadlock with a deletion. Returns the ids that it skipped.
+-- $1 ids, $2 counts, $3 times of the last access
+with locked as materialized (
+    select id from gaia.memory where id = any ($1) for no key update skip locked
+), counted as (
+    update gaia.memory m
+    set access_count = m.access_count + a.count, accessed_at = greatest(m.accessed_at, a.at)
+    from unnest($1::int8[], $2::int8[], $3::timestamptz[]) as a (id, count, at)
+    where m.id = a.id and (a.id in (select id from locked)) is true
+)
+select id from gaia.memory where id = any ($1) and id not in (select id from locked);
 
 -- name: noteJob
 -- $1 the key of the job, $2 owner, $3 ids

@@ -17,8 +17,8 @@ language sql stable set timezone = 'UTC' as $$
     select json_build_object(
         'id', m.id, 'user', (select name from gaia.memory_user where id = m.owner), 'type', m.type, 'content', m.content,
         'tags', m.tags, 'metadata', m.metadata, 'session', nullif(m.session, ''), 'source', nullif(m.source, ''),
-        'language', m.language, 'created_at', m.created_at, 'ended_at', m.ended_at,
-        'happened_at', m.happened_at, 'replaced_by', m.replaced_by)
+        'language', m.language, 'created_at', m.created_at, 'updated_at', m.updated_at, 'ended_at', m.ended_at,
+        'happened_at', m.happened_at, 'replaced_by', m.replaced_by, 'access_count', m.access_count, 'accessed_at', m.accessed_at)
 $$;
 
 -- Notes that a job has the text of these memories. Returns those that still exist: the job must drop the others.
@@ -95,7 +95,7 @@ begin
         exit when found;
         insert into gaia.memory_user (principal, name) values (the_principal, the_user) on conflict do nothing;
     end loop;
-    -- An earlier attempt of this job may have stored it, and since then it may have been replaced.
+    -- An earlier attempt of this job may have stored it, and since then it may have been changed or replaced.
     select k.* into m
     from gaia.memory_job n
     join gaia.job j on j.subsystem = 'memory' and j.key = n.key and j.created_at <= n.created_at
@@ -143,6 +143,58 @@ begin
         perform gaia.memory_note_job(job_key, u.id, array[m.id]);
     end if;
     document := gaia.memory_document(m);
+end $$;
+
+-- Changes a memory. A null keeps the value. Returns null if the principal has no such memory.
+create or replace function gaia.memory_change(
+    the_principal text, the_id bigint, the_type text, the_content text, the_tags text[], the_metadata json, the_session text,
+    the_source text, quota_memories bigint, quota_bytes bigint, the_time timestamptz) returns json
+language plpgsql as $$
+declare
+    m gaia.memory;
+    other bigint;
+    old_bytes integer;
+begin
+    perform from gaia.memory_user
+    where id = (select owner from gaia.memory where id = the_id) and principal = the_principal for no key update;
+    select * into m from gaia.memory where id = the_id and found;
+    if not found then
+        return null;
+    end if;
+    old_bytes := gaia.memory_bytes(m);
+    if the_content <> m.content then
+        m.content := the_content;
+        m.content_hash := sha256(convert_to(the_content, 'UTF8'));
+        m.words := gaia.memory_words(m.owner, m.language, the_content);
+        delete from gaia.memory_vector where memory = the_id;
+        update gaia.memory_user set vector_removals = vector_removals + 1 where id = m.owner;
+    else
+        the_content := null;
+    end if;
+    m.type := coalesce(the_type, m.type);
+    m.happened_at := coalesce(the_time, m.happened_at);
+    select id into other from gaia.memory
+    where owner = m.owner and content_hash = m.content_hash and type = m.type and ended_at is null and id <> the_id
+      -- The same time, or none was given for either.
+      and (happened_at = m.happened_at or happened_at = created_at and m.happened_at = m.created_at);
+    if found and m.ended_at is null then
+        raise exception 'memory % already has this type and text; delete one of them', other using errcode = 'GM409';
+    end if;
+    update gaia.memory
+    set type = m.type, content = m.content, content_hash = m.content_hash, words = m.words, length = cardinality(m.words),
+        tags = coalesce(the_tags, tags), metadata = coalesce(the_metadata, metadata), session = coalesce(the_session, session),
+        source = coalesce(the_source, source), happened_at = m.happened_at, updated_at = now()
+    where id = the_id
+    returning * into m;
+    update gaia.memory_user set bytes = bytes + gaia.memory_bytes(m) - old_bytes where id = m.owner;
+    if gaia.memory_bytes(m) > old_bytes then
+        perform gaia.memory_check_quota(the_principal, quota_memories, quota_bytes);
+    end if;
+    -- A job that is embedding the old text loses the row, so its vector is not saved.
+    insert into gaia.memory_pending (model, memory)
+    select id, the_id from gaia.memory_model where the_content is not null order by id
+    on conflict (model, memory) do update set job = null;
+    return gaia.memory_document(m);
 end $$;
 
 -- Deletes one memory, or a user with all memories. Also removes their texts from the ledger. Returns the number of memories.

@@ -3,16 +3,32 @@
 -- The database can have the extension already, in any schema. This kind of function body refers to it by its id, and not by its
 -- name. So callers need no rights on that schema, and the extension can move to another one.
 do $$
+declare
+    otherwise constant text := ', or add memory to features.off (GAIA_FEATURES_OFF) of all processes; then run gaia migrate again';
+    home regnamespace;
 begin
-    perform 'a' collate "und-x-icu";
-    create extension if not exists unaccent schema gaia;
-    execute (
-        select format('create function gaia.unaccented(word text) returns text language sql stable return %s.unaccent(%L, word)',
-            extnamespace::regnamespace, extnamespace::regnamespace || '.unaccent')
-        from pg_extension where extname = 'unaccent');
-exception when feature_not_supported or undefined_file or undefined_object or insufficient_privilege then
-    raise exception 'the feature memory needs ICU and the extension unaccent: %', sqlerrm
-        using hint = 'install them, or add memory to features.off (GAIA_FEATURES_OFF) of all processes; then run gaia migrate again';
+    if to_regcollation('"und-x-icu"') is null then
+        raise exception 'the feature memory needs ICU' using hint = 'use a PostgreSQL that has it, and the encoding UTF8' || otherwise;
+    end if;
+    -- Some providers refuse "create extension" for all but their administrator, even with "if not exists". Each has its own error code.
+    if not exists (select from pg_extension where extname = 'unaccent') then
+        begin
+            create extension unaccent schema gaia;
+        exception when others then
+            raise exception 'the feature memory needs the extension unaccent, which cannot be created: %', sqlerrm using hint = case
+                when exists (select from pg_available_extensions where name = 'unaccent')
+                then 'ask the administrator to run "create extension unaccent" in this database'
+                else 'install PostgreSQL''s contrib modules' end || otherwise;
+        end;
+    end if;
+    select extnamespace into home from pg_extension where extname = 'unaccent';
+    if not has_schema_privilege(home::oid, 'usage') then
+        raise exception 'the feature memory needs the extension unaccent, but cannot use its schema %', home
+            using hint = format('ask the administrator to run: grant usage on schema %s to %I', home, current_user) || otherwise;
+    end if;
+    execute format(
+        'create function gaia.unaccented(word text) returns text language sql stable return %s.unaccent(%L, word)',
+        home, home || '.unaccent');
 end $$;
 
 create table gaia.memory_user (
@@ -38,6 +54,7 @@ create table gaia.memory_usage (
     bytes bigint not null
 ) with (fillfactor = 50);
 
+-- The free space lets access counts change without new index entries.
 create table gaia.memory (
     id bigint generated always as identity primary key,
     owner bigint not null references gaia.memory_user on delete cascade,
@@ -50,6 +67,9 @@ create table gaia.memory (
     -- When another memory replaced it, and the current memory in its place. That is null if it was deleted.
     ended_at timestamptz,
     replaced_by bigint,
+    updated_at timestamptz,
+    accessed_at timestamptz,
+    access_count bigint not null default 0,
     tags text[] not null default '{}',
     language text not null,
     source text not null default '',
@@ -58,7 +78,7 @@ create table gaia.memory (
     content text not null,
     content_hash bytea not null,
     words text[] collate "C" not null
-);
+) with (fillfactor = 85);
 create index memory_owner on gaia.memory (owner, id);
 create unique index memory_repeat on gaia.memory (owner, content_hash, type, happened_at) where ended_at is null;
 create index memory_session on gaia.memory (owner, session, happened_at, id) where session <> '';

@@ -66,11 +66,13 @@ struct Detector: Sendable, Equatable {
     ///   - raise: what false alarms have added to it for this learner.
     ///   - demand: does not apply to a request for help.
     ///   - workingSince: since when at least half of the class has been active each minute; nil if it is not.
+    ///   - detects: if false, a request for help is the only signal.
     mutating func assess(
         at now: Milliseconds, threshold: Double = thresholdDefault, raise: Double = 0, demand: Demand = Demand(),
-        workingSince: Milliseconds?
+        workingSince: Milliseconds?, detects: Bool = true
     ) -> Assessment {
         let found = Evidence(history, at: now, clearedAt: clearedAt, workingSince: workingSince).signals
+            .filter { detects || $0.kind == .helpRequest }
         let isGone = isGone(at: now, found.map(\.kind))
         let signals = isGone ? [] : found
         // Noisy-OR: each signal removes its share of the remaining doubt.
@@ -78,11 +80,12 @@ struct Detector: Sendable, Equatable {
         let current = Self.rounded(1 - added.reduce(1) { $0 * (1 - $1.strength) })
         let asks = signals.contains { $0.kind == .helpRequest }
         // First tries and `stuck` are not added to that, or a wrong answer would count twice.
-        let score = isGone ? 0 : max(history.firstTries.strength, asks ? current : damped(current, threshold))
+        let score =
+            isGone ? 0 : max(detects ? history.firstTries.strength : 0, asks ? current : damped(current, threshold))
         // The state follows only from what a teacher can be shown. Sums such as 0.7 + 0.05 are not exact.
         let needed = min(threshold + raise, Self.thresholdMax)
         let margin = max(current, signals.map(\.strength).max() ?? 0) - needed + 1e-9
-        let next = isGone ? .away : nextState(at: now, margin: margin, signals)
+        let next = isGone ? .away : nextState(at: now, margin: margin, signals, holds: detects && isHeld)
         if next != state { (state, since) = (next, now) }
 
         var change: Assessment.Change?
@@ -120,9 +123,11 @@ struct Detector: Sendable, Equatable {
         return state == .away || !signals.contains(.helpRequest) && now - history.slowUntil >= Self.awayAfter
     }
 
-    /// - Parameter margin: the strength of the signals minus the threshold.
-    private func nextState(at now: Milliseconds, margin: Double, _ signals: [Signal]) -> LearnerState {
-        if state == .struggling ? margin >= -0.2 || isHeld : margin >= 0 && Self.isEnough(signals) {
+    /// - Parameters:
+    ///   - margin: the strength of the signals minus the threshold.
+    ///   - holds: whether a learner who struggles stays in that state.
+    private func nextState(at now: Milliseconds, margin: Double, _ signals: [Signal], holds: Bool) -> LearnerState {
+        if state == .struggling ? margin >= -0.2 || holds : margin >= 0 && Self.isEnough(signals) {
             return .struggling
         }
         if history.entries.last?.kind == .finish { return .finished }

@@ -13,13 +13,13 @@ struct ClassPages: PageBuilder {
         "stale": "Nothing was saved, because this alert has changed in the meantime.",
     ]
 
-    static var part: PagePart {
+    static func part(detects: Bool) -> PagePart {
         let needs = Need.scoped("class")
         func route(
             _ path: String, menu: String? = nil, _ build: @escaping @Sendable (ClassPages) async throws -> WebPage
         ) -> PageRoute {
             PageRoute(path, menu: menu, needs: needs) { context in
-                var page = try await build(Self(context: context))
+                var page = try await build(Self(context: context, detects: detects))
                 let answer = context["answered"]
                 page.outcome = answerOutcomes[answer].map { ($0, answer == "stale" ? .warning : .good) }
                 if ["helped", "false_alarm"].contains(answer), let alert = Int64(context["alert"]) {
@@ -31,12 +31,12 @@ struct ClassPages: PageBuilder {
             }
         }
         var list = route("/classes", menu: "Classes") { try await $0.classesPage() }
-        list.start = { try await Self(context: $0).startPage() }
+        list.start = { try await Self(context: $0, detects: detects).startPage() }
         var part = PagePart(routes: [
             list,
             route("/class") { try await $0.classPage() },
             route("/learner") { try await $0.learnerPage() },
-            PageRoute("/answer", needs: needs, post: { try await Self(context: $0).answerAlert() }),
+            PageRoute("/answer", needs: needs, post: { try await Self(context: $0, detects: detects).answerAlert() }),
         ])
         part.assets = [
             "/classroom.css": Asset(EmbeddedText.classroom_css, type: "text/css"),
@@ -46,6 +46,13 @@ struct ClassPages: PageBuilder {
     }
 
     let context: PageContext
+    /// See `usability.detection`.
+    let detects: Bool
+
+    /// Without it, a class without alerts would look as if all were well.
+    private var detectionNotice: HTML {
+        detects ? "" : .notice(.note, "<b>Detection is off.</b> You see only the learners who ask for help.")
+    }
 
     private var seesAll: Bool { user.has(Grant("class", "*")) }
     private var classrooms: Classrooms {
@@ -87,7 +94,9 @@ struct ClassPages: PageBuilder {
             "<p class='hint'>The \(entries.count) most urgent of \(total) classes. Use the filter to find others.</p>"
         return WebPage(
             title: "Classes", menu: "/classes", refresh: 5,
-            content: "\(headingWithFilter("Classes"))<section>\(table)\(if: total > entries.count, rest)</section>")
+            content:
+                "\(headingWithFilter("Classes"))\(detectionNotice)<section>\(table)\(if: total > entries.count, rest)</section>"
+        )
     }
 
     func classPage() async throws -> WebPage {
@@ -97,7 +106,7 @@ struct ClassPages: PageBuilder {
         return WebPage(
             title: room.title, menu: "/classes", refresh: 5,
             content: """
-                \(room.heading(view: ""))<div class='split'>\(room.feed)\
+                \(room.heading(view: ""))\(detectionNotice)<div class='split'>\(room.feed)\
                 <div>\(room.grid(of: room.learnerCount))\(room.notices)\(room.heatMap)</div></div>
                 """)
     }

@@ -12,14 +12,31 @@ on conflict do nothing;
 
 -- name: eventsAdd
 -- Stores the events that are new. Returns them, with the times of their cohorts and the item's difficulty for the class.
--- $1 to $12: one array for each column, $13 app, $14 the wait from which an app is slow, $15 skills
-with stored as (
-    insert into usability.event (learner, at, id, class, lesson, item, kind, answer, target, session, duration_ms, wait_ms, skill, app)
-    select *, $13::text from unnest(
+-- $1 to $12: one array for each column, $13 app, $14 the wait from which an app is slow, $15 skills,
+-- $16 whether to keep the events, or only their ids. A repeat is also recognised if it comes after that setting has changed.
+with given as not materialized (
+    select * from unnest(
         $1::text[], $2::timestamptz[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::text[], $11::int4[], $12::int4[], $15::text[])
+        $10::text[], $11::int4[], $12::int4[], $15::text[]
+    ) as given (learner, at, id, class, lesson, item, kind, answer, target, session, duration_ms, wait_ms, skill)
+), kept as (
+    insert into usability.event (learner, at, id, class, lesson, item, kind, answer, target, session, duration_ms, wait_ms, skill, app)
+    select *, $13::text from given
+    where $16::bool and (not (select exists (select from usability.event_id))
+        or not exists (select from usability.event_id where (learner, at, id) = (given.learner, given.at, given.id) offset 0))
     on conflict do nothing
     returning learner, at, id, class, lesson, item, kind, duration_ms, wait_ms
+), noted as (
+    insert into usability.event_id (learner, at, id)
+    select learner, at, id from given
+    where not $16 and not exists (select from usability.event where (learner, at, id) = (given.learner, given.at, given.id) offset 0)
+    on conflict do nothing
+    returning learner, at, id
+), stored as materialized (
+    select * from kept
+    union all
+    select distinct on (learner, at, id) learner, at, id, class, lesson, item, kind, duration_ms, wait_ms
+    from noted join given using (learner, at, id)
 ), progress as (
     insert into usability.progress (class, lesson, item, learner, at, duration_ms, is_wrong)
     select class, lesson, item, learner, at, case when coalesce(wait_ms, 0) < $14 then duration_ms end, kind = 'error'

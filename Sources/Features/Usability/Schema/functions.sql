@@ -410,7 +410,9 @@ begin
     for old in values
         ('snapshot', 'at', greatest(before, snapshots_before)), ('progress', 'at', before), ('rating', 'at', before),
         ('alert', 'closed_at', before), ('cohort', 'at', before),
-        ('item_title', 'at', before), ('member', 'greatest(active_at, since)', before - interval '8 days')
+        ('item_title', 'at', before),
+        -- An event that is older than 7 days is rejected, so its id is no longer needed.
+        ('event_id', 'at', now() - interval '8 days'), ('member', 'greatest(active_at, since)', before - interval '8 days')
     loop
         execute format(
             'delete from usability.%1$I where ctid = any (array(
@@ -459,6 +461,13 @@ begin
         select max(at) from (select at from usability.event where learner = learner_id order by at limit rows_max) oldest);
     get diagnostics deleted = row_count;
     return query select 'events', deleted where deleted > 0;
+    if found then
+        return;
+    end if;
+    delete from usability.event_id
+    where ctid = any (array(select ctid from usability.event_id where learner = learner_id limit rows_max));
+    get diagnostics deleted = row_count;
+    return query select 'ids of events', deleted where deleted > 0;
     if found then
         return;
     end if;

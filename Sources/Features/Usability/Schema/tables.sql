@@ -208,3 +208,12 @@ create table usability.upkeep (
     pruned_at timestamptz not null default now()
 );
 insert into usability.upkeep default values;
+
+-- With usability.metrics off, only the ids of events are kept, so that a repeat is not counted twice.
+create table usability.event_id (
+    learner text collate "C" not null,
+    at timestamptz not null,
+    id text collate "C" not null,
+    primary key (learner, at, id)
+);
+create index event_id_age on usability.event_id (at);

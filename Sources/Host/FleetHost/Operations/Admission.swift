@@ -148,6 +148,33 @@ extension OperationContext {
         return try settings.features.admit(document, from: caller, parent: nil, await marks(of: document.job.type))
     }
 
+    /// Refuses a job or a schedule that the caller cannot send, or whose payload does not fit its type. It stores nothing.
+    ///
+    /// - Returns: what to pass to ``writeToLedger(_:)``.
+    package func checked(_ document: JobDocument) async throws -> JobDocument {
+        let admitted = try await admit(document)
+        try await checkPayload(of: admitted)
+        return admitted
+    }
+
+    /// Writes an admitted job or schedule to the ledger. So a job has a page at once, and the broker can be away.
+    ///
+    /// - Throws: ``Problem`` if it is refused.
+    package func writeToLedger(_ document: JobDocument) async throws -> EnqueueResult {
+        let enqueuer = Enqueuer(
+            ledger: store, publisher: nil, payloadBytesMax: settings.shared.payloadBytesMax,
+            check: settings.features.jobCheck,
+            patience: .seconds(10))
+        enqueuer.add(try await settings.features.definitions())
+        // A job without a delay would go to the broker.
+        let stored =
+            document.isDirect
+            ? JobDocument(job: document.job, payload: document.payload, delay: .milliseconds(1)) : document
+        let line = await enqueuer.enqueue([.success(stored)], producer: nil)[0]
+        guard line.isSafe else { throw line.problem }
+        return line
+    }
+
     /// Decides whether the caller can have this payload run, in a job whose other parts it has not chosen.
     func admit(payloadOf document: JobDocument) async throws {
         guard let caller else { return }

@@ -144,6 +144,8 @@ package struct CountBulkAction: FleetOperation {
                     "key": .string(length: 1...Int.max), "subject": .string(length: 1...Int.max),
                     "type": .string(length: 1...Int.max), "run": .string(length: 1...Int.max),
                     "cause": .string(pattern: "^(d-)?[0-9a-f]{12}(-[0-9a-f]{8})?$"),
+                    "worker": .string(length: 1...Int.max), "error": .string(length: 1...Int.max),
+                    "payload": .string(length: 1...Int.max),
                     "from": .string(length: 1...Int.max), "until": .string(length: 1...Int.max),
                     "exact": .anyOf([.boolean(), .choice(["true", "false"])]),
                     "state": .choice(JobState.allCases.map(\.rawValue) + APISchema.waits),

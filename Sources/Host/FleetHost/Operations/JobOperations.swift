@@ -54,6 +54,9 @@ extension OperationContext {
     package func filter(_ fields: [String: String]) throws -> JobFilter {
         var filter: JobFilter
         do { filter = try JobFilter(fields: fields) } catch { throw Problem.badRequest(error.description) }
+        if !filter.payload.isEmpty, access.readable.isEmpty {
+            try require(Grant("read", filter.type.isEmpty ? "*" : filter.type))
+        }
         filter.access = access
         return filter
     }

@@ -185,7 +185,8 @@ extension APISchema {
                     required: ["name": .string(), "key": .string(), "sent_at": .string()],
                     optional: ["payload": .any(), "payload_start": .string(), "payload_bytes": .integer()]
                 ).closed, "The oldest 20 of them. A payload of more than 4,096 bytes has only its start and its size."),
-            "worker": .string(), "subject": .string(), "producer": .string(), "reply_to": .string(),
+            "worker": .string(), "release": .string("The release of the worker that has claimed it last."),
+            "subject": .string(), "producer": .string(), "reply_to": .string(),
             "correlation_id": .string(), "not_before": .string(),
             "expires_at": .string("Only until the job starts or ends."), "deadline_at": .string(),
             "queued_at": .string(
@@ -200,7 +201,11 @@ extension APISchema {
                     required: [
                         "kind": .string(), "code": .string(), "message": .string(), "attempt": .integer(),
                         "worker": .string(), "at": .string(),
-                    ], optional: ["claimed_at": .string("When the attempt began.")]), "Failed attempts, oldest first."),
+                    ],
+                    optional: [
+                        "claimed_at": .string("When the attempt began."),
+                        "release": .string("The release that ran it."),
+                    ]), "Failed attempts, oldest first."),
             "progress": .object(
                 "The last progress that the handler reported.", optional: ["fraction": .number(), "note": .string()]),
             "backoff": .string(), "run": .string(), "group": .string(), "group_failure": .groupFailure,

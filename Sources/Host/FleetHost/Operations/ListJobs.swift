@@ -32,6 +32,12 @@ package struct ListJobs: FleetOperation {
             "exact": .boolean("Whether `subject` is the whole subject."),
             "cause": .string(
                 "A group of discarded jobs, from `GET /v1/failures`.", pattern: "^((d-)?[0-9a-f]{12}(-[0-9a-f]{8})?)?$"),
+            "worker": .text("The name of the worker that has claimed the job last."),
+            "error": .text(
+                "A text in the code or the message of an error. Case does not matter. Messages need the grant `read`."),
+            "payload": .text(
+                "A text in the payload. Case does not matter. This finds only jobs for which you have the grant `read`."
+            ),
             "from": .string("Jobs created from then on: an RFC 3339 time, or an age such as `2h`."),
             "until": .string("Jobs created before then."),
             "limit": .integer("The most jobs on a page.", in: 1...1_000, default: 50),

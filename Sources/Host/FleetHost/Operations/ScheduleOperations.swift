@@ -1,5 +1,4 @@
 import FleetConfiguration
-import FleetDispatcher
 import FleetModel
 import FleetStore
 import FleetWeb
@@ -165,7 +164,6 @@ package struct SetSchedule: ChangingOperation, NamesSchedule {
 
     package static let endpoint = Endpoint(
         .post, "/v1/jobs", needs: .grant(.operate), .schedules, "Add or change a schedule.")
-    private static let patience: Duration = .seconds(10)
     private let schedule: CronSchedule
 
     package init(_ schedule: CronSchedule) { self.schedule = schedule }
@@ -192,14 +190,7 @@ package struct SetSchedule: ChangingOperation, NamesSchedule {
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        let features = context.settings.features
-        let admitted = try await context.admit(document)
-        let enqueuer = Enqueuer(
-            ledger: context.store, publisher: nil, payloadBytesMax: context.settings.shared.payloadBytesMax,
-            check: features.jobCheck, patience: Self.patience)
-        enqueuer.add(try await features.definitions())
-        let line = await enqueuer.enqueue([.success(admitted)], producer: nil)[0]
-        guard line.isSafe else { throw line.problem }
+        let line = try await context.writeToLedger(context.admit(document))
         return Answer(status: line.status.rawValue, message: line.message, nextAt: line.nextAt)
     }
 

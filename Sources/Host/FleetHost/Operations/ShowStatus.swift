@@ -22,8 +22,33 @@ package struct ShowStatus: FleetOperation {
     package init(quick: Bool) { self.quick = quick }
 
     package func run(in context: OperationContext) async throws -> StatusView {
+        let (sample, evidence) = try await Evidence.gather(
+            { try await Self.sample(context) }, alarms: \.snapshot.suspicions)
+        var snapshot = sample.snapshot
+        snapshot.evidence = evidence
+        return try await StatusView(sample.ledger, snapshot, in: context, countsJobs: quick != true)
+    }
+
+    private static func sample(_ context: OperationContext) async throws -> (
+        ledger: LedgerSnapshot, snapshot: FleetSnapshot
+    ) {
         let ledger = try await LedgerSnapshot(reading: context.store, context.settings.statusParts())
-        return try await StatusView(ledger, in: context, countsJobs: quick != true)
+        var snapshot = FleetSnapshot(known: ledger.subsystems.union(context.settings.features.subsystems).sorted())
+        let names =
+            snapshot.known.map(FleetBroker.jobsQueue) + [
+                FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue,
+            ]
+        let broker = try await AMQPSession.withConnection(try context.amqp()) { session in
+            var queues: [BrokerSnapshot.Queue] = []
+            for name in names {
+                let status = try await session.queueStatus(name)
+                queues.append(.init(name: name, ready: status?.messages, consumers: status?.consumers))
+            }
+            return BrokerSnapshot(queues: queues, alarm: try await session.alarm())
+        }
+        snapshot.ledger.saw(ledger, at: 0)
+        snapshot.broker.saw(broker, at: 0)
+        return (ledger, snapshot)
     }
 }
 
@@ -80,25 +105,12 @@ package struct StatusView: Codable, Sendable {
     /// Whether some jobs are stuck.
     package var isBad: Bool { alarms.contains { $0.level == Alarm.Level.bad.rawValue } }
 
-    private static func queues(of subsystems: [String], _ session: AMQPSession) async throws -> [Queue] {
-        var queues: [Queue] = []
-        let names =
-            subsystems.map(FleetBroker.jobsQueue) + [
-                FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue,
-            ]
-        for name in names {
-            let status = try await session.queueStatus(name)
-            queues.append(Queue(name: name, messages: status?.messages, consumers: status?.consumers))
-        }
-        return queues
-    }
-
-    fileprivate init(_ ledger: LedgerSnapshot, in context: OperationContext, countsJobs: Bool) async throws {
-        let store = context.store
-        let subsystems = try await store.knownTypes().subsystems.union(context.settings.features.subsystems).sorted()
-        let alarm: String?
-        (queues, alarm) = try await AMQPSession.withConnection(try context.amqp()) { session in
-            (try await Self.queues(of: subsystems, session), try await session.alarm())
+    fileprivate init(
+        _ ledger: LedgerSnapshot, _ snapshot: FleetSnapshot, in context: OperationContext, countsJobs: Bool
+    ) async throws {
+        let (store, subsystems) = (context.store, snapshot.known)
+        queues = (snapshot.broker.content?.queues ?? []).map {
+            Queue(name: $0.name, messages: $0.ready, consumers: $0.consumers)
         }
         let counts = countsJobs ? try await store.jobCounts() : []
         let (leading, state) = (try await store.leader(), try await store.fleetState())
@@ -127,12 +139,6 @@ package struct StatusView: Codable, Sendable {
         pauses = ledger.pauses.map { Pauses.text($0.scope) }
         (scheduled, overdue) = (state.scheduledJobs, state.overdue)
         (waiting, blocked) = (state.waitingJobs, state.blockedJobs)
-        var snapshot = FleetSnapshot(known: subsystems)
-        snapshot.ledger.saw(ledger, at: 0)
-        snapshot.broker.saw(
-            BrokerSnapshot(
-                queues: queues.map { .init(name: $0.name, ready: $0.messages, consumers: $0.consumers) }, alarm: alarm),
-            at: 0)
         alarms = FleetFrame(snapshot, History(), now: 0, interval: 1).alarms.map {
             Warning(level: $0.level.rawValue, text: $0.text(hiding: context.access.hides), remedy: $0.remedy)
         }

@@ -20,6 +20,9 @@ int gaia_heap_samples(
     void *_Nonnull context,
     void (*_Nonnull each)(void *_Nonnull context, size_t bytes, const uintptr_t *_Nonnull stack, size_t depth));
 
+/// The bytes that the program has allocated and not freed. This is exact, unlike the samples.
+size_t gaia_heap_bytes(void);
+
 /// Calls `each` for the range of every loaded file with its path, and then for the functions in it with their mangled names.
 ///
 /// Returns NULL, or the reason why it failed.

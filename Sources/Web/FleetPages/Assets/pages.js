@@ -284,6 +284,50 @@ if ($("#bulk")) {
   addEventListener("pageshow", showSelection);
 }
 
+// The graph of a run. Its zoom is kept on the root element, because a refresh resets all that is in the page.
+
+const ZOOM_STEP = 1.5, ZOOM_MAX = 2;
+
+// The point under `x` and `y` stays where it is. They count from the corner of the frame.
+function zoom(scale, x = $(".graph").clientWidth / 2, y = $(".graph").clientHeight / 2) {
+  const frame = $(".graph"), picture = $("svg", frame), root = document.documentElement;
+  const {width, height} = picture.viewBox.baseVal, before = picture.getScreenCTM(), corner = frame.getBoundingClientRect();
+  const point = new DOMPoint(corner.left + x, corner.top + y).matrixTransform(before.inverse());
+  const fitting = Math.min(1, frame.offsetWidth / width, 512 / height), wanted = Math.min(scale(before.a), ZOOM_MAX);
+  root.classList.toggle("zoomed", wanted > fitting * 1.01);
+  root.style.setProperty("--graph-width", `${width * wanted}px`);
+  const moved = point.matrixTransform(picture.getScreenCTM());
+  frame.scrollBy(moved.x - corner.left - x, moved.y - corner.top - y);
+}
+
+if ($(".graph")) {
+  document.documentElement.classList.add("can-zoom");
+  const scales = {in: (now) => now * ZOOM_STEP, out: (now) => now / ZOOM_STEP, fit: () => 0, full: () => 1};
+  // How far the mouse has moved with its button down.
+  let dragged = 0;
+  main.addEventListener("click", (event) => {
+    if (event.target.dataset.zoom) zoom(scales[event.target.dataset.zoom]);
+    if (dragged > 5 && event.detail && event.target.closest(".graph")) event.preventDefault();
+  });
+  // A pinch on a trackpad arrives as the wheel with Control.
+  main.addEventListener("wheel", (event) => {
+    const frame = event.ctrlKey && event.target.closest(".graph");
+    if (!frame) return;
+    event.preventDefault();
+    const {left, top} = frame.getBoundingClientRect();
+    zoom((now) => now * ZOOM_STEP ** Math.max(-1, Math.min(1, -event.deltaY / 50)), event.clientX - left, event.clientY - top);
+  }, {passive: false});
+  main.addEventListener("mousedown", (event) => {
+    dragged = 0;
+    if (event.target.closest(".zoomed .graph svg")) event.preventDefault();
+  });
+  main.addEventListener("mousemove", (event) => {
+    if (event.buttons !== 1 || !event.target.closest(".zoomed .graph svg")) return;
+    dragged += Math.abs(event.movementX) + Math.abs(event.movementY);
+    $(".graph").scrollBy(-event.movementX, -event.movementY);
+  });
+}
+
 // Keys
 
 function moveFocus(step) {

@@ -1,6 +1,6 @@
 """Clients and services of a gateway, for GatewayTests: gateway-clients.py GAIA SCENARIO"""
 import asyncio, base64, collections, contextlib, hashlib, hmac, http.client, http.server, itertools, json, os, random, re, shutil
-import signal, socket, ssl, subprocess, sys, tempfile, threading, time
+import resource, signal, socket, ssl, subprocess, sys, tempfile, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -678,6 +678,47 @@ def start_fleet(**settings):
     eventually(lambda: sql("select name from gaia.instance where service = 'gaia-gateway'"))
     eventually(lambda: call("/health", None).json["status"] == "pass")
     return fleet
+
+
+def status():
+    add_token("page", "route:/api/status")
+    add_token("other", "route:/chat")
+    insert("route", prefix="/api", service="chat")
+    fleet = start_fleet()
+    eventually(lambda: call("/api/status", None).json == {"status": "pass"})
+    whole = call("/api/status", "gaia_page").json
+    same((whole["services"]["chat"]["up"], whole["fleet"]["workers"]), (1, 1))
+    assert "127.0.0.1" not in str(whole)
+    same([call("/api/status", key).status for key in ("gaia_other", "gaia_nobody")], [403, 401])
+    insert("route", prefix="/mail", service="mail")
+    eventually(lambda: call("/api/status", None).json == {"status": "warn"})
+    same(call("/api/status", "gaia_page").json["services"]["mail"]["up"], 0)
+    # An operator's own route comes first.
+    insert("route", prefix="/api/status", service="chat")
+    eventually(lambda: call("/api/status", None).status == 401)
+    fleet.kill()
+    eventually(lambda: is_free(PORT))
+
+
+def connections():
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    gateway = start()
+    # One address can have only 2,000.
+    addresses = [f"127.0.1.{1 + number % 10}" for number in range(min(10_000, limit // 2))]
+    clients = [http.client.HTTPConnection("127.0.0.1", PORT, timeout=TIMEOUT, source_address=(one, 0)) for one in addresses]
+    for client in clients:
+        client.connect()
+    eventually(lambda: int(re.search(r"CurrConns: (\d+)", haproxy("@1 show info"))[1]) >= len(clients))
+    same({call(path, on=client).status for client in clients[::-500] for path in ("/health", "/chat")}, {200})
+    for client in clients:
+        client.close()
+    stop(gateway)
+
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1000, 1000))
+    same(start(until="or lower this setting", connections=600).wait(TIMEOUT), 78)
+    start(until="allows only 500 connections")
+    eventually(lambda: call().status == 200)
 
 
 def jobs():

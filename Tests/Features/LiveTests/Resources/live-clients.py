@@ -116,27 +116,32 @@ def patterns():
 
 
 def permissions():
-    bo = token("bo@example.org", scope="topic:broadcast topic:class.* topic:x.*.# publish:class.7")
-    client = Client(bo)
+    client = Client(token("bo@example.org", scope="topic:broadcast topic:class.* topic:x.*.# publish:class.7"))
     for pattern in "broadcast", "class.7", "x.y.#":
         client.subscribe(pattern)
     for pattern in "#", "*", "user.bo@example.org", "job.#", "class.#", "class.7.#", "x.#":
         same(client.send("subscribe", topic=pattern).next("error")["status"], 403)
     for topic in "broadcast", "user.bo@example.org", "class.8":
-        same(http(f"/v1/events?topic={topic}", b"1", bo).status, 403)
+        same(client.send("publish", topic=topic, data=1).next("error")["status"], 403)
     reader = Client(server=1)
     reader.subscribe("class.*")
     client.send("unsubscribe", topic="class.7").next("unsubscribed")
     for number in range(20):
-        same(http("/v1/events?topic=class.7", b"%d" % number, bo).status, 204)
+        client.send("publish", topic="class.7", data=number, id=number)
+    same([client.next("published")["id"] for _ in range(20)], list(range(20)))
     same(reader.next("event")["from"], "user:" + hashlib.sha256(b"bo@example.org").hexdigest())
     same(reader.data(19), list(range(1, 20)))
     same(http("/v1/events?topic=broadcast", b"1", token()).status, 403)
     same(http("/connections", bearer=token()).status, 403)
     same(http("/v1/events?topic=broadcast", b'"all"').status, 204)
     assert client.next("event")["from"].startswith("token:test-admin:")
-    same([http(f"/v1/events?topic={topic}", b"1").status for topic in ("job.discarded", "a.*")], [400] * 2)
+    same(http("/v1/events?topic=job.discarded", b"1").status, 400)
     Client(token(scope="enqueue:usability")).closed(4403)
+    # The connection counts as one request, and so does each event.
+    sender = Client(gaia("token", "add", "sender", "--grant", "publish:chat", "--quota", "3/day"))
+    for _ in range(2):
+        sender.send("publish", topic="chat", data=1).next("published")
+    same(sender.send("publish", topic="chat", data=1).next("error")["status"], 429)
 
 
 def hidden():
@@ -223,10 +228,10 @@ def invalid():
         client = Client()
         client.socket.send(message)
         assert "retry_ms" not in client.closed(4400)
-    client = Client(token(scope="topic:#"))
+    client = Client(token(scope="topic:# publish:#"))
     for type, members in [("subscribe", {"topic": topic}) for topic in ("", "a..b", "#.a", "a" * 256, 7)] + [
         ("subscribe", {"topic": "a", "after": after}) for after in (-2, "1", 1.5, 2**63 - 1)
-    ] + [("ack", {"count": 1}), ("publish", {"topic": "a", "data": 1})]:
+    ] + [("ack", {"count": 1}), ("publish", {"topic": "a.*", "data": 1}), ("publish", {"topic": "a"}), ("dance", {})]:
         same(client.send(type, **members).next("error")["status"], 400)
     for number in range(100):
         client.subscribe(f"many.{number}")

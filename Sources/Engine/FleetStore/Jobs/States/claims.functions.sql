@@ -38,7 +38,7 @@ begin
         job.errors := gaia.with_error(job.errors, gaia.error_of(
             job.subsystem, job.key, case when job.steps_started > 0 then 'step' else job.state end, job.attempt, job.worker)
             -- Record which worker and epoch were lost, so that gaia.crashes_of can check later whether that was a crash.
-            || jsonb_build_object('lost', job.worker || '/' || job.epoch, 'claimed_at', gaia.time_text(job.claimed_at)));
+            || jsonb_build_object('lost', job.worker || '/' || job.epoch) || gaia.claim_note(job.claimed_at, job.release));
     end if;
     if job.state = 'queued' then
         job.attempt := job.attempt - 1;
@@ -193,7 +193,7 @@ begin
                 select * from gaia.claim_of(
                     job, locked.worker, locked.epoch, lowest_token, locked.attempts_max, locked.repeatable)),
             -- The backlog gives this priority to a job that must run alone: see gaia.backlog_priority.
-            alone = locked.priority = 2000, waits_for = null
+            alone = locked.priority = 2000, waits_for = null, release = (select release from gaia.worker where id = locked.worker)
         from locked
         where job.ctid = locked.row_id and not locked.is_own
         returning locked.number, job.key, job.state

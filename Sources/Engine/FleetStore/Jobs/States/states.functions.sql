@@ -112,8 +112,8 @@ begin
         expires_at = null,
         -- If a job is cancelled during its delay, due_at keeps the end of that delay. So after a retry, the job waits for the rest of it.
         due_at = coalesce(case when new_state = 'cancelled' and claimed_at is null then nullif(not_before, 'infinity') end, due_at),
-        errors = case when error is null then errors else gaia.with_error(errors, jsonb_strip_nulls(jsonb_build_object(
-            'attempt', attempt, 'claimed_at', case state when 'running' then gaia.time_text(claimed_at) end)) || error) end
+        errors = case when error is null then errors else gaia.with_error(errors, jsonb_build_object('attempt', attempt)
+            || case state when 'running' then gaia.claim_note(claimed_at, release) else '{}' end || error) end
     where subsystem = the_subsystem and key = the_key;
     if publishes then
         perform gaia.publish_now(the_subsystem, the_key);

@@ -7,11 +7,12 @@
 -- Stores and claims new jobs that have no run and no deadline. This is the fast path: it skips jobs that are already stored, paused or
 -- cancelled, and leaves them to `SQL.claim`. A job for an erased person is stored as cancelled, and is returned with its error.
 -- $1 worker, $2 epoch; then one array per column, with one element per job
+with claimer as materialized (select release from gaia.worker where id = $1 and epoch = $2 and state <> 'gone')
 insert into gaia.job (
     subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
-    payload_hash, state, attempt, token, worker, epoch, queued_at, claimed_at, started_at, aged_from)
+    payload_hash, state, attempt, token, worker, epoch, release, queued_at, claimed_at, started_at, aged_from)
 select subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
-    gaia.text_hash(payload), 'running', 1, greatest(1, (select token from gaia.current_floor)), $1, $2,
+    gaia.text_hash(payload), 'running', 1, greatest(1, (select token from gaia.current_floor)), $1, $2, (select release from claimer),
     gaia.publish_time(published_at), now(), now(), now()
 from unnest(
     $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[], $12::int4[],
@@ -19,7 +20,7 @@ from unnest(
 ) as arrived (
     subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
     published_at)
-where exists (select from gaia.worker where id = $1 and epoch = $2 and state <> 'gone')
+where exists (select from claimer)
   and not exists (select from gaia.pause where scope in ('*', subsystem, type))
   and not exists (select from gaia.cancellation_by_key(arrived.subsystem, arrived.key))
 order by subsystem, key
@@ -46,11 +47,11 @@ with arrived as (
 ), taken as (
     insert into gaia.job (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff, run,
-        payload_hash, token, worker, epoch,
+        payload_hash, token, worker, epoch, release,
         queued_at, claimed_at, started_at, aged_from, deadline, deadline_at, expires_at,
         state, attempt, finished_at, errors)
     select subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff, run,
-        gaia.text_hash(payload), greatest(1, (select token from gaia.current_floor)), $1, $2,
+        gaia.text_hash(payload), greatest(1, (select token from gaia.current_floor)), $1, $2, (select release from gaia.worker where id = $1),
         gaia.publish_time(published_at), now(), now(), now(), gaia.from_ms(deadline_ms), deadline_at, deadline_at,
         case when is_cancelled then 'cancelled' else 'running' end,
         case when is_cancelled then 0 else 1 end,
@@ -66,7 +67,7 @@ with arrived as (
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
         finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
             select * from gaia.claim_of(job, $1, $2, excluded.token, excluded.attempts_max, excluded.repeatable)),
-        alone = false, waits_for = null
+        release = excluded.release, alone = false, waits_for = null
     where job.type = excluded.type and job.payload_hash = excluded.payload_hash
       and (job.state = 'running' and job.worker = $1 and job.epoch = $2
           and job.token || '/' || job.subsystem || '/' || job.key = any ($18::text[])
@@ -136,7 +137,7 @@ with outcome as (
         output = outcome.output,
         errors = case when outcome.error is null then job.errors
             else gaia.with_error(job.errors, outcome.error::jsonb
-                || jsonb_build_object('at', gaia.time_text(now()), 'claimed_at', gaia.time_text(job.claimed_at))) end,
+                || jsonb_build_object('at', gaia.time_text(now())) || gaia.claim_note(job.claimed_at, job.release)) end,
         attempt = job.attempt - case when outcome.spends_attempt then 0 else 1 end,
         -- 'queued' means that the worker hands the job back. If this claim set aged_from, we clear it, and the next claim sets it again.
         aged_from = case when outcome.state = 'queued' then nullif(job.aged_from, job.claimed_at) else job.aged_from end,

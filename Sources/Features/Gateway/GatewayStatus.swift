@@ -1,0 +1,96 @@
+import FleetHost
+import FleetModel
+import FleetStore
+import FleetWeb
+import HTTPTypes
+import Hummingbird
+
+/// The answer to `GET /api/status` of a gateway, which passes the request on to `gaia web`.
+///
+/// Anybody learns whether all is well, as a status page needs it. Only a token with a grant gets the names of services and the counts.
+/// Neither answer has an address or a job.
+final class GatewayStatus: Sendable {
+    /// Every gateway has this route, unless an operator adds one with the same name.
+    static let route = GatewayRoute(prefix: "/api/status", web: path, isPublic: true)
+    private static let path = "/v1/gateway/status"
+
+    private let authenticator: Authenticator
+    /// Requests without a token cannot cause more than one read a second.
+    private let documents: CachedRead<(brief: [UInt8], whole: [UInt8])>
+
+    init(_ context: WebContext) {
+        authenticator = context.authenticator
+        documents = CachedRead { [store = context.store] in try await retryingOnce { try await Self.read(store) } }
+    }
+
+    var routes: RouteGroup {
+        RouteGroup(Self.path, [Route(.get, needs: .anyone, about: .showGatewayStatus) { try await self.answer($0) }])
+    }
+
+    private func answer(_ call: HTTPCall) async throws -> Response {
+        guard call.headers.contains(.authorization) else { return .json(.ok, try await documents.value().brief) }
+        let caller = try await authenticator.caller(
+            call.headers, queryToken: nil, from: call.channel.remoteAddress?.ipAddress)
+        if !caller.has(.view) { try caller.require(Self.route.grant) }
+        return .json(.ok, try await documents.value().whole)
+    }
+
+    private static func read(_ store: FleetStore) async throws -> (brief: [UInt8], whole: [UInt8]) {
+        let (instances, fleet) = try await (store.instances(), store.fleetState())
+        var services = Dictionary(grouping: instances, by: \.service)
+        let routed = Set(try await store.gatewayState().routes.compactMap(\.service))
+        for name in routed where services[name] == nil { services[name] = [] }
+        func isServed(_ name: String) -> Bool {
+            services[name, default: []].contains { $0.state == .up || $0.state == .doubtful }
+        }
+        let isLate = try fleet.gauge("overdue_seconds") >= overdueSecondsMax
+        let status = routed.allSatisfy(isServed) && fleet.workers > 0 && !isLate ? "pass" : "warn"
+        let discarded = Int(try fleet.gauge("dead_jobs"))
+        let whole = JSONWriter.object { json in
+            json.member("status", status)
+            json.beginObject("services")
+            for (name, instances) in services.sorted(by: { $0.key < $1.key }) {
+                let counts = [ServiceInstance.State.up, .draining, .doubtful, .failing].map { state in
+                    "\"\(state.rawValue)\":\(instances.count { $0.state == state })"
+                }
+                json.member(named: name, json: "{\(counts.joined(separator: ","))}")
+            }
+            json.endObject()
+            json.beginObject("fleet")
+            json.member("workers", fleet.workers)
+            json.member("jobs_scheduled", fleet.scheduledJobs)
+            json.member("jobs_overdue", fleet.overdue)
+            json.member("jobs_discarded", discarded)
+            let isExact = max(fleet.scheduledJobs, fleet.overdue, discarded) < FleetOverview.countMax
+            json.member("counts_are_exact", json: "\(isExact)")
+            json.endObject()
+        }
+        return (JSONWriter.object { $0.member("status", status) }.bytes, whole.bytes)
+    }
+
+    private static let overdueSecondsMax = 60.0
+}
+
+extension RouteDescription {
+    fileprivate static let showGatewayStatus = RouteDescription(
+        "showGatewayStatus", .registry,
+        "Show whether the services and the fleet work. A gateway serves this as `/api/status`. `services` and `fleet` need a token with the grant `view` or `route:/api/status`.",
+        returns: .object(
+            required: [
+                "status": .choice(
+                    ["pass", "warn"],
+                    "`warn` if the service of a route has no instance, no worker runs, or jobs are overdue by a minute."
+                )
+            ],
+            optional: [
+                "services": .map(
+                    of: .object(required: [
+                        "up": .integer(), "draining": .integer(), "doubtful": .integer(), "failing": .integer(),
+                    ]), "The instances of each service."),
+                "fleet": .object(required: [
+                    "workers": .integer(), "jobs_scheduled": .integer(), "jobs_overdue": .integer(),
+                    "jobs_discarded": .integer(),
+                    "counts_are_exact": .boolean("If false, counts from 10,000 on are estimates or lower bounds."),
+                ]),
+            ]), errors: [401, 403, 429, 503])
+}
