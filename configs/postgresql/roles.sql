@@ -163,7 +163,7 @@ select set_config('gaia.owner', :'owner', false) as owner, set_config('gaia.name
 set search_path = pg_catalog, pg_temp;
 do $$
 declare
-    migration_lock constant int8 := x'4741494100000001';
+    migration_lock constant int8 := x'4741494100000001'::int8;
     relation record;
     is_changed boolean;
 begin

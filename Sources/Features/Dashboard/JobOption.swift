@@ -34,7 +34,7 @@ struct JobOption {
         JobOption(name: "backoff", title: "Backoff", example: "exponential 1s 10m"),
         JobOption(name: "deadline", title: "Deadline", kind: .duration, example: "30m"),
         JobOption(name: "expires_in", title: "Expires in", kind: .duration, example: "2h"),
-        JobOption(name: "priority", title: "Priority", kind: .integer, example: "-100 to 100"),
+        JobOption(name: "priority", title: "Priority", kind: .integer, example: "10"),
         JobOption(name: "group", title: "Group"),
         JobOption(name: "group_failure", title: "If it fails in its group", kind: .choice(["block", "skip"])),
         JobOption(name: "reply_to", title: "Reply queue"), JobOption(name: "correlation_id", title: "Correlation id"),
@@ -54,7 +54,7 @@ struct JobOption {
 
     private func label(_ value: String) -> HTML {
         var input: HTML =
-            "<input name='\(name)' value='\(value)' placeholder='\(example)'\(if: isRequired, " required")>"
+            "<input name='\(name)' value='\(value)' placeholder='\(if: !example.isEmpty, "such as \(example)")'\(if: isRequired, " required")>"
         if case .choice(let values) = kind {
             input = "<select name='\(name)'>\(HTML.options([""] + values, selected: value))</select>"
         }

@@ -28,6 +28,11 @@ struct SchemaForm {
     private static let fieldsMax = 60
     /// With more values, a field is a text field.
     private static let choicesMax = 50
+    /// What an empty field shows for a `format`.
+    private static let formats = [
+        "date-time": "such as 2026-01-31T08:00:00Z", "date": "such as 2026-01-31", "gaia-read-path": "ROOT:PATH",
+        "gaia-write-path": "ROOT:PATH",
+    ]
 
     private let fields: [Field]
 
@@ -42,7 +47,8 @@ struct SchemaForm {
             let preset = given["default"].flatMap { $0.text == "null" ? nil : $0.plain }
             return Field(
                 name: name, schema: schema, description: (given["description"] ?? schema["description"])?.string,
-                placeholder: preset ?? schema["format"]?.string, isRequired: required.contains(name),
+                placeholder: preset ?? schema["format"]?.string.flatMap { Self.formats[$0] },
+                isRequired: required.contains(name),
                 kind: Self.kind(of: schema))
         }
         fields = Array((all.filter(\.isRequired) + all.filter { !$0.isRequired }).prefix(Self.fieldsMax))
@@ -177,6 +183,8 @@ struct SchemaForm {
         }
         for (name, value) in further {
             guard !members.contains(where: { ExactText($0.name) == ExactText(name) }) else {
+                // A copy has its nulls there, and the person has filled in the field since.
+                if value.text == "null" { continue }
                 throw PageError("'\(name)' is in its field and among the other members. Remove one of them.")
             }
             members.append((name, value.text))

@@ -37,8 +37,8 @@ int gaia_heap_samples(void *context, void (*each)(void *, size_t, const uintptr_
     return period;
 }
 
-size_t gaia_heap_bytes(void) {
+size_t gaia_allocator_bytes(const char *property) {
     size_t bytes = 0;
-    MallocExtension::instance()->GetNumericProperty("generic.current_allocated_bytes", &bytes);
+    MallocExtension::instance()->GetNumericProperty(property, &bytes);
     return bytes;
 }

@@ -57,7 +57,8 @@ package struct LeakReport: Codable, Sendable {
             resource("heap", noise: 1_000_000, \.heap, bytes: \.heapBytes),
             // The allocator keeps freed memory for reuse, so this moves in larger steps.
             resource(
-                "private memory", noise: max(4_000_000, samples[0].privateBytes / 10), { _ in [:] },
+                "private memory", noise: max(4_000_000, samples[0].privateBytes / 10),
+                { $0.spare.merging(["the heap": $0.heapBytes]) { $1 } },
                 bytes: \.privateBytes),
             resource("descriptors", noise: 4, \.descriptors), resource("threads", noise: 4, \.threads),
             resource("tasks", noise: 10, \.tasks),

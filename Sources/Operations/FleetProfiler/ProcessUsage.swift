@@ -7,6 +7,8 @@ package struct ProcessUsage: Codable, Sendable {
     package var instance = Self.thisInstance
     /// Resident memory that is not from files, and the part of it that the program has allocated and not freed.
     package var privateBytes = 0, heapBytes = 0
+    /// Freed memory that the allocator keeps for reuse, by where it keeps it.
+    package var spare: [String: Int] = [:]
     /// An estimate of who has allocated it.
     package var heap: [String: Int] = [:]
     /// Counts by kind, such as `connections to 10.0.0.5:5432`.
@@ -18,12 +20,20 @@ package struct ProcessUsage: Codable, Sendable {
 
     private static let thisInstance = UUID().uuidString
 
+    private static let spareMemory = [
+        "freed memory in the caches of threads": ["thread_cache"], "free pages that the allocator keeps": ["pageheap"],
+        "gaps between objects in pages that are in use": ["central_cache", "transfer_cache"],
+    ]
+
     package init() {}
 
     package static func read(tasks: [String: Int]) async throws -> ProcessUsage {
         var usage = ProcessUsage()
         // These come first, because the heap profile needs memory, files and a thread itself.
-        usage.heapBytes = gaia_heap_bytes()
+        usage.heapBytes = gaia_allocator_bytes("generic.current_allocated_bytes")
+        usage.spare = spareMemory.mapValues {
+            $0.map { gaia_allocator_bytes("tcmalloc.\($0)_free_bytes") }.reduce(0, +)
+        }
         let status = try String(contentsOfFile: "/proc/self/status", encoding: .utf8)
         usage.privateBytes = (status.firstMatch(of: /RssAnon:\s*(\d+)/).flatMap { Int($0.1) } ?? 0) * 1_024
         for thread in try ProcessThread.all() { usage.threads[thread.name.filter { !$0.isNumber }, default: 0] += 1 }

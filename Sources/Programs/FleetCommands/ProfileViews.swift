@@ -77,7 +77,7 @@ extension LeakReport {
         for resource in resources where !resource.places.isEmpty {
             let lines: [PrintableText] = resource.places.map { "  +\(amount($0.growth, resource))  \($0.name)" }
             parts.append(
-                "\(resource.name)\(resource.isBytes ? ", estimated from samples" : ""):\n\(lines.joined(separator: "\n"))"
+                "\(resource.name)\(resource.name == "heap" ? ", estimated from samples" : ""):\n\(lines.joined(separator: "\n"))"
             )
         }
         if let heap = resources.first, heap.trend == .grows, heap.places.isEmpty {

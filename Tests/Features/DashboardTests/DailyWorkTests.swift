@@ -202,7 +202,7 @@ struct DailyWorkTests {
             _ = try await web.fleet.mailbox.result(of: "k")
             let worker = try await eventually("the long job") { try await web.fleet.job("long")?.workerID }
             let page = try await admin.get("/worker?id=\(worker)").text.split(separator: "aria-label='Latest jobs'")
-            #expect(page[0].contains("test%2Flong") && !page[0].contains("test%2Fk") && page[1].contains("test%2Fk"))
+            #expect(page[0].contains("test/long") && !page[0].contains("test/k") && page[1].contains("test/k"))
             #expect(try await admin.get("/worker?id=999999").status == 404)
             end.open()
 

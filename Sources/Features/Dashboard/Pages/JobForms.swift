@@ -30,7 +30,9 @@ extension DashboardPages {
             """
         let note: HTML? = original.map {
             .notice(
-                .note, "This is a new job with a new key, so all that \(HTML.link(to: $0.identity)) did happens again.")
+                .note,
+                "The copy is a new job with a new key, so the effect of the original happens again. \(HTML.link(to: $0.identity))"
+            )
         }
         let form = button("Enqueue", "enqueue", kept.merging(["type": name]) { $1 }, isPrimary: true, inputs: inputs)
         return WebPage(

@@ -20,8 +20,8 @@ int gaia_heap_samples(
     void *_Nonnull context,
     void (*_Nonnull each)(void *_Nonnull context, size_t bytes, const uintptr_t *_Nonnull stack, size_t depth));
 
-/// The bytes that the program has allocated and not freed. This is exact, unlike the samples.
-size_t gaia_heap_bytes(void);
+/// One of the numbers of tcmalloc, such as generic.current_allocated_bytes. They are exact, unlike the samples.
+size_t gaia_allocator_bytes(const char *_Nonnull property);
 
 /// Calls `each` for the range of every loaded file with its path, and then for the functions in it with their mangled names.
 ///
