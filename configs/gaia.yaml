@@ -344,8 +344,9 @@ gateway:
   # The master socket of an HAProxy that you start: haproxy -W -S SOCKET -f DIRECTORY/haproxy.cfg. Without it, gaia gateway starts
   # HAProxy.
   # socket: /var/lib/gaia/gateway/master.sock
-  # The maximum number of connections from clients. Each needs two file descriptors.
-  connections: 9500
+  # The maximum number of connections from clients. Each needs two file descriptors. The default is 12000, or half of the hard
+  # limit on descriptors if that is less.
+  # connections: 20000
   # The maximum number of connections from one address. Raise it if a load balancer is in front.
   address_connections: 2000
   # How many requests, streams and WebSockets one token or user can have open.
@@ -398,8 +399,14 @@ memory:
   # A file that contains that key.
   # next_key_file: /run/secrets/gaia-memory-next-key
 
-# Data about learners. Use the same values for all workers.
+# Data about learners. Use the same values for all workers and for gaia web.
 usability:
+  # Whether the events of learners are kept in the table usability.event. Detection also works without them.
+  metrics: true
+  # Whether the fleet looks for learners who struggle. Without it, only a request for help raises an alert.
+  detection: true
+  # Whether gaia web serves the teacher's pages.
+  pages: true
   # Store nothing about a learner before 'gaia usability consent add'.
   require_consent: false
   # How long events, alerts and ratings are kept.

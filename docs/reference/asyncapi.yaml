@@ -1840,6 +1840,8 @@ components:
           items:
             additionalProperties: true
             properties:
+              access_count: {type: integer}
+              accessed_at: {format: date-time, type: string}
               content: {type: string}
               created_at: {format: date-time, type: string}
               ended_at: {format: date-time, type: string}
@@ -1856,8 +1858,9 @@ components:
                 items: {type: string}
                 type: array
               type: {type: string}
+              updated_at: {format: date-time, type: string}
               user: {type: string}
-            required: [content, created_at, happened_at, id, language, metadata, tags, type, user]
+            required: [access_count, content, created_at, happened_at, id, language, metadata, tags, type, user]
             type: object
           type: array
         mode:
@@ -1897,6 +1900,8 @@ components:
         memory:
           additionalProperties: true
           properties:
+            access_count: {type: integer}
+            accessed_at: {format: date-time, type: string}
             content: {type: string}
             created_at: {format: date-time, type: string}
             ended_at: {format: date-time, type: string}
@@ -1913,8 +1918,9 @@ components:
               items: {type: string}
               type: array
             type: {type: string}
+            updated_at: {format: date-time, type: string}
             user: {type: string}
-          required: [content, created_at, happened_at, id, language, metadata, tags, type, user]
+          required: [access_count, content, created_at, happened_at, id, language, metadata, tags, type, user]
           type: object
       required: [created, memory]
       type: object
