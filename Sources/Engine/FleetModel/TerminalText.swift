@@ -74,7 +74,8 @@ package struct TerminalText: Sendable, Equatable {
     package func lines(atMost count: Int = .max) -> [TerminalText] {
         var lines: [[Run]] = [[]]
         for run in runs {
-            let pieces = run.text.utf8.split(
+            // A progress bar returns to the start of its line. Each of its states gets a line, so that nothing is hidden.
+            let pieces = run.text.replacing("\r\n", with: "\n").replacing("\r", with: "\n").utf8.split(
                 separator: UInt8(ascii: "\n"), maxSplits: count - lines.count, omittingEmptySubsequences: false)
             for (index, piece) in pieces.enumerated() {
                 if index > 0 { lines.append([]) }

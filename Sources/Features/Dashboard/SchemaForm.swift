@@ -42,7 +42,11 @@ struct SchemaForm {
         let schema = Self.resolved(root, in: root)
         let required = schema["required"]?.elements?.compactMap(\.string) ?? []
         let members = schema["properties"]?.members ?? []
-        let all = members.filter { Self.fitsField($0.name) && !$0.name.contains("\n") }.map { name, given -> Field in
+        // Two spellings of one letter are the same name in a form.
+        var names: Set<String> = []
+        let all = members.filter {
+            Self.fitsField($0.name) && !$0.name.contains("\n") && names.insert($0.name).inserted
+        }.map { name, given -> Field in
             let schema = Self.resolved(given, in: root)
             let preset = given["default"].flatMap { $0.text == "null" ? nil : $0.plain }
             return Field(
@@ -85,9 +89,11 @@ struct SchemaForm {
         }
     }
 
-    /// An empty field means that the member is absent, and browsers change or hide control characters.
+    /// An empty field means that the member is absent, and browsers change or hide control characters. Half of a surrogate
+    /// pair is read as a replacement character.
     private static func fitsField(_ text: String) -> Bool {
-        !text.isEmpty && ExactText(PrintableText(lines: text).description) == ExactText(text)
+        !text.isEmpty && !text.unicodeScalars.contains("\u{FFFD}")
+            && ExactText(PrintableText(lines: text).description) == ExactText(text)
     }
 
     // MARK: Showing

@@ -136,7 +136,8 @@ struct ListInstances: FleetOperation {
         let rows = try await context.store.instances().map {
             Row(
                 service: $0.service, name: $0.name, address: $0.address, endpoint: $0.endpoint,
-                health: $0.state.rawValue, lastSeenAt: $0.lastSeenAt ?? "", port: $0.port, weight: $0.weight, metadata: $0.metadata)
+                health: $0.state.rawValue, lastSeenAt: $0.lastSeenAt ?? "", port: $0.port, weight: $0.weight,
+                metadata: $0.metadata)
         }
         return Answer(instances: rows)
     }

@@ -1,3 +1,4 @@
+import AMQPClient
 import FleetHost
 import FleetModel
 import FleetStore
@@ -15,12 +16,14 @@ final class GatewayStatus: Sendable {
     private static let path = "/v1/gateway/status"
 
     private let authenticator: Authenticator
-    /// Requests without a token cannot cause more than one read a second.
+    /// Requests without a token cannot cause more than one read in five seconds.
     private let documents: CachedRead<(brief: [UInt8], whole: [UInt8])>
 
     init(_ context: WebContext) {
         authenticator = context.authenticator
-        documents = CachedRead { [store = context.store] in try await retryingOnce { try await Self.read(store) } }
+        let operations = OperationContext(
+            settings: context.settings, store: context.store, caller: nil, amqp: context.configuration.amqp)
+        documents = CachedRead(for: .seconds(5)) { try await retryingOnce { try await Self.read(operations) } }
     }
 
     var routes: RouteGroup {
@@ -35,7 +38,8 @@ final class GatewayStatus: Sendable {
         return .json(.ok, try await documents.value().whole)
     }
 
-    private static func read(_ store: FleetStore) async throws -> (brief: [UInt8], whole: [UInt8]) {
+    private static func read(_ context: OperationContext) async throws -> (brief: [UInt8], whole: [UInt8]) {
+        let store = context.store
         let (instances, fleet) = try await (store.instances(), store.fleetState())
         var services = Dictionary(grouping: instances, by: \.service)
         let routed = Set(try await store.gatewayState().routes.compactMap(\.service))
@@ -43,8 +47,9 @@ final class GatewayStatus: Sendable {
         func isServed(_ name: String) -> Bool {
             services[name, default: []].contains { $0.state == .up || $0.state == .doubtful }
         }
-        let isLate = try fleet.gauge("overdue_seconds") >= overdueSecondsMax
-        let status = routed.allSatisfy(isServed) && fleet.workers > 0 && !isLate ? "pass" : "warn"
+        let isStuck: Bool
+        do { isStuck = try await ShowStatus(quick: true).run(in: context).isBad } catch is AMQPError { isStuck = true }
+        let status = routed.allSatisfy(isServed) && !isStuck ? "pass" : "warn"
         let discarded = Int(try fleet.gauge("dead_jobs"))
         let whole = JSONWriter.object { json in
             json.member("status", status)
@@ -67,8 +72,6 @@ final class GatewayStatus: Sendable {
         }
         return (JSONWriter.object { $0.member("status", status) }.bytes, whole.bytes)
     }
-
-    private static let overdueSecondsMax = 60.0
 }
 
 extension RouteDescription {
@@ -79,7 +82,7 @@ extension RouteDescription {
             required: [
                 "status": .choice(
                     ["pass", "warn"],
-                    "`warn` if the service of a route has no instance, no worker runs, or jobs are overdue by a minute."
+                    "`warn` if the service of a route has no instance, or if `gaia status --check` fails because jobs are stuck."
                 )
             ],
             optional: [

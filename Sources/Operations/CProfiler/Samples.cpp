@@ -16,6 +16,13 @@ __attribute__((constructor)) static void sample_heap(void) {
     if (bytes != nullptr && getenv("TCMALLOC_SAMPLE_PARAMETER") == nullptr) *bytes = 2 << 20;
 }
 
+// Each thread keeps freed memory in a cache, by default up to 32 MB for all threads. These caches fill over hours, and each object in them
+// keeps a whole page in use. So a process with a level heap would seem to leak. With this limit, a thread keeps at most about 512 KB.
+__attribute__((constructor)) static void limit_thread_caches(void) {
+    if (getenv("TCMALLOC_MAX_TOTAL_THREAD_CACHE_BYTES") != nullptr) return;
+    MallocExtension::instance()->SetNumericProperty("tcmalloc.max_total_thread_cache_bytes", 2 << 20);
+}
+
 extern "C" void _swift_stdlib_overrideUnsafeArgvArgc(char **arguments, int count);
 
 // Swift looks for the program's arguments next to the environment. tcmalloc sets a variable when it is loaded, which moves the

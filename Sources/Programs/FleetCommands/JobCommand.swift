@@ -42,6 +42,7 @@ struct JobCommand: AsyncParsableCommand {
             repeat {
                 let answer = try await loaded.perform(
                     ListJobs(filter.fields, after: next, limit: min(limit - jobs.count, ListJobs.jobsMax)))
+                if next == after, let notice = answer.notice { Terminal.error("gaia: \(notice)") }
                 jobs += answer.jobs
                 next = answer.next
                 total = JobCount(jobs: max(answer.total, jobs.count), isExact: answer.totalIsExact)

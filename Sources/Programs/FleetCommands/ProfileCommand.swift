@@ -44,12 +44,13 @@ struct ProfileLeaksCommand: AsyncParsableCommand {
 
     @OptionGroup var process: ProfiledProcess
     @Option(name: .customLong("for"), duration: "How long to watch.", in: .seconds(1) ... .seconds(7 * 86_400))
-    var length: Duration = .seconds(600)
+    var length = ProfileLeaksCommand.lengthDefault
     @Option(help: ArgumentHelp("Also save the heap profiles there, for pprof.", valueName: "directory"))
     var save: String?
     @OptionGroup var format: OutputFormat
 
     private static let samples = 18
+    private static let lengthDefault: Duration = .seconds(600)
 
     func run() async throws {
         if let save {
@@ -76,6 +77,9 @@ struct ProfileLeaksCommand: AsyncParsableCommand {
         }
         let report = LeakReport(samples)
         try print(report, of: samples.count)
+        if report.hasGrowth, length < Self.lengthDefault {
+            Terminal.error("gaia: caches and pools also grow for some minutes; confirm this with a longer --for")
+        }
         if report.hasGrowth { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
     }
 

@@ -9,6 +9,8 @@ package struct Action {
     package var change: Change
     /// Runs before the change is recorded.
     package var check: (inout Change) async throws -> Void = { _ in }
+    /// What to say if it changes nothing. Without it, that is an error: the target has changed in the meantime.
+    package var unchanged: String?
     var target: String { change.target }
     let question, destination: String?
     let perform: () async throws -> String?
@@ -47,7 +49,7 @@ extension PageContext {
         let done = try await store.perform(
             action.change, for: request, check: action.check, problem: Self.refusal, outcome: \.outcome
         ) {
-            Done(action: $0 ?? 0, outcome: try await action.perform())
+            Done(action: $0 ?? 0, outcome: try await action.perform() ?? action.unchanged)
         }
         guard done.outcome != nil else {
             throw PageError(

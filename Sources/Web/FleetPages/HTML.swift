@@ -29,6 +29,8 @@ package struct HTML: Sendable, ExpressibleByStringInterpolation {
         /// Text from outside, cut to `max` bytes of the page. Control characters become visible, and right-to-left text cannot
         /// reorder its neighbours. Not for attributes.
         package mutating func appendInterpolation(_ value: String, max: Int) {
+            // The message of an error can have the colours of a program. Only the log shows them.
+            let value = value.utf8.prefix(max).contains(0x1B) ? TerminalText(value).plain : value
             text += "<bdi>"
             escape(PrintableText.escaped(String(decoding: value.utf8.prefix(max + 4), as: UTF8.self)), bytesMax: max)
             text += "</bdi>"

@@ -24,5 +24,6 @@ struct TerminalTextTests {
     func lines() {
         let lines = TerminalText("a\u{1B}[31mb\nc\td\ne").lines(atMost: 2)
         #expect(lines.map(\.plain) == ["ab", "c    d\ne"] && lines[1].runs.map(\.style.colour) == [.red])
+        #expect(TerminalText("10%\r50%\r\ndone").lines().map(\.plain) == ["10%", "50%", "done"])
     }
 }

@@ -20,6 +20,8 @@ struct ViewerMaskTests {
             (#"{"url":"https://a:s@h/p?x=1&token=s&y=2"}"#, #"{"url":"https://(hidden)@h/p?x=1&token=(hidden)&y=2"}"#),
             (#"{"a":1,"Cookie":"sec"#, #"{"a":1…"#), (#"{"value":"s","na"#, #"{"value":"(hidden)"…"#),
             ("{'Authorization': 's'}", "{…"), ("not JSON", "not JSON"), ("a=1&pwd=s", "a=1&pwd=(hidden)"),
+            (#"{"stdout":"\u001b[36mpassword\u001b[0m=s"}"#, #"{"stdout":"password=(hidden)"}"#),
+            ("login\u{1B}[20Gpwd=s", "login pwd=(hidden)"),
         ])
     func masking(_ text: String, _ shown: String) { #expect(ViewerMask.json(text) == shown) }
 

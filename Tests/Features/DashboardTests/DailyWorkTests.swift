@@ -112,6 +112,8 @@ struct DailyWorkTests {
                         && before.count == after.count)
 
                 try await visitor.open("/schedule-form?name=backup", showing: "Edit backup")
+                try await visitor.act("Save", "The schedule is unchanged")
+                try await visitor.open("/schedule-form?name=backup", showing: "Edit backup")
                 try await store.pool.script("update gaia.cron set subject = 'bolt'")
                 try await visitor.click("Save")
                 try await visitor.sees("Change this schedule?", in: "dialog")
@@ -153,6 +155,15 @@ struct DailyWorkTests {
             for field in ["error", "payload"] {
                 #expect(try await found(field, "hunter") == ["secret"])
                 #expect(try await found(field, "hunter", as: reader).isEmpty)
+                #expect(
+                    try await web.get("/v1/jobs?\(field)=\(String(repeating: "a", count: 101))").isProblem(
+                        400, "100 characters"))
+                let body = #"{"verb": "retry", "filter": {"\#(field)": "hunter"}}"#
+                let action = try await web.http.send("POST", web.url + "/v1/bulk-actions", body: body)
+                #expect(action.status == 200 && !action.text.contains("hunter"), "\(action)")
+                try await eventually("the ledger to forget the text") {
+                    try await web.count("bulk_action where filter::text like '%hunter%'") == 0
+                }
             }
         }
     }

@@ -127,9 +127,13 @@ begin
                 array(select subsystem || '/' || key from gaia.bulk_job where action = bulk.id), followed_max);
         end if;
         -- The filter can name a person who is already erased. Their id must not stay in the ledger.
-        if gaia.erased_among(array[bulk.filter ->> 'subject', bulk.filter ->> 'error', bulk.filter ->> 'payload']) <> '{}' then
+        if gaia.erased_among(array[bulk.filter ->> 'subject']) <> '{}' then
             bulk.filter := null;
         end if;
+        -- A text that was searched for can be a secret, or contain such an id. We no longer need it.
+        bulk.filter := bulk.filter || coalesce(
+            (select jsonb_object_agg(name, '(hidden)'::text) from unnest(array['error', 'payload']) name where bulk.filter ->> name <> ''),
+            '{}');
     end if;
     update gaia.bulk_action
     set state = bulk.state, filter = bulk.filter, jobs = bulk.jobs, is_cut = bulk.is_cut, types = bulk.types, states = bulk.states,

@@ -15,11 +15,7 @@ package struct JobAccess: Codable, Sendable, Equatable {
 
         /// A text that comes from a job, such as an error's message. Nil if the caller must not see it.
         package func shown(_ text: String) -> String? {
-            guard self == .masked else { return self == .whole ? text : nil }
-            // A colour between a name and its value must not keep the value from being recognised.
-            let plain = text.utf8.contains(0x1B) ? TerminalText(text).plain : text
-            let masked = ViewerMask.text(plain)
-            return plain == text || masked != plain ? masked : ViewerMask.text(text)
+            self == .whole ? text : self == .masked ? ViewerMask.text(text) : nil
         }
     }
 
@@ -69,7 +65,7 @@ package struct JobAccess: Codable, Sendable, Equatable {
         scope == "*" || scope == name || name.hasPrefix("\(scope).")
     }
 
-    package var readsAll: Bool { readable.contains("*") && concealed.isEmpty }
+    var readsAll: Bool { readable.contains("*") && concealed.isEmpty }
 
     var hidesSubjects: Bool { hides("*") && !(hidden + concealed).isEmpty }
 }

@@ -29,6 +29,9 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         "key", "subject", "exact", "type", "run", "state", "cause", "worker", "error", "payload", "from", "until",
     ]
 
+    /// A search for a text costs more the longer that text is.
+    private static let searchedTextMax = 100
+
     package init(
         key: String = "", subject: String = "", isExact: Bool = false, type: String = "", run: String = "",
         state: String = "", cause: String = "", from: Int64? = nil, until: Int64? = nil
@@ -42,6 +45,10 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         func text(_ name: String) -> String { fields[name] ?? "" }
         for name in Self.fieldNames where text(name).utf8.contains(0) || text(name).utf8.count > 1_000 {
             throw InvalidJobFilter("'\(name)' must have at most 1000 bytes, and no NUL character")
+        }
+        for name in ["error", "payload"] where text(name).unicodeScalars.count > Self.searchedTextMax {
+            throw InvalidJobFilter(
+                "'\(name)' can have at most \(Self.searchedTextMax) characters; search for a part of the text")
         }
         guard text("state").isEmpty || Self.states.contains(text("state")) else {
             throw InvalidJobFilter("the state must be one of \(Self.states.joined(separator: ", "))")
@@ -71,7 +78,15 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         ].filter { !$0.value.isEmpty }
     }
 
-    package var searchesContent: Bool { !error.isEmpty || !payload.isEmpty }
+    package var searchesText: Bool { !error.isEmpty || !payload.isEmpty }
+
+    /// For the caller, if a search for a text leaves something out.
+    package var contentNotice: String? {
+        if !searchesText || access.readsAll { return nil }
+        return
+            "Payloads and the messages of errors were searched only in the types that you can read, with the grant read. Of other "
+            + "jobs, only the codes of errors were searched."
+    }
 
     /// Such as `discarded jobs of mail.send.v1 whose subject starts with 'acme'`.
     package var description: String {
@@ -91,7 +106,7 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         return parts.filter { !$0.isEmpty }.joined(separator: " ")
             + (times.isEmpty ? "" : ", created " + times.joined(separator: " and "))
             + (!subject.isEmpty && access.hidesSubjects ? ", except those of hidden types" : "")
-            + (searchesContent && !access.readsAll ? ", searching only the content that you can read" : "")
+            + (contentNotice != nil ? ", searching only the content that you can read" : "")
     }
 
     private static func text(_ microseconds: Int64) -> String {

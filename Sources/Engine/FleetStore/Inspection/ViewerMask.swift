@@ -32,6 +32,15 @@ package enum ViewerMask {
 
     static func text(_ text: String, encodings: Int) -> String {
         guard encodings < encodingsMax else { return hidden }
+        if text.utf8.contains(0x1B) {
+            // A terminal's escape sequences must not keep a secret from being recognised. One that moves the cursor can part two words.
+            let parted = text.replacing(/\u{1B}\[[0-9;?]*[A-Za-ln-z]/.matchingSemantics(.unicodeScalar), with: " ")
+            for variant in [parted, text] {
+                let plain = TerminalText(variant).plain.replacing("\u{1B}", with: "?")
+                let masked = Self.text(plain, encodings: encodings)
+                if masked != plain { return masked }
+            }
+        }
         if let first = text.utf8.first(where: { $0 > 0x20 }), "{[\"".utf8.contains(first) {
             let (masked, isValid, hasHidden) = scan(text, encodings: encodings + 1)
             if isValid { return hasHidden ? masked : text }

@@ -115,7 +115,8 @@ lateral (
         where job.steps between 1 and $3::int8
     ), error as materialized (
         select *, lead(kind) over (order by at) as next_kind
-        from jsonb_to_recordset(job.errors) as error (kind text, code text, attempt integer, claimed_at timestamptz, at timestamptz)
+        from jsonb_to_recordset(job.errors) as error (
+            kind text, code text, attempt integer, release text, claimed_at timestamptz, at timestamptz)
     ), claim as materialized (
         -- We know the first claim, the last one, and each that ended with an error. The others ended in a wait, a snooze or a drain.
         select job.started_at as at union select job.claimed_at union select claimed_at from error
@@ -134,11 +135,13 @@ lateral (
     from error, timing
     where kind in ('transient', 'throttled') and next_kind is distinct from 'retried' and (job.waited_token is null or job.steps <= $3)
     union all
-    select case kind when 'cancelled' then 'running' else 'failed' end, 'Attempt ' || attempt, null, code, claimed_at, at from error
+    select case kind when 'cancelled' then 'running' else 'failed' end, concat('Attempt ', attempt, ', release ' || release), null, code,
+        claimed_at, at
+    from error
     union all
     -- An attempt without an error still runs, has succeeded, or has run at least until it began to wait in a step. A wait belongs
     -- to the last attempt if it began after that claim, and to the first one if it has the first token.
-    select 'running', 'Attempt' || case when is_open then ' ' || job.attempt else '' end, null,
+    select 'running', 'Attempt' || case when is_open then concat(' ', job.attempt, ', release ' || job.release) else '' end, null,
         case when is_open then job.state::text else 'waited' end, at,
         case when is_open then last
             else (select min(started_at) from step where kind <> 'step' and started_at >= at and (at = job.claimed_at or token = 1)) end

@@ -77,11 +77,11 @@ language sql stable as $$
     having bool_and(last is not null)
 $$;
 
--- Returns the patterns for `like` that find a text in JSON that is in lower case. Encoders differ in what they escape: Python writes ü
--- as \u00fc, and PHP writes / as \/. The text can also be a piece of the document itself, as pages show it with a space after each name.
-create or replace function gaia.json_patterns(wanted text) returns text[]
+-- Returns how a text can be written in JSON, in lower case. Encoders differ in what they escape: Python writes ü as \u00fc, and PHP
+-- writes / as \/. The text can also be a piece of the document itself, as pages show it with a space after each name.
+create or replace function gaia.json_spellings(wanted text) returns text[]
 language sql stable as $$
-    select array_agg(distinct '%' || regexp_replace(spelling, '[\\%_]', '\\\&', 'g') || '%')
+    select array_agg(distinct spelling)
     from unnest(array[wanted, lower(wanted), upper(wanted), initcap(wanted)]) cased,
         lateral (select substr(to_json(cased)::text, 2, length(to_json(cased)::text) - 2) as quoted) string,
         unnest(array[replace(cased, '": ', '":'), cased, quoted]) plain,
@@ -110,8 +110,8 @@ declare
     -- We read jobs in batches of `step`, and check the time in between. Disk reads can be slow, so batches start small and grow while fast.
     -- A payload can have a megabyte, so a search in payloads starts with even smaller batches.
     reads_payloads constant boolean := (filter ->> 'payload' <> '') is true;
-    step_min constant integer := case when reads_payloads then 16 else least(500, greatest(64, at_most + 1)) end;
-    step_max constant integer := case when time_limit >= interval '1 second' and not reads_payloads then 10000 else 500 end;
+    step_min constant integer := case when reads_payloads then 4 else least(500, greatest(64, at_most + 1)) end;
+    step_max constant integer := case when reads_payloads then 64 when time_limit >= interval '1 second' then 10000 else 500 end;
     step integer := step_min;
     step_began timestamptz;
     stop_at constant timestamptz := clock_timestamp() + time_limit;
@@ -194,10 +194,14 @@ begin
         case when filter ->> 'error' <> '' then format(
             'errors <> ''[]'' and exists (
                 select from jsonb_array_elements(errors) error
-                where strpos(lower(error ->> ''code''), %1$L) > 0 or %2$s and strpos(lower(error ->> ''message''), %1$L) > 0)',
-            lower(filter ->> 'error'), shows_content) end,
+                where strpos(lower(error ->> ''code''), %1$L) > 0
+                   or %2$s and strpos(lower(regexp_replace(error ->> ''message'', %3$L, '''', ''g'')), %1$L) > 0)',
+            -- A message from a program can have colours, which the person does not see as text.
+            lower(filter ->> 'error'), shows_content, '\e\[[0-9;:]*m') end,
         case when reads_payloads then format(
-            '%s and lower(payload) like any (%L::text[])', shows_content, gaia.json_patterns(filter ->> 'payload')) end,
+            -- Not `like`, which can take minutes for one payload, and cannot be cancelled meanwhile.
+            '%s and exists (select from lower(payload) lowered, unnest(%L::text[]) spelling where strpos(lowered, spelling) > 0)',
+            shows_content, gaia.json_spellings(filter ->> 'payload')) end,
         case when filter ->> 'state' = 'discarded' or filter ->> 'cause' <> '' then format(
             'state = ''discarded'' and (select %L in ('''', cause, fingerprint) from gaia.discarded_by_key(job.subsystem, job.key))',
             filter ->> 'cause') end);
@@ -289,7 +293,7 @@ begin
         exit when at_time is null or counted >= enough
             or clock_timestamp() >= case when is_counting and jobs_read < counted_min then give_up_at else stop_at end;
         step := case when clock_timestamp() - step_began < time_limit / 4 then least(step_max, step * 2)
-            when is_counting and jobs_read < counted_min then least(500, step * 2) else step_min end;
+            when is_counting and jobs_read < counted_min then least(500, step_max, step * 2) else step_min end;
     end loop;
 
     return query

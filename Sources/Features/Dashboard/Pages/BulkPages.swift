@@ -70,9 +70,9 @@ extension DashboardPages {
         return try await context.show(question(action))
     }
 
-    /// False if a link or a new count would show a subject that the action hides.
+    /// False if a link or a new count would show a subject or a text that the action hides.
     private func canShow(_ filter: JobFilter, of action: BulkView) -> Bool {
-        filter.subject.isEmpty || !action.types.contains(where: access.hides)
+        !filter.searchesText && (filter.subject.isEmpty || !action.types.contains(where: access.hides))
     }
 
     /// The script shows it in a dialog.
@@ -100,7 +100,7 @@ extension DashboardPages {
                 \(for: findings, { "<p>\($0, max: 1_500)</p>" })<p class='hint'>\(action.effect)</p>
                 \(if: canStart && action.verb == .retry, options)<div class='controls'><a class='button' href='\(back)' data-close>Go back</a>
                 \(if: canStart, "<button class='primary'>Yes, \(action.title.lowercased())</button>")\
-                \(if: isOperator && action.leftAlone["clean-up"] != nil, cleanup)</div></form>
+                \(if: isOperator && action.leftAlone["clean-up"] != nil && filter?.searchesText == false, cleanup)</div></form>
                 """)
     }
 

@@ -10,6 +10,22 @@ extension DashboardPages {
     /// A larger payload would not fit into a form. A copy or an edited schedule keeps it as it is.
     private static let editableBytesMax = 12_000
 
+    private static func isEditable(_ payload: String) -> Bool {
+        guard payload.utf8.count <= editableBytesMax, let json = try? RawJSON(payload) else { return false }
+        // A name with half of a surrogate pair is read with a replacement character.
+        return json.indented.utf8.count <= editableBytesMax
+            && json.members?.contains { $0.name.contains("\u{FFFD}") } != true
+    }
+
+    /// A browser drops the line breaks in a field, so a form would change such an option unnoticed.
+    private static func editable(_ options: [String: String]) throws -> [String: String] {
+        for (name, value) in options where value.contains(where: \.isNewline) {
+            throw PageError(
+                "The option '\(name)' has a line break, which a form cannot keep. Use the command line or the API.")
+        }
+        return options
+    }
+
     // MARK: Jobs
 
     func enqueuePage() async throws -> WebPage {
@@ -17,12 +33,11 @@ extension DashboardPages {
         let title = original == nil ? "Enqueue a job" : "Run again as a copy"
         let kept = original.map { ["copy": $0.identity.description] } ?? [:]
         let name = self["type"].isEmpty ? original?.type ?? "" : self["type"]
-        let chooser = try await typeChooser("/enqueue", name, keeping: kept)
-        if name.isEmpty {
+        if let chooser = try await typeChooser("/enqueue", name, keeping: kept) {
             return WebPage(title: title, menu: "/jobs", content: "<header><h1>\(title)</h1></header>\(chooser)")
         }
         // The key is chosen now, so a form that is sent twice creates one job.
-        var values = original?.copiedOptions ?? [:]
+        var values = try Self.editable(original?.copiedOptions ?? [:])
         values["key"] = "\(original == nil ? "manual" : "copy")-\(String(UInt64.random(in: 0..<1 << 50), radix: 36))"
         let inputs: HTML = """
             \(try await payloadSection(name, original?.payload))\
@@ -37,7 +52,9 @@ extension DashboardPages {
         let form = button("Enqueue", "enqueue", kept.merging(["type": name]) { $1 }, isPrimary: true, inputs: inputs)
         return WebPage(
             title: title, menu: "/jobs",
-            content: "<header><h1>\(title)</h1></header>\(note ?? "")\(chooser)<div class='stacked'>\(form)</div>")
+            content:
+                "\(heading("\(title)", type: name, "/enqueue", keeping: kept))\(note ?? "")<div class='stacked'>\(form)</div>"
+        )
     }
 
     /// The job to copy, if the request names one.
@@ -72,13 +89,14 @@ extension DashboardPages {
     func scheduleFormPage() async throws -> WebPage {
         let schedule = try await editedSchedule()
         let title = schedule == nil ? "Add a schedule" : "Edit a schedule"
-        let heading: HTML =
-            "<header><h1>\(with: schedule, { "Edit \($0.name, max: 200)" })\(if: schedule == nil, "\(title)")</h1></header>"
+        let text: HTML = schedule.map { "Edit \($0.name, max: 200)" } ?? "\(title)"
         let name = self["type"].isEmpty ? schedule?.type ?? "" : self["type"]
-        let chooser = try await typeChooser("/schedule-form", name, keeping: schedule.map { ["name": $0.name] } ?? [:])
-        if name.isEmpty { return WebPage(title: title, menu: "/schedules", content: "\(heading)\(chooser)") }
-        let values =
-            schedule?.options ?? ["catch_up": CronCatchUp.last.rawValue, "overlap": CronOverlap.allow.rawValue]
+        let kept = schedule.map { ["name": $0.name] } ?? [:]
+        if let chooser = try await typeChooser("/schedule-form", name, keeping: kept) {
+            return WebPage(title: title, menu: "/schedules", content: "<header><h1>\(text)</h1></header>\(chooser)")
+        }
+        let values = try Self.editable(
+            schedule?.options ?? ["catch_up": CronCatchUp.last.rawValue, "overlap": CronOverlap.allow.rawValue])
         let times = JobOption.html((schedule == nil ? [.scheduleName] : []) + JobOption.times, values)
         let inputs: HTML = """
             \(HTML.section("Schedule", times))\(try await payloadSection(name, schedule?.payload))\
@@ -89,7 +107,8 @@ extension DashboardPages {
             schedule == nil ? "Add" : "Save", "set schedule", hidden.merging(["type": name]) { $1 }, isPrimary: true,
             inputs: inputs)
         return WebPage(
-            title: title, menu: "/schedules", content: "\(heading)\(chooser)<div class='stacked'>\(form)</div>")
+            title: title, menu: "/schedules",
+            content: "\(heading(text, type: name, "/schedule-form", keeping: kept))<div class='stacked'>\(form)</div>")
     }
 
     /// Nil if the request is for a new schedule.
@@ -124,6 +143,8 @@ extension DashboardPages {
                 ? "Add this schedule? Each tick creates a job."
                 : "Change this schedule? Its next tick uses the new values.",
             destination: address("/schedules", ["name": name]))
+        // Saving the same schedule changes nothing, and that is no conflict.
+        action.unchanged = "The schedule is unchanged."
         action.check = { [check = action.check] change in
             try await check(&change)
             guard try await store.schedule(named: name).map(Self.version) == version else {
@@ -139,14 +160,29 @@ extension DashboardPages {
 
     // MARK: What both forms have
 
-    private func typeChooser(_ path: String, _ type: String, keeping hidden: [String: String]) async throws -> HTML {
-        let names = try await store.knownTypes().types.sorted().filter { !access.internalTypes.contains($0) }
+    /// The first step of a form: it asks for the type.
+    ///
+    /// - Returns: nil if the request has a type that the fleet knows.
+    private func typeChooser(_ path: String, _ type: String, keeping hidden: [String: String]) async throws -> HTML? {
+        let known = try await store.knownTypes()
+        var flaw: String?
+        do { flaw = known.refusal(of: try JobType(validating: type), suggests: true)?.description } catch {
+            flaw = "\(error)"
+        }
+        if flaw == nil, self["choose"].isEmpty { return nil }
+        let names = known.types.sorted().filter { !access.internalTypes.contains($0) }
+        let notice: HTML? = flaw.map { .notice(.warning, "\($0.withoutCommand.withCapital.withFullStop, max: 500)") }
         return """
-            <section aria-label='Type'><form class='filters' action='\(path)'>\(HTML.hidden(hidden))\
-            <label>Job type<input name='type' list='types' value='\(type)' placeholder='api.request.v1' required></label>\
-            <button\(if: type.isEmpty, " class='primary'")>\(type.isEmpty ? "Continue" : "Change the type")</button>\
-            <datalist id='types'>\(HTML.options(Array(names.prefix(300))))</datalist></form></section>
+            \(if: !type.isEmpty, notice ?? "")<section aria-label='Type'><form class='filters' action='\(path)'>\(HTML.hidden(hidden))\
+            <label>Job type<input name='type' list='types' value='\(type)' placeholder='such as api.request.v1' required></label>\
+            <button class='primary'>Continue</button><datalist id='types'>\(HTML.options(Array(names.prefix(300))))</datalist></form></section>
             """
+    }
+
+    private func heading(_ title: HTML, type: String, _ path: String, keeping hidden: [String: String]) -> HTML {
+        let other = address(path, hidden.merging(["type": type, "choose": "yes"]) { $1 })
+        return
+            "<header><h1>\(title) <code>\(type)</code></h1><a class='button' href='\(other)'>Choose another type</a></header>"
     }
 
     /// Pull workers need not report their types, and then those have no schema.
@@ -164,8 +200,8 @@ extension DashboardPages {
 
     private func payloadSection(_ type: String, _ payload: String?) async throws -> HTML {
         let (form, summary) = try await form(of: type)
-        if let payload, payload.utf8.count > Self.editableBytesMax {
-            let aside: HTML = "It is too large to edit here, and stays as it is."
+        if let payload, !Self.isEditable(payload) {
+            let aside: HTML = "It does not fit into a form, and stays as it is."
             return .section("Payload", aside: aside, "\(HTML.hidden(["keep": "yes"]))\(HTML.json(payload))")
         }
         let aside: HTML =

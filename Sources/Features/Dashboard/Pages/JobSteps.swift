@@ -25,7 +25,7 @@ extension DashboardPages {
             guard let name = span.name else { return nil }
             guard let step = span.step.flatMap({ shown[$0] }) else {
                 let state: HTML = span.kind == .failed ? .badge(span.state, .bad) : .state(span.state)
-                return TimelineTable.Row(name: "\(name)", state: state, lanes: [[span]], depth: 1)
+                return TimelineTable.Row(name: "\(name, max: 200)", state: state, lanes: [[span]], depth: 1)
             }
             let details: HTML = "\(step.kind.rawValue) \(target(of: step)) \(end(of: step))\(result(of: step))"
             return TimelineTable.Row(

@@ -31,7 +31,6 @@ extension DashboardPages {
             \(with: page.searchedTo, { "Jobs created before \(HTML.time($0)) were not searched yet." })
             \(if: counts["discarded"] != JobCount() || filter.state == "discarded", "The discarded jobs leave out those that were dropped or resolved.")
             \(if: !filter.subject.isEmpty && !settings.hiddenTypes.isEmpty, "A search by subject leaves out hidden types.")
-            \(if: filter.searchesContent && !access.readsAll, "Payloads and the messages of errors were searched only where you can read them.")
             A duration counts from the first claim. Not searched: jobs that are still only in a queue, and jobs that retention has deleted.
             """
         return WebPage(
@@ -39,7 +38,7 @@ extension DashboardPages {
             content: """
                 <header><h1>Jobs</h1>\(if: isOperator, "<a class='button' href='\(address("/enqueue", ["type": JobType.isSubsystem(filter.type) ? "" : filter.type]))'>Enqueue a job</a>")</header>
                 <section aria-label='Search'>\(try await searchForm(filter))</section>
-                \(stateTabs(filter, counts))\(with: countedTo, { countingNote(filter, to: $0) })
+                \(with: filter.contentNotice, { HTML.notice(.note, "\($0)") })\(stateTabs(filter, counts))\(with: countedTo, { countingNote(filter, to: $0) })
                 <section aria-label='Results' id='jobs'><header><h2 id='total'>\(total.text)</h2><div>\(buttons)</div></header>
                 \(table)<footer><p class='hint'>\(notes)</p>\(with: first, { "<a class='button' href='\($0)'>Newest</a>" })
                 \(with: next, { "<a class='button' rel='next' href='\($0)#further'>\(isCut ? "Search further" : "Older")</a>" })

@@ -39,7 +39,8 @@ extension DashboardPages {
             "<a href='\(address("/jobs", ["worker": worker.name, "state": state]))'>Show all</a>"
         }
         let slots = HTML.table(
-            ["Subsystem", "Slots", "#Waiting", "Notices"], worker.load, empty: "It has not reported yet.",
+            ["Subsystem", "Slots", "#Waiting", "Notices"], worker.load,
+            empty: worker.state == "gone" ? "It has stopped." : "It has not reported yet.",
             bytesMax: 10_000
         ) { load in
             let notices = access.hides(load.name) ? [] : load.notices.prefix(Self.linesMax)

@@ -27,7 +27,8 @@ struct ServicesPage: PageBuilder {
                 return [
                     "<b>\(instance.id, max: 200)</b>",
                     .badge(instance.state.rawValue, tones[instance.state] ?? .warning),
-                    "\(instance.endpoint)", .time(instance.lastSeenAt), "\(instance.weight)", Self.details(of: instance),
+                    "\(instance.endpoint)", .time(instance.lastSeenAt), "\(instance.weight)",
+                    Self.details(of: instance),
                 ]
             }
         }

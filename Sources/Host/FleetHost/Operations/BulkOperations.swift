@@ -40,6 +40,9 @@ package struct BulkView: Codable, Sendable {
         if shown?.subject.isEmpty == false, isStored || action.types.contains(where: context.access.hides) {
             shown?.subject = "(hidden)"
         }
+        // Others could learn a secret from a text that was searched for.
+        if shown?.error.isEmpty == false { shown?.error = "(hidden)" }
+        if shown?.payload.isEmpty == false { shown?.payload = "(hidden)" }
         filter = shown?.description ?? "(erased)"
     }
 

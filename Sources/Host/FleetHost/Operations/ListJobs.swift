@@ -12,6 +12,8 @@ package struct ListJobs: FleetOperation {
         package let totalIsExact: Bool
         /// See ``JobMatches``.
         package let next, searchedTo: String?
+        /// See ``JobFilter/contentNotice``.
+        package let notice: String?
     }
 
     /// Some members of ``JobRecord/document``.
@@ -47,6 +49,7 @@ package struct ListJobs: FleetOperation {
             "total": "The matches on all pages.", "total_is_exact": "If false, there are at least `total` matches.",
             "searched_to": .time("The time ran out before the page was full. Older jobs were not searched yet."),
             "jobs": .array(of: .jobSummary), "next": "Absent on the last page.",
+            "notice": "Set if `error` or `payload` could not be searched in all jobs.",
         ])
     package static let jobsMax = 1_000
     private var fields: [String: String]
@@ -64,8 +67,9 @@ package struct ListJobs: FleetOperation {
         guard let limit = Int(fields["limit"] ?? "50"), (1...Self.jobsMax).contains(limit) else {
             throw Problem.badRequest("'limit' must be a number from 1 to \(Self.jobsMax)")
         }
+        let filter = try context.filter(fields)
         let (page, total) = try await context.paging {
-            try await context.store.search(context.filter(fields), after: fields["after"], atMost: limit)
+            try await context.store.search(filter, after: fields["after"], atMost: limit)
         }
         let jobs = page.jobs.map { job in
             let waits = JobState(rawValue: job.state) == nil
@@ -75,7 +79,8 @@ package struct ListJobs: FleetOperation {
                 subject: job.subject, attempt: job.attempt, createdAt: job.createdAt)
         }
         return Answer(
-            jobs: jobs, total: total.jobs, totalIsExact: total.isExact, next: page.next, searchedTo: page.searchedTo)
+            jobs: jobs, total: total.jobs, totalIsExact: total.isExact, next: page.next, searchedTo: page.searchedTo,
+            notice: filter.contentNotice)
     }
 }
 

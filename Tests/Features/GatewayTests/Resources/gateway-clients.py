@@ -693,6 +693,11 @@ def status():
     insert("route", prefix="/mail", service="mail")
     eventually(lambda: call("/api/status", None).json == {"status": "warn"})
     same(call("/api/status", "gaia_page").json["services"]["mail"]["up"], 0)
+    sql("delete from gaia.route where prefix = '/mail'")
+    eventually(lambda: call("/api/status", None).json == {"status": "pass"})
+    # A worker runs, but not for this subsystem.
+    run(GAIA, "enqueue", "--type", "network.resolve.v1", "--payload", '{"name": "localhost"}')
+    eventually(lambda: call("/api/status", None).json == {"status": "warn"})
     # An operator's own route comes first.
     insert("route", prefix="/api/status", service="chat")
     eventually(lambda: call("/api/status", None).status == 401)
