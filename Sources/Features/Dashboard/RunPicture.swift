@@ -113,7 +113,7 @@ struct RunPicture {
             """
     }
 
-    /// The lines in which a folded node names its failed jobs and its slowest job.
+    /// The lines in which a folded node names its discarded jobs and its slowest job.
     private func notes(on node: [Int]) -> [HTML] {
         if node.count == 1 { return [] }
         func link(_ index: Int, _ what: String, _ tone: Tone) -> HTML {

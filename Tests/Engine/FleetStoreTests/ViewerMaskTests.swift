@@ -22,6 +22,7 @@ struct ViewerMaskTests {
             ("{'Authorization': 's'}", "{…"), ("not JSON", "not JSON"), ("a=1&pwd=s", "a=1&pwd=(hidden)"),
             (#"{"stdout":"\u001b[36mpassword\u001b[0m=s"}"#, #"{"stdout":"password=(hidden)"}"#),
             ("login\u{1B}[20Gpwd=s", "login pwd=(hidden)"),
+            (#"{"a":1,"stdout":"\u001b[36mpassword\u001b[0m=sec"#, #"{"a":1…"#),
         ])
     func masking(_ text: String, _ shown: String) { #expect(ViewerMask.json(text) == shown) }
 

@@ -15,7 +15,7 @@ struct GrantTests {
     private static let kinds = Features.standard.grants
 
     /// The routes that need no grant. Think twice before you add one.
-    private static let open = ["GET /gaia-live.js", "GET /ws"]
+    private static let open = ["GET /gaia-live.js", "GET /ws", "GET /v1/gateway/status"]
 
     private struct Server {
         let store: FleetStore

@@ -18,7 +18,8 @@ from wire import Client, Worker
 # They run or set up a part of the fleet.
 NEED_SERVERS = ["up", "worker start", "dispatcher", "web", "gateway", "migrate", "topology apply"]
 # They ask neither server. `gaia mcp` is a client of its own, and has its own tests.
-LOCAL = ["settings", "token sign", "topology users", "profile tasks", "mcp", "usability evaluate", "usability simulate"]
+LOCAL = ["settings", "token sign", "topology users", "mcp", "usability evaluate", "usability simulate"]
+LOCAL += ["profile tasks", "profile leaks"]
 
 # In this order. A line can end with the exit status and with a text of the output. {action} is the id from `bulk add`.
 SCRIPT = """

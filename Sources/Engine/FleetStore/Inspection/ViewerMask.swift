@@ -22,9 +22,11 @@ package enum ViewerMask {
     package static func json(_ json: String) -> String {
         let (masked, isValid, hasHidden) = scan(json, encodings: 0)
         if isValid { return masked }
-        let plain = SecretText.masking(json, encodings: 0)
-        if masked.isEmpty { return plain }
-        return hasHidden || plain != json ? masked + "…" : json
+        // A string that is cut was not decoded, so its colours are still in JSON's notation.
+        let decoded = json.replacing("\\u001b", with: "\u{1B}").replacing("\\u001B", with: "\u{1B}")
+        let plain = text(decoded)
+        if masked.isEmpty { return plain == decoded ? json : plain }
+        return hasHidden || plain != decoded ? masked + "…" : json
     }
 
     /// For an error message, a line of a log, or a note.

@@ -138,7 +138,8 @@ def permissions():
     same(http("/v1/events?topic=job.discarded", b"1").status, 400)
     Client(token(scope="enqueue:usability")).closed(4403)
     # The connection counts as one request, and so does each event.
-    sender = Client(gaia("token", "add", "sender", "--grant", "publish:chat", "--quota", "3/day"))
+    secret = gaia("token", "add", "sender", "--grant", "publish:chat", "--quota", "3/day")
+    sender = Client(additional_headers={"Authorization": f"Bearer {secret}"})
     for _ in range(2):
         sender.send("publish", topic="chat", data=1).next("published")
     same(sender.send("publish", topic="chat", data=1).next("error")["status"], 429)
