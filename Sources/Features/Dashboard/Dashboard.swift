@@ -44,8 +44,12 @@ final class Dashboard: Sendable {
         operation("run schedule", asking: "Create a job of this schedule now? Its next tick stays.") {
             RunSchedule($0["schedule"])
         }
-        operation("remove schedule", asking: "Remove this schedule? Jobs that it has created still run.") {
-            RemoveSchedule($0["schedule"])
+        action("remove schedule") { pages in
+            // The schedule's own page is gone afterwards.
+            Action(
+                RemoveSchedule(pages["schedule"]), in: pages.operations,
+                question: "Remove this schedule? Jobs that it has created still run.",
+                destination: address("/schedules", pages["after"].isEmpty ? [:] : ["after": pages["after"]]))
         }
         operation("open limit", asking: "Open this limit before its time? Jobs use it again at once.") {
             OpenLimit($0["limit"])

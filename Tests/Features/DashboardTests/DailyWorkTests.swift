@@ -119,6 +119,10 @@ struct DailyWorkTests {
                 try await visitor.sees("Change this schedule?", in: "dialog")
                 try await visitor.dismiss(after: "Yes", "in the meantime")
                 #expect(try await store.schedule(named: "backup")?.subject == "bolt")
+
+                try await visitor.open("/schedules?name=backup", showing: "Latest runs")
+                try await visitor.act("Remove", "The schedule was removed")
+                #expect(try await store.schedule(named: "backup") == nil)
             }
         }
     }

@@ -28,7 +28,7 @@ extension DashboardPages {
                 "\(schedule.type, max: 120)<small>\(content(view.payload?.text ?? "", of: schedule.type, max: 120))</small>",
                 .time(schedule.lastAt),
                 "\(Self.next(of: schedule))\(if: schedule.skipped > 0, "<small>\(schedule.skipped) skipped</small>")",
-                "\(runButton(schedule))\(pauseButton(schedule))\(button("Remove", "remove schedule", ["schedule": name]))",
+                "\(runButton(schedule))\(pauseButton(schedule))\(removeButton(schedule))",
             ]
         }
         let next = found.count > shown.count ? shown.last.map { address("/schedules", ["after": $0.name]) } : nil
@@ -68,7 +68,8 @@ extension DashboardPages {
             title: "Schedule", menu: "/schedules", refresh: 5,
             content: """
                 <header><h1>\(name, max: 200)\(Self.failing(schedule))</h1>\
-                <div>\(runs)\(if: isOperator && access.level(of: schedule.type) == .whole, edit)\(pauseButton(schedule))\(runButton(schedule, isPrimary: true))</div></header>
+                <div>\(runs)\(if: isOperator && access.level(of: schedule.type) == .whole, edit)\
+                \(removeButton(schedule))\(pauseButton(schedule))\(runButton(schedule, isPrimary: true))</div></header>
                 <div class='columns'><div>\(HTML.section("Latest runs", aside: "\(view.tally ?? "")", Self.table(latest)))</div>
                 <div>\(HTML.section("Schedule", facts))\(HTML.section("Latest skipped ticks", skipped))</div></div>
                 """)
@@ -110,6 +111,10 @@ extension DashboardPages {
 
     private func runButton(_ schedule: CronRecord, isPrimary: Bool = false) -> HTML {
         button("Run now", "run schedule", ["schedule": schedule.name], isPrimary: isPrimary)
+    }
+
+    private func removeButton(_ schedule: CronRecord) -> HTML {
+        button("Remove", "remove schedule", ["schedule": schedule.name, "after": self["after"]])
     }
 
     private static func next(of schedule: CronRecord) -> HTML {
