@@ -158,7 +158,7 @@ grant usage on schema gaia to :"enqueue", :"signal", :"lock", :"step";
 commit;
 
 -- To change the owner of a table, we must lock it against all others. A busy fleet never leaves all tables free at once, so each gets a
--- transaction of its own. Sequences of identity columns follow their tables.
+-- transaction of its own. Sequences of columns follow their tables.
 select set_config('gaia.owner', :'owner', false) as owner, set_config('gaia.namespaces', :'namespaces', false) as namespaces \gset
 set search_path = pg_catalog, pg_temp;
 do $$

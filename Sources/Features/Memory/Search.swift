@@ -143,7 +143,7 @@ extension MemoryStore {
         -> (SearchOutput, [SearchHit], owner: Int64?)
     {
         var output = SearchOutput(mode: search.mode ?? .fused)
-        var query: (model: Int32, vector: [Double])?
+        var query: (model: Int64, vector: [Double])?
         if output.mode != .text { query = try await embed(search, job, &output) }
         if query == nil { output.mode = .text }
         metrics.searches(output.mode.rawValue).increment()
@@ -206,13 +206,13 @@ extension MemoryStore {
     }
 
     /// For the hits that were not among the nearest vectors.
-    private func addSimilarities(to hits: inout [SearchHit], _ query: [Float], _ model: Int32, as principal: String)
+    private func addSimilarities(to hits: inout [SearchHit], _ query: [Float], _ model: Int64, as principal: String)
         async throws
     {
         let ids = hits.filter { $0.similarity == nil }.map(\.id)
         if ids.isEmpty { return }
         var found: [Int64: Double] = [:]
-        for row in try await execute(SQL.vectorsOf, [.int64Array(ids), .int32(model)], as: principal) {
+        for row in try await execute(SQL.vectorsOf, [.int64Array(ids), .int64(model)], as: principal) {
             found[try row.get(0)] = Self.rounded(VectorCache.dot(try row.get(1, as: RealArray.self).numbers, query))
         }
         for index in hits.indices { hits[index].similarity = hits[index].similarity ?? found[hits[index].id] }
@@ -220,7 +220,7 @@ extension MemoryStore {
 
     /// The vector of the query. Nil if there is none; then the output's notice says why.
     private func embed(_ search: SearchParameters, _ job: JobContext?, _ output: inout SearchOutput) async throws
-        -> (model: Int32, vector: [Double])?
+        -> (model: Int64, vector: [Double])?
     {
         let usable = try await registeredModels()
         if let vector = search.vector {
@@ -260,7 +260,7 @@ extension MemoryStore {
     }
 
     /// The models of the settings that the database has, in the order of the settings.
-    private func registeredModels() async throws -> [(id: Int32, model: EmbeddingModel, isReady: Bool)] {
+    private func registeredModels() async throws -> [(id: Int64, model: EmbeddingModel, isReady: Bool)] {
         if models.isEmpty { return [] }
         let known = try await readModels()
         if known.count == models.count { return known }
@@ -269,7 +269,7 @@ extension MemoryStore {
         return try await readModels()
     }
 
-    private func readModels() async throws -> [(id: Int32, model: EmbeddingModel, isReady: Bool)] {
+    private func readModels() async throws -> [(id: Int64, model: EmbeddingModel, isReady: Bool)] {
         let rows = try await execute(SQL.modelList)
         return try models.compactMap { model in
             try rows.first { try $0.get(1) == model.name && $0.get(2) == model.dimensions }
@@ -297,14 +297,14 @@ extension MemoryStore {
         }
     }
 
-    private func byVector(_ vector: [Double], _ model: Int32, _ scope: SearchScope, _ count: Int) async throws
+    private func byVector(_ vector: [Double], _ model: Int64, _ scope: SearchScope, _ count: Int) async throws
         -> [VectorCache.Match]
     {
         guard scope.hasPgvector else {
             return try await cache.nearest(to: vector, model: model, in: scope, count: count, pool())
         }
         let values: [PostgresValue] = [
-            .int64(scope.owner), .int32(model), .doubleArray(vector), .int64Array(Array(scope.ids)),
+            .int64(scope.owner), .int64(model), .doubleArray(vector), .int64Array(Array(scope.ids)),
             .bool(scope.isFiltered), .int32(Int32(count)),
         ]
         return try await execute(SQL.searchPgvector, values).map { try (Float($0.get(1, as: Double.self)), $0.get(0)) }

@@ -8,7 +8,7 @@ import Synchronization
 final class VectorCache: Sendable {
     private struct Key: Hashable {
         let owner: Int64
-        let model: Int32
+        let model: Int64
     }
 
     private struct Entry {
@@ -44,7 +44,7 @@ final class VectorCache: Sendable {
     var bytes: Int { state.withLock(\.bytes) }
 
     /// The nearest memories that pass the filters, the nearest first.
-    func nearest(to vector: [Double], model: Int32, in scope: SearchScope, count: Int, _ pool: PostgresPool)
+    func nearest(to vector: [Double], model: Int64, in scope: SearchScope, count: Int, _ pool: PostgresPool)
         async throws -> [Match]
     {
         let (key, query) = (Key(owner: scope.owner, model: model), vector.map(Float.init))
@@ -56,7 +56,7 @@ final class VectorCache: Sendable {
         }
         // Holding a connection bounds the number of users that are read at once.
         return try await pool.withConnection { session in
-            let user: [PostgresValue] = [.int64(scope.owner), .int32(model)]
+            let user: [PostgresValue] = [.int64(scope.owner), .int64(model)]
             var entry = self.entry(key) ?? Entry(removals: scope.removals)
             if entry.removals < scope.removals {
                 let left = Set(try await session.execute(SQL.vectorsList, user).single().get(0, as: [Int64].self))

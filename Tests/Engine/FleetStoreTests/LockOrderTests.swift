@@ -69,6 +69,36 @@ struct LockOrderTests {
         }
     }
 
+    /// `m` has failed, and `a`, `b` and `z` were cancelled because of it. `b` belongs to no run.
+    private static let failedRun = """
+        select gaia.enqueue('test.do.v1', '{}', 'm', run => 'r');
+        select gaia.enqueue_after('["test/m"]', 'test.do.v1', '{}', k, run => case when k <> 'b' then 'r' end)
+        from unnest(array['a', 'b', 'z']) k;
+        select gaia.end_job('test', 'm', 'discarded', gaia.new_error('permanent', 'test.failed', 'no'));
+        select gaia.cancel('test', k, 'm has failed', false) from unnest(array['a', 'b', 'z']) k
+        """
+
+    @Test(
+        "A retry that waits for a job holds no job that comes later, so two retries cannot wait for each other",
+        arguments: ["job", "job with a token", "run"], ["a", "b", "m"])
+    func retries(of target: String, held: String) async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.remember(subsystems: ["test"])
+            try await ledger.pool.script(Self.failedRun)
+            let token = target == "job" ? nil : try await ledger.record("m").token
+            try await ledger.pool.overlap("select from gaia.job where key = '\(held)' for update") {
+                if target == "run" {
+                    try await ledger.pool.script("select gaia.retry_run('r')")
+                } else {
+                    #expect(try await ledger.store.retry(Ledger.identity("m"), token: token) == "retried")
+                }
+            } meanwhile: {
+                try await ledger.pool.script("select from gaia.job where key > '\(held)' for update nowait")
+            }
+            #expect(try await ledger.lines("select key from gaia.job where finished_at is not null").isEmpty)
+        }
+    }
+
     @Test("Deleting answered waiters locks no job, and waits for no row")
     func answeredWaiters() async throws {
         try await Ledger.with { ledger in

@@ -126,8 +126,8 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
         SeededFault(.schemaAhead) { deployment in
             try await deployment.roles.administer(
                 """
-                insert into gaia.migration (name, namespace, version, release, oldest_release, functions_hash, signatures)
-                select name, namespace, version, '999.0.0', oldest_release, 0, signatures from gaia.migration
+                insert into gaia.migration (id, name, namespace, version, release, oldest_release, functions_hash, signatures)
+                select id + 1000, name, namespace, version, '999.0.0', oldest_release, 0, signatures from gaia.migration
                 """)
         },
         SeededFault(.synchronousCommitOff) { deployment in

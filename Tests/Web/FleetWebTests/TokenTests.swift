@@ -193,7 +193,7 @@ struct TokenTests {
             for token in [new, HTTPFleet.jwt("ada", "read:a")] { #expect(try await server.ask(token).status == 200) }
 
             let restore = tables.map {
-                "delete from gaia.\($0); insert into gaia.\($0) overriding system value table gaia.saved_\($0)"
+                "delete from gaia.\($0); insert into gaia.\($0) table gaia.saved_\($0)"
             }
             try await server.store.pool.script(
                 (["alter table gaia.away rename to access_version"] + restore).joined(separator: ";"))

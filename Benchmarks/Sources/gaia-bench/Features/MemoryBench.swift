@@ -309,7 +309,6 @@ private struct MemoryRun: Sendable {
                     order by n
                 ), added as (
                     insert into gaia.memory (id, owner, length, type, tags, language, content, content_hash, words)
-                    overriding system value
                     select id, owner, cardinality(words), 'fact', array['t' || turn % 10], 'simple', content,
                         sha256(convert_to(content, 'UTF8')), words
                     -- Faster than gaia.memory_words, which would also split these made-up words at their numbers.

@@ -132,7 +132,8 @@ begin
         select the_subsystem, key, type, coalesce(subject, ''), priority, group_name,
             case when group_name is null then 'ready' else 'behind' end, place, place, is_replaceable, ready_at, since
         from (
-            select *, nextval('gaia.backlog_position') as place from takeable where not is_cancelled or state = 'running' order by number
+            select *, gaia.next_number('gaia.backlog_position') as place
+            from takeable where not is_cancelled or state = 'running' order by number
         ) placed
         on conflict on constraint backlog_pkey do update
         set state = case backlog.state when 'new' then excluded.state else 'ready' end, priority = excluded.priority, ready_at = now(),

@@ -38,7 +38,7 @@ begin
     insert into gaia.backlog (subsystem, key, type, subject, priority, group_name, state, position, turn)
     select subsystem, key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
     from (
-        select job.*, nextval('gaia.backlog_position') as place
+        select job.*, gaia.next_number('gaia.backlog_position') as place
         from unnest(subsystems, keys) with ordinality as given (subsystem, key, number), gaia.job_by_key(given.subsystem, given.key) job
         where group_name is not null and claimed_at is null and finished_at is null
         order by number
@@ -63,7 +63,7 @@ begin
         insert into gaia.backlog (subsystem, key, type, subject, priority, group_name, state, position, turn)
         select subsystem, key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
         from (
-            select job.*, coalesce(group_position, nextval('gaia.backlog_position')) as place
+            select job.*, coalesce(group_position, gaia.next_number('gaia.backlog_position')) as place
             from unnest(batch.keys) as given (key), gaia.job_by_key(batch.subsystem, given.key) job) placed
         on conflict on constraint backlog_pkey do update
         set state = 'new', position = excluded.position, not_before = null, is_replaceable = false, replaced_by = null,

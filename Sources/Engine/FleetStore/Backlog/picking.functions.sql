@@ -68,7 +68,7 @@ create or replace function gaia.take(the_subsystem text, keys text[], workers bi
 language plpgsql as $$
 declare
     moment constant timestamptz := clock_timestamp();
-    number constant bigint := nextval('gaia.backlog_position');
+    number constant bigint := gaia.next_number('gaia.backlog_position');
 begin
     update gaia.backlog
     set state = 'taken', taken_at = moment, take_number = number, is_replaceable = false,

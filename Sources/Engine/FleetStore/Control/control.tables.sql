@@ -29,7 +29,7 @@ create table gaia.pause (
 
 -- The audit log of operators' actions. We write the row before we act, so no action goes unrecorded.
 create table gaia.operator_action (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     at timestamptz not null default now(),
     -- The name of the access token that the operator used.
     actor text not null,

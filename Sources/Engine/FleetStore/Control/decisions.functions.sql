@@ -107,7 +107,7 @@ begin
     end if;
     -- This cast raises an error unless the output is valid JSON. We need that, because the output becomes part of the job's result.
     perform the_output::json;
-    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    locked := gaia.job_to_decide(the_subsystem, the_key);
     if locked.state = 'discarded' and locked.errors -> -1 ->> 'code' = 'step.undecodable'
         and step is not null and the_output is not null then
         -- The handler could not decode the step's output. Make the step indeterminate again, so that gaia.resolve_step can replace it.

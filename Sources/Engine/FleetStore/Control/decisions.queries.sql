@@ -41,12 +41,12 @@ order by subsystem, key;
 -- name: resolve
 -- Resolves a job. The operator can pass the fencing token that they saw. If the job has run again since, we only answer 'changed'.
 -- $1 subsystem, $2 key, $3 decision, $4 output, $5 reason, $6 token or null, $7 step or null
-select case when $6::int8 <> (select token from gaia.job where subsystem = $1 and key = $2 for no key update) then 'changed'
+select case when $6::int8 <> (gaia.job_to_decide($1, $2)).token then 'changed'
     else gaia.resolve($1, $2, $3, $4, $5, $7) end as answer;
 
 -- name: retry
 -- $1 subsystem, $2 key, $3 a new payload or null, $4 the steps to repeat, $5 the fencing token that the operator saw, or null
-select case when $5::int8 <> (select token from gaia.job where subsystem = $1 and key = $2 for no key update) then 'changed'
+select case when $5::int8 <> (gaia.job_to_decide($1, $2)).token then 'changed'
     else gaia.retry($1, $2, $3, $4::text[]) end as answer;
 
 -- name: retryPlan

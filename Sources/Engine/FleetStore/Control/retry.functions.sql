@@ -263,6 +263,35 @@ begin
     perform gaia.count_steps(locked.subsystem, locked.key);
 end $$;
 
+-- Locks these jobs together with the cancelled jobs that depend on them, which a retry can run again too. Call it before you lock any
+-- of them: a dependent can come earlier in the order of locks, and two retries would then wait for each other.
+create or replace function gaia.lock_for_retry(subsystems text[], keys text[]) returns void
+language plpgsql set enable_seqscan = off set jit = off as $$
+begin
+    perform from (
+        with recursive reached (subsystem, key) as (
+            select * from unnest(subsystems, keys)
+            union
+            select dependent.subsystem, dependent.key
+            from reached, gaia.dependencies_on(reached.subsystem || '/' || reached.key) dependency,
+                gaia.job_by_key(dependency.subsystem, dependency.key) dependent
+            where not dependency.is_call and dependent.state = 'cancelled'
+        )
+        select * from reached order by subsystem, key
+    ) ordered, lateral (select from gaia.job where subsystem = ordered.subsystem and key = ordered.key for no key update) locked;
+end $$;
+
+-- Locks a job for an operator's retry or decision, and returns it. All its members are null if there is no such job.
+create or replace function gaia.job_to_decide(the_subsystem text, the_key text) returns gaia.job
+language plpgsql as $$
+declare
+    locked gaia.job;
+begin
+    perform gaia.lock_for_retry(array[the_subsystem], array[the_key]);
+    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    return locked;
+end $$;
+
 -- Retries these locked jobs, and the jobs that were cancelled because of them, where gaia.judge_retry allows it. Returns how many
 -- run again. Each keeps its key, its errors and its steps. We reset its attempts, its age and its deadline, and remove its expiry.
 -- `payloads` has a new payload or null for each job. This can take the lock of a backlog, so commit at once.
@@ -396,10 +425,9 @@ create or replace function gaia.retry(the_subsystem text, the_key text, the_payl
 returns text
 language plpgsql as $$
 declare
-    locked gaia.job;
+    locked constant gaia.job := gaia.job_to_decide(the_subsystem, the_key);
 begin
-    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
-    if not found then
+    if locked.key is null then
         return 'unknown';
     end if;
     repeat := coalesce(repeat, '{}');
@@ -474,12 +502,10 @@ begin
         outcome := 'unknown';
         return;
     end if;
-    perform from gaia.job
+    perform gaia.lock_for_retry(array_agg(subsystem), array_agg(key)) from gaia.job
     where run = the_run
       and (state in ('discarded', 'cancelled') or subsystem || '/' || key = any (repeat)
-           or finished_at is null and not gaia.has_begun(job) and (is_cleanup or repeat <> '{}'))
-    order by subsystem, key
-    for no key update;
+           or finished_at is null and not gaia.has_begun(job) and (is_cleanup or repeat <> '{}'));
     stopped := gaia.stopped_in_run(the_run, repeat);
     busy_job := gaia.busy_job(the_run);
     if busy_job is not null then

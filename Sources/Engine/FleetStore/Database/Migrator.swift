@@ -50,7 +50,8 @@ extension FleetStore {
     }
 
     /// Runs `body` in a transaction that has the lock for migrations. It waits without a limit, because an index can take hours.
-    /// Before the commit, all functions get their privileges and their `search_path`. So nobody sees a function without them.
+    /// Before the commit, all functions get their privileges and their `search_path`, and all counters their defaults. So nobody sees
+    /// one without them.
     ///
     /// We must not wait for the lock in a statement. A concurrent index build waits for all older statements, so both would wait forever.
     private func withMigrationLock(

@@ -6,7 +6,7 @@
 -- Events that must not be lost. A transaction writes them with the change that they report. The leading dispatcher publishes them
 -- to gaia.events, and deletes them when the broker has confirmed them. So each is published at least once.
 create table gaia.outbox (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     at timestamptz not null default now(),
     -- The routing key.
     topic text not null check (octet_length(topic) <= 255),

@@ -24,7 +24,8 @@ select set_config('role', pg_get_userbyid(nspowner), true) from pg_namespace whe
 -- One row for each migration, and for each time that a schema's functions were applied. Programs of all releases read this table, so its
 -- columns must stay.
 create table if not exists gaia.migration (
-    id integer generated always as identity primary key,
+    -- It has no sequence, because a copy of the database can lack the state of sequences. Only one migration runs at a time.
+    id integer primary key,
     name text not null,
     namespace text not null,
     -- The number of the schema's last migration. It never falls.
@@ -48,11 +49,14 @@ begin
 end $$;
 
 -- name: migrationProtect
--- The function belongs to the engine's schema, which the database may not have yet.
+-- The functions belong to the engine's schema, which the database may not have yet.
 do $$
 begin
     if to_regproc('gaia.protect_functions') is not null then
         perform gaia.protect_functions();
+    end if;
+    if to_regproc('gaia.protect_counters') is not null then
+        perform gaia.protect_counters();
     end if;
 end $$;
 
@@ -79,8 +83,9 @@ where index is not null;
 -- not fail.
 -- $1 name, $2 namespace, $3 version, $4 release, $5 oldest release, $6 hash of the functions, $7 the functions
 with recorded as (
-    insert into gaia.migration (name, namespace, version, release, oldest_release, functions_hash, signatures)
-    values ($1, $2, greatest($3::int8, (select max(version) from gaia.migration where name = $1)), $4, $5, $6, array(
+    insert into gaia.migration (id, name, namespace, version, release, oldest_release, functions_hash, signatures)
+    values ((select coalesce(max(id), 0) + 1 from gaia.migration),
+        $1, $2, greatest($3::int8, (select max(version) from gaia.migration where name = $1)), $4, $5, $6, array(
         select regexp_replace(coalesce(
                 'function ' || substring(definition from '^function (.*?)\slanguage\s'),
                 substring(definition from '^(?:recursive )?(view [\w.]+)'),

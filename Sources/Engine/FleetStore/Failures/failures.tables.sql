@@ -46,7 +46,7 @@ create index cause_count_recent on gaia.cause_count (minute) where length(name) 
 
 -- Changes that the leader has not yet added to gaia.cause_count. If jobs updated the counts themselves, they would wait for each other.
 create table gaia.cause_change (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     type text not null,
     fingerprint text not null,
     minute timestamptz not null,

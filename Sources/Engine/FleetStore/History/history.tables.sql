@@ -26,7 +26,7 @@ create table gaia.history (
 
 -- Counts that the leader has not added to gaia.history yet. Processes only append rows here, so they never wait for each other.
 create table gaia.history_entry (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     at timestamptz not null default clock_timestamp(),
     type text not null,
     succeeded bigint not null default 0,

@@ -394,7 +394,7 @@ begin
     if not found then return false; end if;
     -- Retention deletes subsystem, type and subject buckets later. If we deleted them here, gaia.pick would wait for the caller's commit.
     delete from gaia.limit_bucket bucket where bucket.rule = limit_remove.name and bucket.name !~ '^(subsystem|type|subject)\.';
-    perform nextval('gaia.limit_removal');
+    perform gaia.next_number('gaia.limit_removal');
     perform pg_notify('gaia_limit', '');
     return true;
 end $$;
@@ -425,7 +425,7 @@ declare
 begin
     delete from gaia.limit_closed where limit_closed.name = limit_open.name returning until into closed_until;
     if closed_until is null or closed_until <= clock_timestamp() then return false; end if;
-    perform nextval('gaia.limit_removal');
+    perform gaia.next_number('gaia.limit_removal');
     perform pg_notify('gaia_limit', '');
     return true;
 end $$;

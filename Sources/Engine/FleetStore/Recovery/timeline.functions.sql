@@ -1,6 +1,9 @@
 -- Keeps tokens rising across failovers and restores. A database that goes back in time forgets tokens that workers still use. So after
 -- any restart, failover or restore, tokens jump to the current time in microseconds since 1970. We issue less than one token a microsecond,
 -- so the new tokens are higher than all forgotten ones, even if the same backup is restored twice.
+--
+-- Every other counter jumps in the same way: ids, the order of a group, the numbers of questions. So none of them repeats a number that
+-- somebody has seen. That also covers logical replication, which copies the rows and lets each sequence begin at 1 again.
 
 -- A rented server can refuse the functions about its WAL and its control file, with any error. We then cannot tell a restart from a
 -- failover, so we assume a failover: the server's start time stands in for its timeline. This runs as the owner, because all roles must
@@ -61,11 +64,11 @@ select case
     then token_floor else gaia.token_floor() end as token
 from gaia.timeline order by id desc limit 1;
 
--- Like nextval, but the number is never below gaia.token_floor().
+-- Like nextval, but the number is never below gaia.token_floor(). Use it for every sequence.
 create or replace function gaia.next_number(counter regclass) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
-    lowest bigint := gaia.token_floor();
+    lowest bigint := (select token from gaia.current_floor);
     number bigint := nextval(counter);
 begin
     if number < lowest then
@@ -86,8 +89,29 @@ begin
     end if;
     return number;
 end $$;
--- A worker keeps its id while the database is restored. So ids jump as tokens do, and no new worker gets an id that is in use.
-alter table gaia.worker alter id set default gaia.next_number('gaia.worker_id');
+
+-- Makes each `bigserial` column of the fleet's tables take its numbers from gaia.next_number. 'gaia migrate' calls this before each commit.
+-- It refuses the counters that cannot jump: an identity column has no default to replace, and 32 bits cannot hold a time in microseconds.
+create or replace function gaia.protect_counters() returns void
+language plpgsql as $$
+declare
+    counter pg_catalog.record;
+begin
+    for counter in
+        select attrelid::regclass as relation, attname, atttypid = 'bigint'::regtype and attidentity = '' as can_jump,
+            pg_get_expr(adbin, adrelid) as expression
+        from pg_class join pg_attribute on attrelid = pg_class.oid left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
+        where relnamespace in (select to_regnamespace(namespace) from gaia.migration) and relkind in ('r', 'p') and not attisdropped
+          and (attidentity <> '' or starts_with(pg_get_expr(adbin, adrelid), 'nextval('))
+    loop
+        if not counter.can_jump then
+            raise exception 'the column % of % could repeat its numbers after a restore', counter.attname, counter.relation
+                using errcode = 'invalid_table_definition', hint = 'declare it as bigserial';
+        end if;
+        execute format('alter table %s alter %I set default %s',
+            counter.relation, counter.attname, replace(counter.expression, 'nextval(', 'gaia.next_number('));
+    end loop;
+end $$;
 
 -- Whether a token may have been issued before a failover or a restore. If so, its claim or lock may have ended in a commit that was lost.
 -- Between such an event and the moment when the leader notices it, we return true for every token.

@@ -49,7 +49,7 @@ create table gaia.signal (
     subsystem text not null,
     key text not null,
     signal_key text not null,
-    number bigint generated always as identity,
+    number bigserial,
     name text not null,
     -- Null if it was erased, or removed by retention.
     payload text,
@@ -64,7 +64,7 @@ create index signal_early on gaia.signal (sent_at) where is_early;
 
 -- The leader's to-do list. A row says that something happened that this job may be waiting for, such as a signal.
 create table gaia.wake (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     subsystem text not null,
     key text not null,
     -- The upstream job whose dependency the leader must check. If null, the leader checks the job's own waits: see gaia.wake_job.

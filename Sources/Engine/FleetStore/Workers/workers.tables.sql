@@ -6,10 +6,8 @@
 -- Job types stay known after their workers are gone. So the fleet can report jobs that wait for a worker, and can refuse a job that no
 -- worker could ever run.
 
-create sequence gaia.worker_id;
 create table gaia.worker (
-    -- The default is gaia.next_number, so that no id is reused after a restore. timeline.functions.sql sets that default.
-    id bigint primary key,
+    id bigserial primary key,
     name text not null,
     host text not null,
     process_id integer not null,

@@ -32,7 +32,7 @@ begin
 end $$;
 
 create table gaia.memory_user (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     principal text collate "C" not null,
     name text collate "C" not null,
     memories integer not null default 0,
@@ -56,7 +56,7 @@ create table gaia.memory_usage (
 
 -- The free space lets access counts change without new index entries.
 create table gaia.memory (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     owner bigint not null references gaia.memory_user on delete cascade,
     -- The number of words, for ranking.
     length integer not null,
@@ -89,7 +89,7 @@ create index memory_ended on gaia.memory (owner, replaced_by) where ended_at is 
 create index memory_words on gaia.memory using gin (words) with (fastupdate = off);
 
 create table gaia.memory_model (
-    id integer generated always as identity primary key,
+    id bigserial primary key,
     name text not null,
     dimensions integer not null,
     -- Memories below this id are older than the model. Those below backfill_below are not in gaia.memory_pending yet.
@@ -105,7 +105,7 @@ create table gaia.memory_vector (
     owner bigint not null,
     -- The user's vector_version when it was added.
     version bigint not null,
-    model integer not null references gaia.memory_model on delete cascade,
+    model bigint not null references gaia.memory_model on delete cascade,
     -- The signs of the numbers. pgvector compares these first.
     signs bit varying not null,
     -- Its length is 1. pgvector can cast this type, so you can install or remove the extension at any time.
@@ -117,7 +117,7 @@ create index memory_vector_owner on gaia.memory_vector (owner, model, version) i
 
 -- Memories that wait for a vector. The row of a deleted memory stays until a job finds that it is gone.
 create table gaia.memory_pending (
-    model integer not null references gaia.memory_model on delete cascade,
+    model bigint not null references gaia.memory_model on delete cascade,
     memory bigint not null,
     -- The key of the job memory.embed.v1 that has it.
     job text,

@@ -291,7 +291,9 @@ begin
             perform gaia.lock_backlog(part.subsystem);
             -- A debounced job keeps its turn, because the jobs that it has replaced are found by that turn.
             update gaia.backlog set position = place, turn = place
-            from (select *, nextval('gaia.backlog_position') as place from unnest(part.keys, part.taken_ats) as given (key, taken_at)) moved
+            from (
+                select *, gaia.next_number('gaia.backlog_position') as place
+                from unnest(part.keys, part.taken_ats) as given (key, taken_at)) moved
             where backlog.key = moved.key and subsystem = part.subsystem and coalesce(backlog.taken_at = moved.taken_at, false)
               and turn = position;
         end if;

@@ -50,7 +50,7 @@ create index pull_receipt_age on gaia.pull_receipt (at);
 -- The locks and permits that claims hold, and the locks that they wait for: see pull-holds.sql.
 create table gaia.pull_hold (
     -- For a lock, the number of its request.
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     worker bigint not null,
     epoch integer not null,
     subsystem text not null,

@@ -25,7 +25,7 @@ create table gaia.preference (
     starts time,
     ends time,
     zone text,
-    id bigint generated always as identity primary key
+    id bigserial primary key
 );
 create index preference_lesson on gaia.preference (lesson);
 create index preference_worker on gaia.preference (worker);
@@ -46,7 +46,7 @@ create index task_lesson on gaia.task (lesson);
 -- What sessions have asked a person about a task. A question outlives its session, and only attempts of this task get its answer.
 create table gaia.task_question (
     -- A person answers by this number, so the answer cannot reach a question that was asked later.
-    number bigint generated always as identity primary key,
+    number bigserial primary key,
     key text not null references gaia.task on delete cascade,
     session text not null,
     -- The fencing token of the last claim that has asked it. That claim does not expire while the question is open.
@@ -94,7 +94,7 @@ create table gaia.task_claim (
 create table gaia.used_path (
     path text collate "C" not null,
     key text not null,
-    id bigint generated always as identity primary key
+    id bigserial primary key
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index used_path_path on gaia.used_path (path);
 create index used_path_key on gaia.used_path (key);
@@ -107,6 +107,6 @@ create table gaia.task_cursor (
     turn bigint not null,
     paths text[] not null,
     created_at timestamptz not null default now(),
-    id bigint generated always as identity primary key
+    id bigserial primary key
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index task_cursor_bucket on gaia.task_cursor (bucket, since, turn);

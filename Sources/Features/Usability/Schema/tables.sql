@@ -136,7 +136,7 @@ create table usability.cohort (
 -- An alert can skip states, and goes back only if an answer is undone or it must make room. It is queued while its teacher has too many
 -- others, and ended if the struggle is over before a teacher closes it.
 create table usability.alert (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     class text collate "C" not null,
     learner text collate "C" not null,
     lesson text collate "C",

@@ -1,7 +1,7 @@
 -- Who can use `gaia web`.
 
 create table gaia.token (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     name text not null unique,
     -- Owns what the token creates. An id can be given out again after a restore, so this has random digits.
     principal text not null unique,
@@ -46,7 +46,7 @@ create table gaia.token_usage (
 
 -- One row for each job, schedule, signal or cancellation that came over HTTP and may not have ended. A key can be in a queue many times.
 create table gaia.unfinished_job (
-    id bigint generated always as identity primary key,
+    id bigserial primary key,
     -- SHA-256 of the principal, in hexadecimal.
     owner text not null,
     -- Empty for a schedule, and '(run)' for a cancelled run. The key is the schedule's name, or the SHA-256 of the run's name.
