@@ -50,4 +50,4 @@ def test_the_report_names_what_grows_and_where(rig: Rig, tmp_path: Path) -> None
     assert watch.returncode == 1
     assert [report[name]["trend"] for name in ("heap", "descriptors", "tasks")] == ["grows", "grows", "level"]
     assert report["descriptors"]["places"][0]["name"] == f"connections from clients of port {port}"
-    assert "ByteBuffer" in report["heap"]["places"][0]["name"] or "body" in report["heap"]["places"][0]["name"].lower()
+    assert "RequestBounds.read" in report["heap"]["places"][0]["name"], "it reads the bodies"
