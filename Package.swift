@@ -238,7 +238,7 @@ let package = Package(
         drivers.library("DurationText"),
         drivers.library("JSONText"),
         drivers.library("TextEncodings"),
-        drivers.library("SystemThreads", ["CLinux", "DurationText"]),
+        drivers.library("SystemThreads", ["CLinux", "DurationText", deque]),
         drivers.library("Spawning", ["CLinux", "SystemThreads"]),
         drivers.library("AMQPClient", ["CRabbitMQ", "Credentials", "SystemThreads", deque, log]),
         drivers.library("PostgresClient", ["CPostgres", "Credentials", "SystemThreads", deque, log]),
@@ -271,7 +271,8 @@ let package = Package(
         // Separate, so that a client builds without metrics.
         engine.library("FleetBrokerHealth", ["FleetObservability", "AMQPClient"]),
         engine.library(
-            "FleetStore", ["FleetModel", "FleetObservability", "JSONText", "PostgresClient", coreMetrics, log],
+            "FleetStore",
+            ["Digests", "FleetModel", "FleetObservability", "JSONText", "PostgresClient", coreMetrics, log],
             hasTexts: true),
         engine.library("FleetCoordination", ["FleetModel", "FleetStore", "PostgresClient", log]),
         engine.library(
@@ -607,6 +608,8 @@ let package = Package(
             name: "gaia-trial",
             dependencies: ["AllFeatures", "FleetCommands", "FleetHost", "FleetModel", "FleetStore", arguments],
             path: "Tests/Support/TrialRelease", swiftSettings: strict, linkerSettings: deployed),
+        // A service whose code crashes, computes and blocks.
+        usersService("unruly-service", at: "Tests/Support/UnrulyService"),
         // Two releases of a service, for a rolling deploy.
         usersService("rolling-service", at: "Tests/Support/RollingService"),
     ] + featureTargets

@@ -32,6 +32,7 @@ NOT_MODELLED = {
     "/v1/bulk-actions/{id}/continue past_failures": "the model follows only the first wave of a retry",
     "/v1/forget": "an erasure ends the life of a job, and test_hidden.py checks it",
     "/v1/dead/retry /v1/dead/drop": "the model has no dead letters, and drops jobs in another way",
+    "/v1/unpublished": "the model's broker refuses nothing; ContainmentTests checks them",
     "/v1/subsystems /v1/types /v1/tokens /v1/revocations": "they set the fleet up, and change no job",
     "/v1/files /v1/roots": "the model has no files; test_files.py and test_roots.py check them",
     "/v1/classes /v1/consents /v1/instances /v1/routes /v1/memory-models": "they belong to other features",

@@ -126,6 +126,40 @@ tests:
               summary: "Messages wait in gaia.dead, because no worker can run them"
               description: "gaia dead list says why. Fix the producer, then retry or drop them."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiadeadletters"
+  # GaiaResultsRefused
+  - <<: *usual
+    input_series:
+      - series: 'gaia_fleet_unpublished_results'
+        values: '0x4 1x40'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaResultsRefused
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaResultsRefused
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The broker refuses results, probably because a subscriber's queue is full"
+              description: "gaia status names the queue, and gaia results list counts the results."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaresultsrefused"
+  # GaiaQueuePolicyUnsafe
+  - <<: *usual
+    input_series:
+      - series: 'gaia_fleet_unsafe_queues'
+        values: '0x4 1x40'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: GaiaQueuePolicyUnsafe
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: GaiaQueuePolicyUnsafe
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "A policy of the broker can delete jobs or dead letters"
+              description: "gaia doctor names the queue and the policy."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaqueuepolicyunsafe"
   # GaiaDatabaseWentBack
   - <<: *usual
     input_series:

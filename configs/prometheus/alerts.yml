@@ -110,6 +110,22 @@ groups:
           summary: "Messages wait in {{ $labels.queue }}, because no worker can run them"
           description: "gaia dead list says why. Fix the producer, then retry or drop them."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiadeadletters'
+      - alert: GaiaResultsRefused
+        expr: 'max(last_over_time(gaia_fleet_unpublished_results[2m])) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The broker refuses results, probably because a subscriber's queue is full"
+          description: "gaia status names the queue, and gaia results list counts the results."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaresultsrefused'
+      - alert: GaiaQueuePolicyUnsafe
+        expr: 'max(last_over_time(gaia_fleet_unsafe_queues[2m])) > 0'
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A policy of the broker can delete jobs or dead letters"
+          description: "gaia doctor names the queue and the policy."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaqueuepolicyunsafe'
       - alert: GaiaDatabaseWentBack
         expr: 'max(last_over_time(gaia_fleet_database_failovers[2m])) > 0'
         for: 30s

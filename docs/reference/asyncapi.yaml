@@ -728,7 +728,7 @@ components:
     Priority: {description: Jobs with a higher priority start first. Any value but 0 needs a subsystem in the mode `fair`., maximum: 100,
       minimum: -100, type: integer}
     RejectionReason:
-      enum: [too-large, malformed, unknown-type, missing-key, invalid-json, invalid-parameters, conflict, unroutable]
+      enum: [too-large, malformed, unknown-type, missing-key, invalid-json, invalid-parameters, crashes-workers, conflict, unroutable]
     Schedule:
       additionalProperties: false
       dependencies:

@@ -10,6 +10,7 @@ PASSED_ON = re.compile(r'code\b|failure\.code|.*\.rawValue|.*\["code"\]|note\("c
 # Python's names for these differ from Swift's.
 STATUSES = {"content_too_large": 413, "range_not_satisfiable": 416, "unprocessable_content": 422}
 CONDITIONS = {
+    "invalid_table_definition": "42P16",
     "null_value_not_allowed": "22004",
     "invalid_parameter_value": "22023",
     "unique_violation": "23505",

@@ -44,6 +44,7 @@ jobs:
 
 rejections:
   conflict: The key belongs to a job with another type or payload. Choose another key.
+  crashes-workers: Workers died or hung in the type's `init(from:)` or `validate()` with this payload. Correct the payload or that code.
   expired: The `expiration` that the producer set passed before a worker got the message.
   invalid-json: The body is not JSON in UTF-8, nests deeper than 100 levels, or names a member twice. Or it is not a valid request.
   invalid-parameters: The payload does not fit the type; compare it with `gaia types TYPE`. Or a request was refused and had no `reply_to`.
@@ -144,6 +145,7 @@ sql:
   "22023": An argument is not valid. The message says which.
   "23505": The key belongs to another job or signal, or the step is already recorded.
   "42501": The application's role lacks a grant, or cannot call this function. The message says which.
+  42P16: A migration has added a counter that could repeat its numbers after a restore. Declare it as `bigserial`.
   "54000": A bound is reached, such as the number of signals that a job has not read.
   "55000": The state does not allow this. For example, the job has ended, or the attempt no longer owns it.
   55P03: Another transaction keeps the lock's name or a table busy. Try again.

@@ -4,6 +4,8 @@ import SystemThreads
 
 /// Consumes from queues over its own connection, with one channel per subscription, and reconnects automatically.
 ///
+/// A quorum queue without a majority blocks or closes the whole connection. So queues that must fail alone need a consumer each.
+///
 /// ```swift
 /// let consumer = AMQPConsumer(configuration: configuration, subscriptions: [AMQPSubscription(queue: "jobs", prefetch: 500)],
 ///                             logger: logger)
@@ -32,6 +34,7 @@ package final class AMQPConsumer: Sendable {
     let context: LinkContext
     let subscriptions: [AMQPSubscription]
     let maxBatch: Int
+    let failsAtStart: @Sendable () -> Bool
     let inbox = Inbox<Command>()
     let generation = Atomic<UInt32>(0)
     /// Set when no more deliveries can arrive.
@@ -44,15 +47,17 @@ package final class AMQPConsumer: Sendable {
     ///   - topology: declared after every connect, before consuming. If the user may not declare it, it is only checked.
     ///   - maxBatch: maximum number of deliveries in one array.
     ///   - onEvent: called on the IO thread, so it must return at once.
+    ///   - failsAtStart: asked if the broker refuses all subscriptions of the first connection. With false they are tried again.
     package init(
         configuration: AMQPConfiguration, subscriptions: [AMQPSubscription], topology: AMQPTopology = AMQPTopology(),
         maxBatch: Int = AMQPConsumer.defaultMaxBatch, logger: Logger,
-        onEvent: (@Sendable (AMQPLinkEvent) -> Void)? = nil
+        onEvent: (@Sendable (AMQPLinkEvent) -> Void)? = nil, failsAtStart: @escaping @Sendable () -> Bool = { true }
     ) {
         precondition(maxBatch > 0, "maxBatch must be at least 1")
         context = LinkContext(configuration: configuration, topology: topology, logger: logger, onEvent: onEvent)
         self.subscriptions = subscriptions
         self.maxBatch = maxBatch
+        self.failsAtStart = failsAtStart
     }
 
     /// Connects, and reconnects whenever the connection is lost, until ``close()`` is called or the task is cancelled. Both close
@@ -111,6 +116,9 @@ package final class AMQPConsumer: Sendable {
     package func close() async {
         inbox.post(.close)
         if canStart.exchange(false, ordering: .relaxed) { end() }
+        // The thread can be inside a call that gets no answer, such as a subscription to a queue without a majority.
+        let timer = startTimer(context.configuration.closeTimeout * 2) { [context] in context.control.abort() }
+        defer { timer.cancel() }
         await ended.waitUncancelled()
     }
 

@@ -94,6 +94,11 @@ package final class AMQPPublisher: Sendable {
     ///
     /// - Returns: one outcome per message, in the same order. Errors are reported as outcomes; it never throws.
     package func publish(_ messages: [AMQPMessage]) async -> [AMQPPublishOutcome] {
+        await publish(messages, within: nil)
+    }
+
+    /// The same with a shorter time limit than the publish timeout.
+    package func publish(_ messages: [AMQPMessage], within limit: Duration?) async -> [AMQPPublishOutcome] {
         guard !messages.isEmpty else { return [] }
         let batch = PublishBatch(messages: messages, deadline: .now + publishTimeout)
         let refusal = admit(messages.count)
@@ -102,6 +107,8 @@ package final class AMQPPublisher: Sendable {
         } else if !inbox.post(.publish(batch)) {
             batch.giveUp(unsent: "the publisher is closed")
         }
+        let timer = limit.map { startTimer($0) { self.cancel(batch) } }
+        defer { timer?.cancel() }
         let outcomes = await batch.answer.waitUncancelled(onCancel: { cancel(batch) })
         state.withLock { state in
             if refusal == nil { state.pending -= messages.count }

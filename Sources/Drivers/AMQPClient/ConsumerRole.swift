@@ -99,7 +99,7 @@ final class ConsumerRole: LinkRole {
         }
         // One bad queue must not stop the others. But if none can be served at the start, report it.
         let isServing = lanes.contains { if case .cancelled = $0.status { false } else { true } }
-        if let failure, !isServing, !hasServed { throw failure }
+        if let failure, !isServing, !hasServed, consumer.failsAtStart() { throw failure }
         hasServed = true
     }
 

@@ -7,6 +7,7 @@ struct LinkContext: Sendable {
     let topology: AMQPTopology
     let logger: Logger
     let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
+    let control = SocketControl()
 }
 
 /// The part of a connection that differs between consuming and publishing. Only the IO thread uses it.
@@ -45,7 +46,6 @@ final class LinkDriver<Role: LinkRole> {
     private var configuration: AMQPConfiguration { context.configuration }
     private let role: Role
     private let wakeup: Wakeup
-    private let control = SocketControl()
     private var generation: UInt32 = 0
     /// Whether a connection was fully set up once. Later refusals may be temporary, for example while a password is changed or
     /// the broker's user database is restored. So they are retried.
@@ -108,7 +108,7 @@ final class LinkDriver<Role: LinkRole> {
     /// Returns after a clean close. Sets `link` as soon as the connection is established.
     private func serve(_ endpoint: AMQPEndpoint, _ link: inout Link?) throws(AMQPError) {
         let connection = try RabbitConnection.open(
-            endpoint, configuration, control: control, channels: role.channels)
+            endpoint, configuration, control: context.control, channels: role.channels)
         let opened = Link(connection, configuration, channels: role.channels)
         link = opened
         generation += 1

@@ -1,9 +1,11 @@
 #include "Threads.h"
 
 #include <errno.h>
+#include <sched.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 struct start {
     char name[16];
@@ -34,6 +36,9 @@ int gaia_thread_start(
         sigset_t blocked, before;
         sigfillset(&blocked);
         sigdelset(&blocked, SIGPROF);
+        // A crash raises one of these in the thread itself. If it were blocked, the process would die without a backtrace.
+        static const int crashes[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
+        for (size_t index = 0; index < sizeof(crashes) / sizeof(*crashes); index++) sigdelset(&blocked, crashes[index]);
         pthread_sigmask(SIG_SETMASK, &blocked, &before);
         pthread_t made;
         code = pthread_create(thread == NULL ? &made : thread, &attributes, run, start);
@@ -42,4 +47,10 @@ int gaia_thread_start(
     pthread_attr_destroy(&attributes);
     if (code != 0) free(start);
     return code;
+}
+
+int gaia_usable_cores(void) {
+    cpu_set_t cores;
+    // The call fails on a machine with more cores than the set has room for.
+    return sched_getaffinity(0, sizeof(cores), &cores) == 0 ? CPU_COUNT(&cores) : (int)sysconf(_SC_NPROCESSORS_ONLN);
 }

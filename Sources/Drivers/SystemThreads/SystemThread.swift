@@ -7,8 +7,8 @@ import Glibc
 /// Threads for blocking work: event loops, blocking libraries, files. Swift's own pool has only one thread per core and must not
 /// be blocked.
 ///
-/// All signals are blocked on these threads, because the program's other threads handle them. The only exception is the signal of
-/// the profiler. Thread names are cut to 15 bytes by Linux. They appear in `ps -T`, in `top` and in `gaia profile tasks`.
+/// All signals are blocked on these threads, because the program's other threads handle them. The exceptions are the signals of
+/// a crash and of the profiler. Thread names are cut to 15 bytes by Linux. They appear in `ps -T`, in `top` and in `gaia profile tasks`.
 package enum SystemThread {
     /// The system refused to start a thread.
     package struct Refusal: Error, CustomStringConvertible {

@@ -71,7 +71,7 @@ package struct BrokerDefinitions: Sendable {
         }
 
         /// The role's tags, which give access to the management plugin. Those who can run the doctor need it.
-        package var tags: [String] { [.worker, .dispatcher, .producer].contains(self) ? [] : ["monitoring"] }
+        package var tags: [String] { [.worker, .producer].contains(self) ? [] : ["monitoring"] }
 
         private static let nothing = "^$"
         private static let everything = "^gaia[.].+$"

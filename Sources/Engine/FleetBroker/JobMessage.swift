@@ -340,6 +340,7 @@ package struct Rejection: Error, Sendable, Equatable, CustomStringConvertible {
         case missingKey = "missing-key"
         case invalidJSON = "invalid-json"
         case invalidParameters = "invalid-parameters"
+        case crashesWorkers = "crashes-workers"
         case conflict = "conflict"
         case unroutable = "unroutable"
     }

@@ -66,6 +66,14 @@ package final class LinkStatus: Sendable {
     /// When the current connection was opened. Nil if there is none.
     package var connectedSince: ContinuousClock.Instant? { state.withLock { $0.isUp ? $0.since : nil } }
 
+    /// Why the broker refuses a subscription, or why there has been no connection for at least this long. Nil if all is well.
+    package func fault(lasting patience: Duration) -> String? {
+        state.withLock { state in
+            if let refusal = state.refusals.min(by: { $0.key < $1.key }) { return refusal.value }
+            return !state.isUp && .now - state.since >= patience ? state.error ?? "the broker does not answer" : nil
+        }
+    }
+
     /// Adds problems and facts to a health report.
     package func describe(in health: inout ComponentHealth) {
         let state = state.withLock { $0 }
@@ -87,10 +95,21 @@ package final class LinkStatus: Sendable {
     }
 
     /// For `MetricsRegistry.collect(_:)`.
-    package func samples() -> [MetricSample] {
-        let state = state.withLock { $0 }
-        let blocked = state.blockedBefore + (state.blockedSince.map { .now - $0 } ?? .zero)
-        let labels = [("part", part), ("role", role)]
+    package func samples() -> [MetricSample] { Self.samples(of: [self]) }
+
+    /// The same for several connections with one role. Their counts are added, and they are up if one of them is.
+    package static func samples(of links: [LinkStatus]) -> [MetricSample] {
+        guard let first = links.first else { return [] }
+        var (state, blocked) = (State(), Duration.zero)
+        for own in links.map({ $0.state.withLock { $0 } }) {
+            state.isUp = state.isUp || own.isUp
+            state.connects += own.connects
+            state.losses += own.losses
+            state.failures += own.failures
+            state.consumersCancelled += own.consumersCancelled
+            blocked = max(blocked, own.blockedBefore + (own.blockedSince.map { .now - $0 } ?? .zero))
+        }
+        let labels = [("part", first.part), ("role", first.role)]
         return [
             MetricSample(
                 "gaia_broker_link_up", .gauge, help: "Whether there is a connection to the broker.", labels,

@@ -47,7 +47,7 @@ package struct ProcessFailure: Error, CustomStringConvertible {
         case let error as any ExitStatusError:
             (status, description, hasLines) = (error.exitStatus, error.text, error.hasLines)
         case is ConfigurationError: (status, description) = (.configuration, "\(error)")
-        case is NotReady, is BrokerNotReady: (status, description) = (.unavailable, "\(error)")
+        case is NotReady, is BrokerNotReady, is TableLock: (status, description) = (.unavailable, "\(error)")
         case is RegistrationRefused: (status, description) = (.refused, "\(error)")
         case is UnknownZone: (status, description) = (.usage, "\(error)")
         case let error as AMQPError:

@@ -149,6 +149,7 @@ package final class Dispatcher: Service {
             Duty("workflow", WorkflowDuty(store: store, poll: poll).round),
             Duty("outbox", wakeUp: eventsDue, context.publishOutbox),
             Duty("results", wakeUp: resultsDue, context.publishResults),
+            Duty("repeat", context.repeatResults),
             Duty("cancel", context.cancelJobs),
             Duty("history", context.foldHistory),
             Duty("measure", context.measure),

@@ -6,6 +6,7 @@ import FleetObservability
 import FleetStore
 import Logging
 import PostgresClient
+import Synchronization
 import Tracing
 
 /// Serves enqueue requests from the queue `gaia.enqueue`. A request can have many jobs. Immediate jobs are published to the
@@ -29,10 +30,15 @@ final class EnqueueService: Sendable {
     private let consumer: AMQPConsumer
     private let counters: [EnqueueResult.Status: Counter]
     private let logger: Logger
+    /// When each reply queue has first and last refused an answer.
+    private let refusing = Mutex<[String: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)]>([:])
     private let done = AsyncStream.makeStream(of: Never.self)
 
     /// How long to wait for broker or database before the jobs of a request are reported as failed.
     static let patience: Duration = .seconds(30)
+    /// How long an answer waits for its queue. RabbitMQ 3.10 was seen to refuse messages for five seconds after it had lost a node.
+    private static let answerWait: Duration = .seconds(10)
+    private static let refusingMax = 100
     /// How long immediate jobs wait for the ledger. They must reach their queues also while the database is unreachable.
     private static let ledgerWait: Duration = .seconds(5)
 
@@ -164,27 +170,39 @@ final class EnqueueService: Sendable {
             contentType: "application/json", correlationID: request.correlationID ?? request.messageID,
             messageID: request.messageID.map { "\($0.prefix(utf8Count: 240))/answer" }, type: "gaia.enqueue.answer")
         let message = AMQPMessage(exchange: "", routingKey: replyTo, properties: properties, body: body)
-        var outcome = AMQPPublishOutcome.refused
-        let end = ContinuousClock.now + Self.patience
         var failures = 0
         // Retry only the answer. If the request were redelivered, all its jobs would be published again.
         while true {
-            outcome = await publisher.publish([message])[0]
-            guard case .refused = outcome, ContinuousClock.now < end else { break }
-            failures += 1
-            do { try await Task.sleep(for: RetryLoop().pause(afterFailure: failures)) } catch { break }
-        }
-        switch outcome {
-        case .confirmed: consumer.acknowledge([delivery.tag])
-        case .refused, .returned, .unsendable:
+            let outcome = await publisher.publish([message], within: Self.answerWait)[0]
+            switch outcome {
+            case .confirmed: return consumer.acknowledge([delivery.tag])
+            case .refused where isWorthRetrying(replyTo):
+                failures += 1
+                if (try? await Task.sleep(for: RetryLoop().pause(afterFailure: failures))) != nil { continue }
+            case .unsendable: break
+            case _ where outcome.isRefusal(isOpen: publisher.isOpen): break
+            default:
+                // The request is redelivered and answered again. Its jobs are recognised by their keys.
+                logger.warning(
+                    "the answer to an enqueue request was not confirmed, so the request is served again: \(outcome)")
+                return consumer.reject([delivery.tag], requeue: true)
+            }
             logger.error(
                 "an enqueue request was served, but the answer to \(replyTo) could not be delivered: \(outcome)")
-            await conclude(delivery, flaw: flaw)
-        case .unknown, .notSent:
-            // The request is redelivered and answered again. Its jobs are recognised by their keys.
-            logger.warning(
-                "the answer to an enqueue request was not confirmed, so the request is served again: \(outcome)")
-            consumer.reject([delivery.tag], requeue: true)
+            return await conclude(delivery, flaw: flaw)
+        }
+    }
+
+    /// Notes that a reply queue has refused an answer. Only a few requests are served at once, so a client whose queue stays full must
+    /// not make each of its requests wait.
+    private func isWorthRetrying(_ queue: String) -> Bool {
+        let now = ContinuousClock.now
+        return refusing.withLock { refusing in
+            refusing = refusing.filter { now - $0.value.last < Self.patience * 2 }
+            guard refusing[queue] != nil || refusing.count < Self.refusingMax else { return false }
+            let first = refusing[queue]?.first ?? now
+            refusing[queue] = (first, now)
+            return now - first < Self.answerWait
         }
     }
 

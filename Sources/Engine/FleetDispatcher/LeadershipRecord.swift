@@ -224,6 +224,7 @@ package final class LeadershipRecord: Sendable {
         "waiting_jobs": "Jobs that wait for other jobs, including blocked jobs.",
         "blocked_jobs": "Jobs that are blocked because an upstream job has failed.",
         "dead_jobs": "Discarded jobs that are kept for an operator.",
+        "unpublished_results": "Results and replies that the broker has refused, up to 10,000.",
         "workers": "Workers that are running, including those that pull over HTTP.",
         "lease_age_seconds": "The longest time since a worker has renewed its lease.",
         "locks": "Locks that are held.",

@@ -241,7 +241,7 @@ struct OrderedService: Sendable {
     /// - Returns: the repeats that can be acknowledged. The others do not hold up their groups, since their jobs have places.
     private func answerRepeats(_ verdicts: inout Verdicts) async throws -> [AMQPDeliveryTag] {
         var answered: [AMQPDeliveryTag] = []
-        var results: [(tag: AMQPDeliveryTag, message: AMQPMessage)] = []
+        var results: [(tag: AMQPDeliveryTag, name: UnpublishedResult, message: AMQPMessage)] = []
         for (entry, answer) in zip(verdicts.repeats, try await store.noteRepeats(verdicts.repeats.map(\.job))) {
             let (job, tag) = (entry.job, entry.delivery.tag)
             switch answer {
@@ -249,22 +249,32 @@ struct OrderedService: Sendable {
             case .waiting: answered.append(tag)
             case .finished(let result):
                 answered.append(tag)
-                results.append((tag, result.message(correlationID: job.correlationID)))
+                let id = job.correlationID
+                results.append(
+                    (
+                        tag, UnpublishedResult(job.identity, replyTo: nil, correlationID: id),
+                        result.message(correlationID: id)
+                    ))
                 if let queue = job.replyTo, !queue.isEmpty {
-                    results.append((tag, result.reply(to: queue, correlationID: job.correlationID)))
+                    let name = UnpublishedResult(job.identity, replyTo: queue, correlationID: id)
+                    results.append((tag, name, result.reply(to: queue, correlationID: id)))
                 }
             }
         }
         if results.isEmpty { return answered }
-        var unconfirmed: Set<AMQPDeliveryTag> = []
-        for (result, outcome) in zip(results, await publisher.publish(results.map(\.message))) {
-            switch outcome {
-            case .confirmed: break
-            case .unknown, .notSent: unconfirmed.insert(result.tag)
-            case .refused, .returned, .unsendable:
-                logger.warning("the answer to a repeat is dropped, and the ledger keeps the result: \(outcome)")
+        var (unconfirmed, refused): (Set<AMQPDeliveryTag>, [UnpublishedResult]) = ([], [])
+        // All groups wait meanwhile, and a queue without a majority never answers.
+        let outcomes = await publisher.publish(results.map(\.message), within: .seconds(2))
+        for (result, outcome) in zip(results, outcomes) where outcome != .confirmed {
+            if case .unsendable(let reason) = outcome {
+                logger.error("the answer to a repeat cannot be sent and is dropped: \(reason)")
+            } else if outcome.isRefusal(isOpen: publisher.isOpen) {
+                refused.append(result.name)
+            } else {
+                unconfirmed.insert(result.tag)
             }
         }
+        try await store.keepUnpublished(refused)
         return answered.filter { !unconfirmed.contains($0) }
     }
 }

@@ -10,10 +10,8 @@ extension DutyContext {
     private static let batchMax = 500
     /// For results that were postponed, and in case a notification is lost.
     private static let poll: Duration = .seconds(1)
-    /// The pause after a queue has refused a message is a tenth of the result's age, within these limits.
-    private static let pauses: ClosedRange<Duration> = .seconds(5)...Duration.seconds(300)
-    /// As in a worker, a reply or an event that is still refused after this time is dropped. `gaia.results` has the same facts.
-    private static let patience: Duration = .seconds(30)
+    /// The pause after ended jobs could not leave the backlog.
+    private static let settlingPause: Duration = .seconds(5)
 
     func publishResults(term: Int64) async throws -> Duration {
         let found = try await store.dueResults(atMost: Self.batchMax, term: term)
@@ -23,41 +21,36 @@ extension DutyContext {
         let messages = due.map(Self.messages)
         var outcomes = await publisher.publish(Array(messages.joined()))[...]
         let isOpen = publisher.isOpen
-        var (ends, lost): ([(due: DueResult, pause: Duration?)], AMQPPublishOutcome?) = ([], nil)
-        var dropped: [JobIdentity] = []
+        var (ended, refused, lost): ([DueResult], [UnpublishedResult], AMQPPublishOutcome?) = ([], [], nil)
+        var droppedEvents = 0
         for (row, messages) in zip(due, messages) {
-            let own = Array(outcomes.prefix(messages.count))
-            outcomes.removeFirst(messages.count)
-            var (isRefused, isLost) = (false, false)
-            for (index, outcome) in own.enumerated() where outcome != .confirmed {
+            var isLost = false
+            for (message, outcome) in zip(messages, outcomes) where outcome != .confirmed {
                 if case .unsendable(let reason) = outcome {
                     logger.error("results: a message about \(row.identity) cannot be sent and is dropped: \(reason)")
-                } else if outcome.isRefusal(isOpen: isOpen) {
-                    isRefused = isRefused || index == 0 || row.age < Self.patience
-                } else {
+                } else if !outcome.isRefusal(isOpen: isOpen) {
                     (isLost, lost) = (true, outcome)
+                } else if message.exchange == FleetBroker.eventsExchange {
+                    droppedEvents += 1
+                } else {
+                    let queue = message.exchange.isEmpty ? message.routingKey : nil
+                    refused.append(
+                        UnpublishedResult(row.identity, replyTo: queue, correlationID: message.properties.correlationID)
+                    )
                 }
             }
-            // A refused result is postponed, so that one full queue does not hold up the results of other jobs.
-            let pause = min(max(row.age / 10, Self.pauses.lowerBound), Self.pauses.upperBound)
-            if isLost { continue }
-            ends.append((row, isRefused ? pause : nil))
-            if !isRefused, own.contains(where: { $0.isRefusal(isOpen: isOpen) }) { dropped.append(row.identity) }
+            outcomes.removeFirst(messages.count)
+            if !isLost { ended.append(row) }
         }
-        let done = try await store.published(ends, term: term)
-        let refused = ends.filter { $0.pause != nil }
-        if let first = refused.first {
+        // First, so that a refused result always has a row in one of the two tables.
+        try await store.keepUnpublished(refused)
+        let done = try await store.published(ended.map { ($0, nil) }, term: term)
+        if droppedEvents > 0 {
             logger.warning(
-                "results: a full queue refused messages of \(counted(refused.count, "job")), such as \(first.due.identity); trying again"
-            )
-        }
-        if let first = dropped.first {
-            logger.warning(
-                "results: refused replies or events of \(counted(dropped.count, "job")), such as \(first), are dropped; the results are in gaia.results"
-            )
+                "results: the broker refused \(counted(droppedEvents, "event")); their results have the same facts")
         }
         if let lost { throw Unconfirmed(what: "results", outcome: lost) }
-        return found.count == Self.batchMax && done + refused.count > 0 ? .zero : Self.poll
+        return found.count == Self.batchMax && done > 0 ? .zero : Self.poll
     }
 
     /// Removes the jobs from the backlog. If that fails for a subsystem, its results are postponed, so that the others go on.
@@ -70,7 +63,7 @@ extension DutyContext {
                 try await store.settleEnded(rows.map(\.identity), term: term)
             } catch  where DatabaseFault.isLocal(error) {
                 logger.error("results: ended jobs of \(subsystem) cannot leave the backlog; trying again: \(error)")
-                let postponed: [(due: DueResult, pause: Duration?)] = rows.map { ($0, Self.pauses.lowerBound) }
+                let postponed: [(due: DueResult, pause: Duration?)] = rows.map { ($0, Self.settlingPause) }
                 try await store.published(postponed, term: term)
                 failed.insert(subsystem)
             }

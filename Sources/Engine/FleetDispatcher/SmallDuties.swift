@@ -52,6 +52,7 @@ extension DutyContext {
                 return message
             })
         try await store.published(zip(events, outcomes).filter { $1 == .confirmed }.map(\.0))
+        try await store.postpone(zip(events, outcomes).filter { $1 == .refused }.map(\.0))
         if let outcome = outcomes.first(where: { $0 != .confirmed }) {
             throw Unconfirmed(what: "events", outcome: outcome)
         }

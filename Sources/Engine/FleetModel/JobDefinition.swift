@@ -229,6 +229,9 @@ public struct JobProgress: Sendable, Equatable {
 /// **Cancellation.** Timeouts, deadlines, `gaia job cancel` and shutdown cancel the handler's task. Handlers must react to it, as
 /// `Task.sleep` and most async functions do.
 ///
+/// **Computing and blocking.** A handler can do both without `await`: the worker gives other handlers further threads. In a long loop,
+/// call `Task.checkCancellation()`. Do not block in `Task { … }`, which runs on Swift's shared threads.
+///
 /// **Errors.** Throw a ``JobFailure`` to choose between a retry and a permanent failure, or a ``JobSnooze`` to run later without
 /// using an attempt. After any other error, a repeatable job is retried.
 public struct JobDefinition: Sendable {

@@ -35,6 +35,10 @@ package enum SubsystemNotice {
         "the kernel has no Landlock, so its programs can use all files that their user can: docs/security.md"
     /// The names of the commands follow.
     package static let freeArguments = "jobs can choose the arguments or the directory of these commands:"
+    /// The broker's error follows.
+    package static let noQueue = "cannot consume from its queue:"
+    /// The key of the job follows.
+    package static let stuckDecoding = "decoding or validating a payload does not end, for the job"
 }
 
 extension Subsystem {

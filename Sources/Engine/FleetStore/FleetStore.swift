@@ -49,6 +49,8 @@ package struct FleetStore: Sendable {
         return try await pool.execute(statement, arguments)
     }
 
+    /// After this statement, a transaction waits only a moment for a lock.
+    package static var impatient: PostgresStatement { SQL.impatient }
     /// The last statement of a transaction that has shortened its lock timeout.
     package static var patientCommit: PostgresStatement { SQL.patientCommit }
 

@@ -17,7 +17,7 @@ package enum DeliveryTag: Sendable, Hashable {
     func canReplace(_ other: DeliveryTag?) -> Bool {
         switch (self, other) {
         case (.message, nil): true
-        case (.message(let new), .message(let old)?): old.generation < new.generation
+        case (.message(let new), .message(let old)?): old.channel == new.channel && old.generation < new.generation
         default: false
         }
     }

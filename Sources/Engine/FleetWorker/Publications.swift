@@ -7,17 +7,18 @@ import FleetStore
 extension Publication {
     /// Adds the result event, the reply to this delivery, and the replies to repeats that wait.
     package mutating func answer(with result: JobResult, replyTo: String?, correlationID: String?, waiters: [Waiter]) {
+        job = result.identity
         required.append(result.message(correlationID: correlationID))
         var answered: Set<Waiter> = []
         if let replyTo {
-            bestEffort.append(result.reply(to: replyTo, correlationID: correlationID))
+            required.append(result.reply(to: replyTo, correlationID: correlationID))
             answered.insert(
                 Waiter(
                     identity: result.identity, replyTo: replyTo, correlationID: correlationID ?? result.identity.key))
         }
         for waiter in waiters where answered.insert(waiter).inserted {
             guard let replyTo = waiter.replyTo else { continue }
-            bestEffort.append(result.reply(to: replyTo, correlationID: waiter.correlationID))
+            required.append(result.reply(to: replyTo, correlationID: waiter.correlationID))
         }
         self.waiters = waiters
     }

@@ -43,7 +43,13 @@ public final class Worker: Service {
     let pool: PostgresPool
     package let store: FleetStore
     let publisher: AMQPPublisher
-    let consumer: AMQPConsumer
+    let consumer: QueueConsumers
+    /// Runs the application's code: handlers, and the decoding of payloads.
+    let handlerThreads: ElasticExecutor
+    /// Renews the lease and cancels handlers, whatever other code does with its threads.
+    let upkeepThreads = ElasticExecutor("worker-upkeep", width: 1, threadsMax: 16)
+    let cancellationsDue = AsyncSignal()
+    let decoding = DecodingWatch()
     /// Nil for an intake: it runs no jobs, so its lease is enough.
     let liveness: LivenessLock?
     let locks: LockClient
@@ -77,11 +83,11 @@ public final class Worker: Service {
     let tracing: WorkerTracing?
     let retryLines = Mutex(LogRateLimiter())
     let logFailureLines = Mutex(LogRateLimiter())
+    let refusalLines = Mutex(LogRateLimiter())
     let parkingLines = Mutex(LogRateLimiter())
     /// When a picked job of each type was first and last parked.
     let parkingTimes = Mutex<[String: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)]>([:])
     let publishing = LinkStatus(role: "publish", part: "worker")
-    let consuming = LinkStatus(role: "consume", part: "worker")
     let consumerCheck: ConsumerCheck
     let databaseRecord: DatabaseRecord
     /// When the broker last confirmed a message.
@@ -90,6 +96,8 @@ public final class Worker: Service {
 
     /// How long each connection can take to close.
     private static let closeLimit: Duration = .seconds(2)
+    /// The most handlers that can compute or block at the same time.
+    private static let handlerThreadsMax = 512
 
     /// - Parameters:
     ///   - owned: more handlers, with resources. The worker closes them in this order when it ends.
@@ -128,7 +136,7 @@ public final class Worker: Service {
         self.logger = logger
         self.onReady = onReady
         subsystems = Set(definitions.map(\.type.subsystem)).sorted()
-        let topology = FleetBroker.topology(subsystems: subsystems)
+        handlerThreads = ElasticExecutor("handler", threadsMax: Self.handlerThreadsMax)
         var amqp = configuration.amqp
         amqp.retriesFirstLogin = true
         amqp.closeTimeout = Self.closeLimit
@@ -138,23 +146,10 @@ public final class Worker: Service {
             configuration: amqp, topology: FleetBroker.topology(subsystems: []), logger: logger,
             onEvent: { [publishing] in publishing.note($0) })
         amqp.connectionName = "\(configuration.name) consuming"
-        consumer = AMQPConsumer(
-            configuration: amqp,
-            subscriptions: subsystems.map { subsystem in
-                AMQPSubscription(
-                    queue: FleetBroker.jobsQueue(subsystem),
-                    prefetch: configuration.prefetch(of: subsystem, slots: configuration.slotCount(of: subsystem)),
-                    consumerTag: configuration.name)
-            },
-            topology: topology, logger: logger,
-            onEvent: { [brokerHints, consuming, subsystems] event in
-                consuming.note(event)
-                switch event {
-                case .consumerCancelled(let queue): brokerHints.doubt([FleetBroker.subsystem(ofQueue: queue)])
-                case .disconnected: brokerHints.doubt(subsystems)
-                default: break
-                }
-            })
+        consumer = QueueConsumers(
+            subsystems, amqp, tag: configuration.name,
+            prefetch: { configuration.prefetch(of: $0, slots: configuration.slotCount(of: $0)) }, logger: logger,
+            onInterruption: { [brokerHints] in brokerHints.doubt([$0]) })
         consumerCheck = ConsumerCheck(amqp)
         var database = configuration.database
         database.retriesFirstLogin = true
@@ -266,12 +261,17 @@ public final class Worker: Service {
     }
 
     private func serve() async throws {
-        // This task is not in the group, because a cancelled worker still needs ticks to drain.
-        let clock = Task { await self.every(.milliseconds(100)) { self.feed(.tick) } }
-        defer { clock.cancel() }
+        let clock = try WorkerClock { [self] number in
+            feed(.tick)
+            if number.isMultiple(of: Int(Self.cancellationsInterval / WorkerClock.interval)) {
+                cancellationsDue.notify()
+            }
+        }
+        defer { clock.stop() }
         // If a part throws, the others are cancelled, and the worker drains.
         try await runTogether([
-            publisher.run, consumer.run, receive, followControlMessages, reportProgress, keepWritingLogs,
+            publisher.run, consumer.run, receive, followControlMessages, followCancellations, reportProgress,
+            keepWritingLogs,
             reportHandlersThatDoNotStop, compareWithLedger, history.run, followRoots,
             { await self.roots?.keepSweeping() },
             { await self.liveness?.keep() },
@@ -318,39 +318,6 @@ public final class Worker: Service {
         let events: [WorkerCounters.Event] = [.succeeded, .retried, .discarded, .rejected]
         let done = events.map { "\(counters[$0]) \($0.rawValue)" }.joined(separator: ", ")
         logger.info("drained: \(done)")
-    }
-
-    // MARK: Receiving
-
-    private func receive() async {
-        for await batch in consumer.deliveries {
-            consumerCheck.noteDeliveries(batch)
-            var arrivals: [Arrival] = []
-            var refusals: [RejectedDelivery] = []
-            arrivals.reserveCapacity(batch.count)
-            for delivery in batch {
-                do throws(Rejection) {
-                    arrivals.append(try parse(delivery))
-                } catch {
-                    if let marker = QueueMarker(delivery) {
-                        brokerHints.add(marker)
-                        consumer.acknowledge([delivery.tag])
-                    } else {
-                        refusals.append(RejectedDelivery(delivery, error))
-                    }
-                }
-            }
-            if !refusals.isEmpty { feed(.refused(refusals)) }
-            if !arrivals.isEmpty { InlineExecutor.runTasks { feed(.arrived(arrivals)) } }
-        }
-    }
-
-    private func parse(_ delivery: AMQPDelivery) throws(Rejection) -> Arrival {
-        let bytesMax = configuration.payloadBytesMax
-        let arrival = try Arrival(delivery, definitions: definitions, metrics: jobMetrics, payloadBytesMax: bytesMax)
-        if roots?.rootsIfLacking(for: arrival) == nil { return arrival }
-        return try Arrival(
-            delivery, definitions: definitions, metrics: jobMetrics, payloadBytesMax: bytesMax, isForOtherWorker: true)
     }
 }
 

@@ -44,7 +44,8 @@ extension Worker {
                 feed(.tick)
             }
         case .run(let runs): start(runs)
-        case .cancel(let runs): for run in runs { run.handler.cancel() }
+        // Cancelling a task calls its cancellation handlers, which can block.
+        case .cancel(let runs): for run in runs { Task(executorPreference: upkeepThreads) { run.handler.cancel() } }
         case .conclude(let batch): conclude(batch)
         case .acknowledge(let tags): consumer.acknowledge(tags)
         case .requeue(let tags): consumer.reject(tags, requeue: true)
@@ -67,23 +68,25 @@ extension Worker {
         }
     }
 
-    /// Small batches are handled on the I/O threads. Large ones would hold up other requests there, and so could the application's code
-    /// that decodes the payloads of a pick.
-    private func executor(of action: WorkerCore.Action) -> InlineExecutor? {
-        let count =
-            switch action {
-            case .ask(.claim(let batch, _)): batch.count
-            case .ask(.complete(let batch)): batch.count
-            case .publish(let batch, _): batch.count
-            default: Int.max
-            }
-        return count <= 16 ? .shared : nil
+    /// The threads that perform an action; nil for Swift's own.
+    private func executor(of action: WorkerCore.Action) -> (any TaskExecutor)? {
+        // Small batches are handled on the I/O threads. Large ones would hold up other requests there.
+        func inline(_ count: Int) -> InlineExecutor? { count <= 16 ? .shared : nil }
+        switch action {
+        case .ask(.claim(let batch, _)): return inline(batch.count)
+        case .ask(.complete(let batch)): return inline(batch.count)
+        case .publish(let batch, _): return inline(batch.count)
+        // The application's code decodes the payloads of a pick.
+        case .ask(.backlog): return handlerThreads
+        case .ask(.renew), .ask(.beginEpoch), .ask(.release): return upkeepThreads
+        default: return nil
+        }
     }
 
     /// Sets the prefetch limit of a subsystem's queue for this many slots.
     private func consume(_ subsystem: String, slots: Int) {
         let prefetch = slots == 0 ? 0 : configuration.prefetch(of: subsystem, slots: slots)
-        consumer.limit(queue: FleetBroker.jobsQueue(subsystem), prefetch: prefetch)
+        consumer.limit(subsystem, prefetch: prefetch)
     }
 
     // MARK: Handlers
@@ -106,7 +109,7 @@ extension Worker {
         let isAlone = runs.count == 1
         for run in runs {
             run.handler.set(
-                Task {
+                Task(executorPreference: handlerThreads) { [self] in
                     let outcome = await execute(run)
                     run.handler.end()
                     run.arrival.metrics.took(.now - run.startedAt, .run)
@@ -200,21 +203,44 @@ extension Worker {
             messages += publication.required
             messages += publication.bestEffort
         }
-        let outcomes = await publisher.publish(messages)
+        let outcomes = await publisher.publish(messages, within: lane == .slow ? Publishing.slowWait : nil)
+        let isOpen = publisher.isOpen
         if outcomes.contains(.confirmed) { lastConfirmed.withLock { $0 = .now } }
-        var (open, reason) = (0, "")
-        for (index, outcome) in outcomes.enumerated() where outcome != .confirmed {
-            let message = messages[index]
+        var areKept = false
+        if !outcomes.allSatisfy({ $0 == .confirmed }) {
+            logFailures(messages, outcomes, isOpen: isOpen)
+            areKept = await keep(batch.refusedResults(outcomes, isOpen: isOpen))
+        }
+        configuration.fault?.reach(.published, batch.compactMap { $0.required.first?.properties.messageID })
+        feed(.published(batch, lane, outcomes, isOpen: isOpen, areKept: areKept))
+    }
+
+    private func logFailures(_ messages: [AMQPMessage], _ outcomes: [AMQPPublishOutcome], isOpen: Bool) {
+        var (open, example) = (0, "")
+        for (message, outcome) in zip(messages, outcomes) where outcome != .confirmed {
+            let place = "\(message.exchange)/\(message.routingKey)"
             if case .unsendable(let why) = outcome {
-                logger.error(
-                    "a message for \(message.exchange)/\(message.routingKey) cannot be sent and is dropped: \(why)")
+                logger.error("a message for \(place) cannot be sent and is dropped: \(why)")
             } else if message.exchange != FleetBroker.deadExchange || !outcome.isRefusal(isOpen: false) {
-                (open, reason) = (open + 1, "\(outcome)")
+                (open, example) = (open + 1, "\(place): \(outcome)")
             }
         }
-        if open > 0 { logger.warning("\(open) messages were not confirmed and will be published again: \(reason)") }
-        configuration.fault?.reach(.published, batch.flatMap { $0.required.compactMap(\.properties.messageID) })
-        feed(.published(batch, lane, outcomes, isOpen: publisher.isOpen))
+        guard open > 0, let leftOut = refusalLines.withLock({ $0.take(at: .now) }) else { return }
+        if leftOut > 0 { logger.info("not confirmed: messages of \(leftOut) more batches, not logged individually") }
+        logger.warning("\(open) messages were not confirmed and will be published again, such as \(example)")
+    }
+
+    /// Hands refused results to the leader.
+    ///
+    /// - Returns: whether the ledger has them now. Otherwise this worker publishes them again, and their deliveries wait.
+    private func keep(_ results: [UnpublishedResult]) async -> Bool {
+        do {
+            try await store.keepUnpublished(results)
+            return true
+        } catch {
+            logger.debug("\(results.count) refused results could not be noted in the ledger: \(error)")
+            return false
+        }
     }
 
     /// If the worker crashes before this ends, the messages are redelivered and the results are published again with the same

@@ -1,4 +1,5 @@
 import FleetBroker
+import FleetBrokerHealth
 import FleetModel
 import FleetObservability
 import FleetStore
@@ -23,10 +24,18 @@ extension Worker {
     private func brokerHealth() async -> ComponentHealth {
         var health = ComponentHealth(.pass, lastSuccess: lastConfirmed.withLock(\.self))
         publishing.describe(in: &health)
-        consuming.describe(in: &health)
-        let queues = expectedQueues
+        // The worker is ready while it serves one subsystem. The others fail their own checks.
+        let served = subsystems.filter { consumer.link(of: $0)?.fault(lasting: .zero) == nil }
+        let links = served.compactMap(consumer.link).sorted { $0.connectedSince ?? .now < $1.connectedSince ?? .now }
+        guard let newest = links.last ?? consumer.links.first else { return health }
+        newest.describe(in: &health)
+        let others = subsystems.filter { !served.contains($0) }.map(FleetBroker.jobsQueue)
+        if !served.isEmpty, !others.isEmpty {
+            health.worsen(.warn, "cannot consume from \(others.joined(separator: ", "))")
+        }
+        let queues = expectedQueues.filter { !others.contains($0.key) }
         health.facts["queues"] = .number(Double(queues.count))
-        await consumerCheck.describe(consuming, queues: queues, part: "worker", in: &health)
+        await consumerCheck.describe(newest, queues: queues, part: "worker", in: &health)
         return health
     }
 
@@ -59,7 +68,9 @@ extension Worker {
             health.facts["waiting"] = .number(Double(load.waiting))
             // Free arguments are the operator's choice, and say nothing about the worker's health.
             for notice in load.notices where !notice.hasPrefix(SubsystemNotice.freeArguments) {
-                health.worsen(.warn, notice)
+                let isStopped = [SubsystemNotice.noQueue, SubsystemNotice.stuckDecoding].contains(
+                    where: notice.hasPrefix)
+                health.worsen(isStopped ? .fail : .warn, notice)
             }
         }
         for problem in roots?.problems(of: subsystem) ?? [] { health.worsen(.warn, problem) }

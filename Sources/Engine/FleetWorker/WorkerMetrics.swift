@@ -1,11 +1,13 @@
 import FleetBroker
+import FleetBrokerHealth
 import FleetObservability
 import FleetStore
 
 extension Worker {
     /// Counters since the start of this worker, and its lease and connections, for `MetricsRegistry.collect(_:)`.
     package func metrics() -> [MetricSample] {
-        jobSamples + stateSamples + publishing.samples() + consuming.samples() + publisher.samples(part: "worker")
+        jobSamples + stateSamples + publishing.samples() + LinkStatus.samples(of: consumer.links)
+            + publisher.samples(part: "worker")
             + databaseRecord.samples(pool)
     }
 

@@ -17,8 +17,13 @@ extension Worker {
             let isLock = DatabaseFault.isLock(error)
             if isLock { databaseErrors.withLock { $0.lockedAt = .now } }
             if databaseErrors.withLock({ $0.fail("\(error)", isClaim: request.isClaim, at: .now) }) {
-                let other = error is NotReady ? "this worker gets no new lease" : "the database does not answer"
-                let what = isLock ? "another transaction keeps a job's row locked" : other
+                let what =
+                    switch error {
+                    case _ where isLock: "another transaction keeps a job's row or a table locked"
+                    case _ where DatabaseFault.isDiskFull(error): "the database's disk is full"
+                    case is NotReady: "this worker gets no new lease"
+                    default: "the database does not answer"
+                    }
                 logger.warning("\(what): \((error as? PostgresError)?.message ?? "\(error)")")
             }
             return .unanswered(request, isLock || isFaultOfOneSubsystem(error, in: request) ? .locked : .noAnswer)
@@ -122,9 +127,9 @@ extension Worker {
         let (jobs, wait) = try await store.pick(pick, settling: request.acknowledged, isRepeat: request.isRepeat)
         var (arrivals, refused): ([Arrival], [RejectedDelivery]) = ([], [])
         var left: [(delivery: BacklogDelivery, roots: Set<String>)] = []
-        for taken in jobs {
+        for (taken, parsed) in zip(jobs, try await parse(jobs)) {
             do throws(Rejection) {
-                let arrival = try Arrival(taken, definitions: definitions, metrics: jobMetrics)
+                let arrival = try parsed.get()
                 if let needed = roots?.rootsIfLacking(for: arrival) {
                     left.append((taken.delivery, needed))
                 } else {
@@ -360,7 +365,7 @@ extension Rejection {
     fileprivate var concernsJob: Bool {
         switch reason {
         case .conflict, .malformed, .missingKey, .unroutable: false
-        case .tooLarge, .unknownType, .invalidJSON, .invalidParameters: true
+        case .tooLarge, .unknownType, .invalidJSON, .invalidParameters, .crashesWorkers: true
         }
     }
 }

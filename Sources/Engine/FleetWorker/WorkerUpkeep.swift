@@ -3,6 +3,7 @@ import FleetModel
 import FleetStore
 import PostgresClient
 import Synchronization
+import SystemThreads
 
 /// A worker's background tasks: it follows operators' commands, and reports its load and the progress of jobs.
 extension Worker {
@@ -18,7 +19,7 @@ extension Worker {
         while (try? await Task.sleep(for: pause)) != nil { await body() }
     }
 
-    /// Cancels jobs and pauses subsystems when an operator says so. A notification only says that something has changed; the
+    /// Pauses subsystems when an operator says so. A notification only says that something has changed; the
     /// tables say what. One task reads them, so that changes are applied in the order in which they are read.
     func followControlMessages() async {
         let wakeUp = AsyncSignal()
@@ -49,7 +50,8 @@ extension Worker {
             group.addTask {
                 var looked = ContinuousClock.now
                 while !Task.isCancelled {
-                    let isNotified = await wakeUp.wait(atMost: Self.cancellationsInterval)
+                    let isNotified = await wakeUp.wait(atMost: Self.pollInterval / 2)
+                    if isNotified { self.cancellationsDue.notify() }
                     do {
                         let interval = self.liveness?.isHeld == true ? Self.pausesInterval : Self.pollInterval
                         if isNotified || ContinuousClock.now - looked >= interval {
@@ -57,11 +59,23 @@ extension Worker {
                             try await self.readPauses()
                             self.feed(.backlogs(try await self.currentBacklogs()))
                         }
-                        try await self.readCancellations()
                     } catch {
                         // Read again in the next round. The pool logs outages.
-                        self.logger.debug("cancellations and pauses could not be read: \(error)")
+                        self.logger.debug("the pauses could not be read: \(error)")
                     }
+                }
+            }
+        }
+    }
+
+    /// Cancels jobs when an operator says so. The worker's clock wakes this task, so it works while handlers keep all other threads busy.
+    func followCancellations() async {
+        await withTaskExecutorPreference(upkeepThreads) {
+            while !Task.isCancelled {
+                guard await cancellationsDue.wait(atMost: .seconds(60)) else { continue }
+                do { try await readCancellations() } catch {
+                    // Read again in the next round. The pool logs outages.
+                    logger.debug("the cancellations could not be read: \(error)")
                 }
             }
         }
@@ -109,12 +123,22 @@ extension Worker {
                 let holdings = resources.compactMap { $0.resourceSummary }
                 return WorkerLoad.Subsystem(
                     name: name, busy: load.busy, slots: slots[name] ?? 0, waiting: load.waiting,
-                    notices: resources.flatMap { $0.notices },
+                    notices: resources.flatMap { $0.notices } + troubles(of: name),
                     holdings: holdings.isEmpty ? nil : holdings.joined(separator: ", "),
                     counters: jobMetrics.counters(of: name),
                     stalledSeconds: stall.map { Int($0 / .seconds(1)) },
                     waited: state.withLock { $0.core?.intake.longestWait(of: name, at: .now) })
             }, notStopping: notStopping.map(\.identity), rates: rateMeter.withLock { $0.rates(at: .now) })
+    }
+
+    /// Why this worker gets no jobs of a subsystem, although it reaches the broker.
+    private func troubles(of subsystem: String) -> [String] {
+        let isBrokerUp = publishing.connectedSince.map { .now - $0 >= QueueConsumers.patience } ?? false
+        let fault = isBrokerUp ? consumer.fault(of: subsystem) : nil
+        return [
+            fault.map { "\(SubsystemNotice.noQueue) \($0)" },
+            decoding.stuckKey(of: subsystem).map { "\(SubsystemNotice.stuckDecoding) \($0)" },
+        ].compactMap(\.self)
     }
 
     private var notStopping: [Run] { state.withLock { $0.core?.running.notStopping(at: .now) ?? [] } }

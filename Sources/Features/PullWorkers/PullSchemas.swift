@@ -260,7 +260,8 @@ extension APISchema {
             of: .object(required: [
                 "id": .jobID, "token": .fencingToken, "questions": .questions,
                 "cancel": .string("Why somebody cancelled the job. Stop it and release it.").orNull,
-            ]), "The jobs that the worker still owns."),
+            ]), "The jobs that the worker still owns. Null if they cannot be read now; then keep them."
+        ).orNull,
     ]).named("Renewal")
 
     static let claim = APISchema.object(required: [

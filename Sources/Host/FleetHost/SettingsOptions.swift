@@ -49,7 +49,12 @@ extension FleetConfiguration {
         configuration.schemas = features.schemas
         configuration.jobCheck = features.jobCheck
         configuration.jobCheck.add(try await features.definitions())
-        configuration.duties = features.duties(self)
+        let (amqp, added) = (configuration.amqp, features.duties(self))
+        let management = try management(fallback: amqp)
+        configuration.duties = { context in
+            let policies = management.map { Duty("policies", PolicyDuty(context, amqp: amqp, management: $0).round) }
+            return try added(context) + (policies.map { [$0] } ?? [])
+        }
         configuration.settings = try settings(DispatcherSettings.self)
         configuration.shared = shared
         return configuration

@@ -44,6 +44,7 @@ extension Deployment {
             BrokerSnapshot.Queue(name: $0.key, ready: $0.value.messages, consumers: $0.value.consumers)
         }
         var snapshot = BrokerSnapshot(queues: queues, alarm: broker?.alarm)
+        snapshot.traits = broker?.traits ?? []
         if let nodes = broker?.server?.nodes.filter(\.isRunning) {
             snapshot.alarms = nodes.flatMap {
                 ResourceAlarm.all(of: $0.name, memory: $0.memAlarm, disk: $0.diskFreeAlarm)

@@ -60,6 +60,7 @@ struct DatabaseProbe: Sendable {
         } else {
             var fleet = try await LedgerSnapshot(reading: store, parts)
             fleet.workers.removeAll { $0.state != "live" || $0.leaseMilliseconds <= 0 }
+            fleet.overview.isDiskFull = try await store.isDiskFull()
             state.fleet = fleet
         }
         return state

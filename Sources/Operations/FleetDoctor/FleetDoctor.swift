@@ -50,6 +50,8 @@ package struct FleetDoctor: Sendable {
                 &notChecked)
         } catch let error as NotReady {
             unreachable.append("the database: \(error)")
+        } catch let lock as TableLock {
+            unreachable.append("the database: \(lock)")
         } catch {
             let suspect = DatabaseFault.isLock(error) ? "pg_stat_activity" : "database.url (GAIA_DATABASE_URL)"
             unreachable.append("the database: \(error); check \(suspect)")

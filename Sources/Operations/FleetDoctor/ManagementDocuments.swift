@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStatus
 
 /// The answers of the management plugin, with only the fields that we need. Tables are a ``JSONValue``, because RabbitMQ writes an
 /// empty one as an empty list.
@@ -29,28 +30,7 @@ enum ManagementDocument {
         var alternate: String? { arguments["alternate-exchange"]?.string }
     }
 
-    struct Queue: Sendable, Decodable {
-        let name: String
-        let type: String?
-        let arguments: JSONValue
-        /// Nil until the broker has collected it, some seconds after it has created the queue.
-        var effectivePolicyDefinition: JSONValue?
-        /// The nodes that have a replica. Nil until the broker has collected them.
-        var members: [String]?
-
-        /// `quorum`, `classic` or `stream`.
-        var kind: String { type ?? "classic" }
-
-        /// The effective value of a property. An argument of the queue overrides a policy.
-        ///
-        /// - Parameter name: the name in policies, without `x-`.
-        func value(_ name: String) -> JSONValue? { arguments["x-\(name)"] ?? effectivePolicyDefinition?[name] }
-
-        /// The effective value of a limit: the lower of argument and policy.
-        func least(_ name: String) -> Double? {
-            [arguments["x-\(name)"], effectivePolicyDefinition?[name]].compactMap { $0?.double }.min()
-        }
-    }
+    typealias Queue = QueueTraits
 
     struct Binding: Sendable, Decodable {
         let source: String

@@ -32,11 +32,11 @@ struct ManagementProbe: Sendable {
             state.server = try await readServer(client, &notes)
             let exchanges: [ManagementDocument.Exchange] = try await client.get("exchanges/\(host)")
             for exchange in exchanges { state.exchanges[exchange.name] = BrokerState.Exchange(traits: exchange) }
-            let queues: [ManagementDocument.Queue] = try await client.get(
-                "queues/\(host)?columns=name,type,arguments,effective_policy_definition,members")
+            let queues = try await client.queues(of: amqp)
             if queues.contains(where: { $0.type == "quorum" && $0.effectivePolicyDefinition == nil }) {
                 notes.append("the length limits of new queues, because the broker does not report their policies yet")
             }
+            state.traits = queues
             state.bindings = try await readBindings(client)
             let consumers = try await readConsumers(client)
             state.consumers = consumers

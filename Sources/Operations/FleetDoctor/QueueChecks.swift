@@ -47,7 +47,8 @@ extension Checks {
                 .deadLetterStrategy, place, "The queue dead-letters at most once, not at least once.",
                 remedy: recreate, advice: replaceAdvice)
         }
-        if traits.value("overflow")?.string != "reject-publish" {
+        // With a length limit, `Rules` reports it.
+        if traits.value("overflow")?.string != "reject-publish", !traits.hasLimit {
             add(
                 .overflowDrops, place,
                 "The overflow behaviour is \(traits.value("overflow")?.string ?? "drop-head") instead of reject-publish.",
@@ -57,7 +58,7 @@ extension Checks {
 
     /// Accepts any limit: the operator decides how long a queue can get.
     private func length(_ traits: ManagementDocument.Queue, _ place: String) {
-        guard traits.least("max-length") == nil, traits.least("max-length-bytes") == nil else { return }
+        if traits.hasLimit { return }
         add(
             .queueUnlimited, place, "The queue has no length limit.",
             remedy: "set the policy of docs/how-to/production.md")

@@ -53,7 +53,7 @@ package struct Evidence: Sendable {
 extension Alarm {
     /// Names the alarm across samples, if it can be a passing state. The other alarms have an age of their own, such as that of a lease.
     fileprivate var passingState: String? {
-        guard let fault, [.consumerMissing, .webAbsent, .leaderAbsent].contains(fault) else { return nil }
+        guard let fault, [.consumerMissing, .webAbsent, .leaderAbsent, .tableLocked].contains(fault) else { return nil }
         return "\(fault) \(place)"
     }
 }

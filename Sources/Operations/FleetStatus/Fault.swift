@@ -24,7 +24,8 @@ extension Fault {
     package static let ofEngine: [Fault] = [
         .exchangeMissing, .exchangeKind, .alternateExchangeMissing, .queueMissing, .queueKind, .bindingMissing,
         .deliveryLimitMissing, .deliveryLimitLow, .deadLetterExchange, .deadLetterStrategy, .overflowDrops,
-        .queueUnlimited, .userShared, .permissionMissing, .permissionWide, .tagWide, .guestPassword, .brokerVersion,
+        .queueUnlimited, .queueExpires, .messagesExpire, .jobsExpire, .queueUnavailable, .resultsUnpublished,
+        .userShared, .permissionMissing, .permissionWide, .tagWide, .guestPassword, .brokerVersion,
         .featureFlag, .consumerTimeoutShort, .memoryAlarm, .memoryHigh, .diskAlarm, .diskLow,
         .nodeDown, .clusterPartition, .queueSingleMember, .queueMembersFew, .brokerWithoutTLS, .managementWithoutTLS,
         .databaseWithoutTLS, .clockApart, .workerAbsent, .leaderAbsent, .consumerMissing, .claimsStalled,
@@ -33,7 +34,7 @@ extension Fault {
         .programUnconfined, .programArgumentsFree, .schemaBehind,
         .schemaAhead, .databaseVersion, .databaseStandby, .databaseEncoding, .fsyncOff, .fullPageWritesOff,
         .synchronousCommitOff, .standbyAsynchronous, .autovacuumOff, .connectionsNearLimit, .transactionOld,
-        .keepaliveSlow, .databaseRoleShared, .databaseRoleWide, .grantMissing,
+        .databaseDiskFull, .tableLocked, .keepaliveSlow, .databaseRoleShared, .databaseRoleWide, .grantMissing,
     ]
 
     // MARK: Exchanges and queues
@@ -64,10 +65,27 @@ extension Fault {
         "dead-letter-strategy", .error,
         "A queue dead-letters at most once: a message can be lost on its way to gaia.dead.")
     package static let overflowDrops = Fault(
-        "overflow-drops", .error, "A full queue drops messages instead of rejecting them.")
+        "overflow-drops", .error, "A full queue drops messages instead of rejecting them.", hasAlarm: true)
     package static let queueUnlimited = Fault(
         "queue-unlimited", .warning,
         "A queue has no length limit: a backlog can fill the disk, and the disk alarm then blocks all publishers.")
+    package static let queueExpires = Fault(
+        "queue-expires", .error,
+        "A queue has expires: while nobody consumes it, the broker deletes it with its messages.",
+        hasAlarm: true)
+    package static let messagesExpire = Fault(
+        "messages-expire", .error, "A queue has message-ttl, and deletes the messages that wait for longer.",
+        hasAlarm: true)
+    package static let jobsExpire = Fault(
+        "jobs-expire", .warning, "A queue has message-ttl: jobs that wait for longer are dead-lettered and do not run.",
+        hasAlarm: true)
+    package static let queueUnavailable = Fault(
+        "queue-unavailable", .error,
+        "A worker reaches the broker but cannot consume from a queue, for example because the queue has no majority.",
+        hasAlarm: true)
+    package static let resultsUnpublished = Fault(
+        "results-unpublished", .warning,
+        "The broker refuses results or replies, for example because a subscriber's queue is full.", hasAlarm: true)
 
     // MARK: Users and rights
 
@@ -188,6 +206,11 @@ extension Fault {
     package static let transactionOld = Fault(
         "transaction-old", .warning,
         "A transaction has been open for a long time: vacuum cannot remove rows that it might still read.")
+    package static let databaseDiskFull = Fault(
+        "database-disk-full", .error, "The database's disk is full: jobs cannot start or end.", hasAlarm: true)
+    package static let tableLocked = Fault(
+        "table-locked", .error, "Another session has locked a table of the fleet: jobs wait until it ends.",
+        hasAlarm: true)
     package static let keepaliveSlow = Fault(
         "keepalive-slow", .warning, "If a machine disappears, the database keeps its session and locks for a long time."
     )

@@ -25,7 +25,12 @@ package struct LedgerSnapshot: Sendable {
         (self.overview, self.workers, self.pauses, self.subsystems) = (overview, workers, pauses, subsystems)
     }
 
+    /// - Throws: ``TableLock`` if maintenance keeps it from reading.
     package init(reading store: FleetStore, _ parts: StatusParts, isDetailed: Bool = false) async throws {
+        self = try await store.namingTableLock { try await Self(store, parts, isDetailed: isDetailed) }
+    }
+
+    private init(_ store: FleetStore, _ parts: StatusParts, isDetailed: Bool) async throws {
         self.init(
             overview: try await store.overview(), workers: try await store.workers(), pauses: try await store.pauses(),
             subsystems: try await store.knownTypes().subsystems)
@@ -86,6 +91,8 @@ package struct BrokerSnapshot: Sendable {
     package var alarms: [ResourceAlarm]
     /// Why the configured management plugin did not answer; nil if it did, or if none is configured.
     package var managementFault: String?
+    /// All queues of the virtual host, also those of subscribers. Empty without the management plugin.
+    package var traits: [QueueTraits] = []
 
     package init(queues: [Queue], alarms: [ResourceAlarm] = [], managementFault: String? = nil) {
         (self.queues, self.alarms, self.managementFault) = (queues, alarms, managementFault)
@@ -119,14 +126,16 @@ package struct LastAnswer<Content: Sendable>: Sendable {
     package var seenAt: Double?
     /// Why the last poll failed; nil if it succeeded.
     package var fault: String?
+    /// Set if that was because of a lock. Then the server itself works.
+    var lock: TableLock?
 
     package init() {}
 
     package mutating func saw(_ content: Content, at now: Double) {
-        (self.content, seenAt, fault) = (content, now, nil)
+        (self.content, seenAt, fault, lock) = (content, now, nil, nil)
     }
 
-    package mutating func failed(_ fault: String) { self.fault = fault }
+    package mutating func failed(_ fault: String, lock: TableLock? = nil) { (self.fault, self.lock) = (fault, lock) }
 
     /// Seconds since the last answer; nil if there was none.
     package func age(at now: Double) -> Double? { seenAt.map { max(0, now - $0) } }
@@ -143,6 +152,9 @@ package struct FleetSnapshot: Sendable {
     package var evidence: Evidence?
 
     package init(known: [String]) { self.known = known }
+
+    /// Whether jobs are stuck, and a full disk of the database could be the cause.
+    package var suspectsDisk: Bool { suspicions.contains { $0.level == .bad } }
 
     /// The alarms of the last answers, before ``evidence`` is applied.
     package var suspicions: [Alarm] {

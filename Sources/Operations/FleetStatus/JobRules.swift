@@ -1,3 +1,4 @@
+import FleetBroker
 import FleetModel
 import FleetStore
 
@@ -108,6 +109,24 @@ extension Rules {
         for (kind, subsystem, notice) in order {
             let workers = Format.list(places[kind] ?? [])
             let place = "\(workers), \(subsystem)"
+            if notice.hasPrefix(SubsystemNotice.noQueue) {
+                let queue = FleetBroker.jobsQueue(subsystem)
+                add(
+                    .bad, "\(workers) cannot consume from \(queue):\(notice.dropFirst(SubsystemNotice.noQueue.count))",
+                    "check that the queue exists, that most of its nodes run, and that the worker's user can read it",
+                    command: "see \(shell: "rabbitmq-queues quorum_status \(queue)")", link: .checks,
+                    fault: .queueUnavailable, place: "queue \(queue)")
+                continue
+            }
+            if notice.hasPrefix(SubsystemNotice.stuckDecoding) {
+                var alarm = Alarm(
+                    .bad, "\(place): \(notice). The jobs behind it wait.",
+                    "kill and restart that worker; when this payload has stopped three workers, it is rejected",
+                    link: .workers)
+                alarm.content = .init(types: [subsystem], textWithout: "\(place): decoding a payload does not end.")
+                found.append(alarm)
+                continue
+            }
             if notice == SubsystemNotice.sharedUser {
                 add(
                     .warning, "\(place): \(notice).",

@@ -186,6 +186,9 @@ extension Rules {
                 fault: ledger?.overview.leader == nil ? nil : .consumerMissing)
         }
         guard let subsystem = queue.subsystem else { return }
+        // Then ``notices()`` reports the cause.
+        let notices = present.flatMap(\.load).filter { $0.name == subsystem }.flatMap(\.notices)
+        if notices.contains(where: { $0.hasPrefix(SubsystemNotice.noQueue) }) { return }
         if let feature = ledger?.parts.offSubsystems[subsystem] {
             let remedy = Remedy("remove it from features.off, then restart the processes")
             stuck(but: "the feature \(feature) is off", remedy, link: .checks, fault: .queueUnserved)

@@ -28,7 +28,13 @@ package final class Rules {
         // Without a writable database, processes that run look absent or dead.
         if isStandby || isReadOnly {
             readOnly(isStandby: isStandby)
+        } else if ledger?.overview.isDiskFull == true {
+            add(
+                .bad, "The database's disk is full: jobs cannot start or end.",
+                "free or add space there; the fleet then goes on by itself", link: .checks, fault: .databaseDiskFull,
+                place: "database")
         } else {
+            tableLock()
             leadership()
             workers()
             consumers()
@@ -37,6 +43,8 @@ package final class Rules {
             found += ledger?.reports.flatMap(\.alarms) ?? []
             remoteWorkers()
         }
+        policies()
+        unpublished()
         failures()
         deadLetters()
         jobs()
@@ -56,6 +64,9 @@ package final class Rules {
             let ageMax = Thresholds.silentSeconds(interval: interval)
             guard answer.fault != nil || (age ?? now) > ageMax else { return [] }
             let since = age.map { "the data shown is \(Format.span($0)) old" } ?? "there is no data from it yet"
+            if let lock = answer.lock {
+                return [Alarm(.bad, "No jobs start or end, and \(since): \(lock.cause).", lock.advice, link: .checks)]
+            }
             let text = "The \(name) does not answer, \(since)\(answer.fault.map { ": \($0)" } ?? "")."
             return [Alarm(.bad, text, "start it, or check \(setting)", link: .checks)]
         }
@@ -104,6 +115,13 @@ package final class Rules {
             .warning, "The database has \(usage.used) of \(usage.limit) connections in use.",
             "raise \(usage.setting), lower database.pool_size, or use PgBouncer (docs/scaling.md)", link: .checks,
             fault: .connectionsNearLimit, place: "database")
+    }
+
+    private func tableLock() {
+        guard let lock = ledger?.overview.tableLock else { return }
+        add(
+            .bad, "Jobs wait, because \(lock.cause).", lock.advice, link: .checks, fault: .tableLocked,
+            place: "database session \(lock.processId)")
     }
 
     private func losses() {

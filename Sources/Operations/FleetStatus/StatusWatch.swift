@@ -16,6 +16,7 @@ package final class StatusWatch: Sendable {
         var stats = BrokerStats()
         /// Queues that did not exist, and when that was checked.
         var missing: [String: ContinuousClock.Instant] = [:]
+        var diskCheckedAt: ContinuousClock.Instant?
         /// When the last sample was added to the evidence.
         var sampledAt = -1.0
 
@@ -162,19 +163,31 @@ package final class StatusWatch: Sendable {
                 update { $0.snapshot.ledger.failed("its schema is missing or out of date; run: gaia migrate") }
                 return false
             }
-            let ledger = try await LedgerSnapshot(reading: store, parts, isDetailed: isDetailed)
+            var ledger = try await LedgerSnapshot(reading: store, parts, isDetailed: isDetailed)
+            ledger.overview.isDiskFull = try await isDiskFull(store)
             // Ask the workers for new reports before the next poll.
             if !ledger.overview.isStandby { try await store.askForReports() }
-            update { state in
+            update { [ledger] state in
                 state.snapshot.ledger.saw(ledger, at: now)
                 state.history.add(ledger, at: now)
                 state.subsystems.formUnion(ledger.subsystems)
             }
             return true
         } catch {
-            update { $0.snapshot.ledger.failed(oneLine(error)) }
+            update { $0.snapshot.ledger.failed(oneLine(error), lock: error as? TableLock) }
             return false
         }
+    }
+
+    /// Checks the database's disk from time to time while jobs are stuck.
+    private func isDiskFull(_ store: FleetStore) async throws -> Bool {
+        let (snapshot, checkedAt) = state.withLock { ($0.snapshot, $0.diskCheckedAt) }
+        guard snapshot.suspectsDisk else { return false }
+        if let checkedAt, .now - checkedAt < Self.statsInterval {
+            return snapshot.ledger.content?.overview.isDiskFull == true
+        }
+        state.withLock { $0.diskCheckedAt = .now }
+        return try await store.isDiskFull()
     }
 
     // MARK: The broker
@@ -203,9 +216,10 @@ package final class StatusWatch: Sendable {
             queues.append(
                 BrokerSnapshot.Queue(
                     name: name, ready: status?.messages, consumers: status?.consumers,
-                    unacknowledged: stats.unacknowledged[name]))
+                    unacknowledged: stats.queues.first { $0.name == name }?.messagesUnacknowledged?.int))
         }
-        let broker = BrokerSnapshot(queues: queues, alarms: stats.alarms, managementFault: stats.managementFault)
+        var broker = BrokerSnapshot(queues: queues, alarms: stats.alarms, managementFault: stats.managementFault)
+        broker.traits = stats.queues
         update { $0.snapshot.broker.saw(broker, at: now) }
     }
 }

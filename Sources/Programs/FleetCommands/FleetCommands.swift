@@ -26,11 +26,16 @@ package enum FleetCommands {
             "Job",
             [
                 EnqueueCommand.self, JobCommand.self, RunCommand.self, BulkCommand.self, DeadCommand.self,
-                CronCommand.self,
-                TypesCommand.self,
+                CronCommand.self, TypesCommand.self,
             ]
         ),
-        ("Control", [PauseCommand.self, ResumeCommand.self, BacklogCommand.self, LimitCommand.self, LockCommand.self]),
+        (
+            "Control",
+            [
+                PauseCommand.self, ResumeCommand.self, BacklogCommand.self, LimitCommand.self, LockCommand.self,
+                ResultsCommand.self,
+            ]
+        ),
         ("Monitoring", [StatusCommand.self, TopCommand.self, DoctorCommand.self, ProfileCommand.self]),
         ("Access and privacy", [TokenCommand.self, ForgetCommand.self]),
         (

@@ -227,7 +227,7 @@ struct RightsTests {
         }
     }
 
-    @Test("Only those who can run the doctor can use the management plugin")
+    @Test("Only those who run the doctor or judge the policies can use the management plugin")
     func management() async throws {
         try await use { guarded in
             try await guarded.importing(guarded.definitions.topology)
@@ -236,7 +236,7 @@ struct RightsTests {
             for role in Role.allCases {
                 let api = ManagementAPI(
                     port: port, user: guarded.definitions.user(role), password: guarded.passwords[role] ?? "")
-                if [.operator, .monitor, .web, .admin].contains(role) {
+                if [.operator, .monitor, .web, .admin, .dispatcher].contains(role) {
                     #expect(try await api.send("GET", "/api/queues/\(guarded.place.name)").contains("gaia.dead"))
                 } else {
                     await #expect(throws: StackError.self) { try await api.send("GET", "/api/overview") }

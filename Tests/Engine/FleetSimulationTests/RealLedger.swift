@@ -49,7 +49,7 @@ struct RealLedger: Sendable {
             delete from gaia.discarded_job; delete from gaia.backlog; delete from gaia.lane; delete from gaia.backlog_clock;
             delete from gaia.dependency; delete from gaia.wake;
             update gaia.subsystem set mode = 'fifo' where name = '\(Self.subsystem)';
-            alter sequence gaia.worker_id restart;
+            alter sequence gaia.worker_id_seq restart;
             alter sequence gaia.lock_number restart;
             """)
     }

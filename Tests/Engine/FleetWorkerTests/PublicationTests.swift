@@ -184,16 +184,16 @@ struct PublicationTests {
                 Waiter(identity: identity, replyTo: "r1", correlationID: "x"),
                 Waiter(identity: identity, replyTo: "r2", correlationID: "k"),
             ])
-        #expect(publication.required.map(\.exchange) == ["gaia.results"])
-        #expect(publication.bestEffort.map(\.routingKey) == ["r1", "r1", "r2"])
-        #expect(publication.bestEffort.map(\.properties.correlationID) == ["k", "x", "k"])
+        #expect(publication.required.map(\.exchange) == ["gaia.results", "", "", ""])
+        #expect(publication.required.dropFirst().map(\.routingKey) == ["r1", "r1", "r2"])
+        #expect(publication.required.dropFirst().map(\.properties.correlationID) == ["k", "x", "k"])
         #expect(publication.waiters.count == 3, "all rows are deleted, also that of the sender")
     }
 
     @Test("Confirmed messages are removed")
     func confirmed() {
         var publication = publication()
-        publication.apply([.confirmed, .confirmed, .confirmed][...]) { _ in true }
+        publication.apply([.confirmed, .confirmed, .confirmed][...], isOpen: true, areKept: false)
         #expect(publication.isDone)
         #expect(publication.refusedTries == 0)
     }
@@ -202,89 +202,70 @@ struct PublicationTests {
     func slice() {
         var publication = publication()
         let outcomes: [AMQPPublishOutcome] = [.refused, .refused, .confirmed, .confirmed, .notSent(reason: "blocked")]
-        publication.apply(outcomes[2...]) { _ in false }
-        #expect(publication.required.isEmpty)
-        #expect(publication.bestEffort.map(\.routingKey) == ["r2"])
+        publication.apply(outcomes[2...], isOpen: true, areKept: true)
+        #expect(publication.required.map(\.routingKey) == ["r2"])
         #expect(!publication.isDone)
     }
 
-    @Test("Best-effort messages are dropped when their destination is blocked for long, required ones never")
+    @Test("A refused result or reply holds its delivery until the ledger has it")
     func refused() {
         var publication = publication()
-        let outcomes = [AMQPPublishOutcome](repeating: .returned(code: 312, reason: "NO_ROUTE"), count: 3)
+        let outcomes: [AMQPPublishOutcome] = [
+            .refused, .unknown(reason: "no majority"), .returned(code: 404, reason: ""),
+        ]
         for round in 1...20 {
-            publication.apply(outcomes[...]) { _ in false }
+            publication.apply(outcomes[...], isOpen: true, areKept: false)
             #expect(publication.refusedTries == round)
         }
-        #expect(publication.bestEffort.map(\.routingKey) == ["r1", "r2"])
-        publication.apply(outcomes[...]) { $0.routingKey == "r1" }
-        #expect(publication.bestEffort.map(\.routingKey) == ["r2"])
-        publication.apply(outcomes[..<2]) { _ in true }
-        #expect(publication.bestEffort.isEmpty)
-        #expect(publication.required.count == 1)
-        publication.apply([.refused][...]) { _ in true }
-        #expect(publication.required.count == 1)
-        publication.apply([.confirmed][...]) { _ in true }
+        #expect(publication.required.count == 3)
+        let kept = [publication].refusedResults(outcomes, isOpen: true)
+        #expect(kept.map(\.replyTo) == [nil, "r1", "r2"] && kept.map(\.correlationID) == ["c", "c", "d"])
+        publication.apply(outcomes[...], isOpen: true, areKept: true)
+        #expect(publication.isDone)
+    }
+
+    @Test("A refused event does not hold its delivery")
+    func refusedEvent() {
+        var publication = publication()
+        publication.bestEffort = [.event("job.retrying", [], correlationID: nil)]
+        let outcomes: [AMQPPublishOutcome] = [.confirmed, .confirmed, .confirmed, .refused]
+        #expect([publication].refusedResults(outcomes, isOpen: true).isEmpty)
+        #expect(publication.apply(outcomes[...], isOpen: true, areKept: true).map(\.routingKey) == ["job.retrying"])
         #expect(publication.isDone)
     }
 
     @Test("A message that can never be sent is not tried again; a required one is reported")
     func unsendable() {
         var publication = publication()
-        publication.apply([.refused, .unsendable(reason: "too large"), .confirmed][...]) { _ in false }
-        #expect((publication.required.count, publication.bestEffort.count, publication.isFlawed) == (1, 0, false))
-        publication.apply([.unsendable(reason: "too large")][...]) { _ in false }
-        #expect((publication.isDone, publication.isFlawed) == (true, true))
+        publication.apply([.refused, .unsendable(reason: "too large"), .confirmed][...], isOpen: true, areKept: false)
+        #expect((publication.required.count, publication.isFlawed) == (1, true))
     }
 
-    @Test("A destination counts as hopeless if it has refused all messages for long")
-    func hopeless() {
-        let begin = ContinuousClock.now
-        let late = begin + BlockedDestinations.patience
+    @Test("A destination is blocked from a refusal until its next confirm")
+    func blocked() {
         func reply(_ queue: String) -> AMQPMessage { AMQPMessage(exchange: "", routingKey: queue, body: []) }
         var refusals = BlockedDestinations()
-        refusals.note(.refused, of: reply("r1"), at: begin, isOpen: true)
-        refusals.note(.refused, of: reply("r1"), at: begin + .seconds(1), isOpen: true)
-        refusals.note(.notSent(reason: "lost"), of: reply("r2"), at: begin, isOpen: true)
-        #expect(!refusals.isHopeless(reply("r1"), at: late - .milliseconds(1)))
-        #expect(refusals.isHopeless(reply("r1"), at: late))
-        #expect(!refusals.isHopeless(reply("r2"), at: late))
-        refusals.note(.confirmed, of: reply("r1"), at: late, isOpen: true)
-        #expect(!refusals.isHopeless(reply("r1"), at: late))
+        refusals.note(.refused, of: reply("r1"), at: .now, isOpen: true)
+        refusals.note(.notSent(reason: "lost"), of: reply("r2"), at: .now, isOpen: true)
+        refusals.note(.unknown(reason: "blocked"), of: reply("r2"), at: .now, isOpen: false)
+        #expect(refusals.contains(reply("r1")) && !refusals.contains(reply("r2")))
+        refusals.note(.confirmed, of: reply("r1"), at: .now, isOpen: true)
+        #expect(refusals.isEmpty)
         let event = AMQPMessage(exchange: "gaia.events", routingKey: "job.progress", body: [])
-        refusals.note(.returned(code: 312, reason: "NO_ROUTE"), of: event, at: begin, isOpen: true)
-        #expect(refusals.isHopeless(AMQPMessage(exchange: "gaia.events", routingKey: "x", body: []), at: late))
-        #expect(!refusals.isHopeless(reply("gaia.events"), at: late))
+        refusals.note(.returned(code: 312, reason: "NO_ROUTE"), of: event, at: .now, isOpen: true)
+        #expect(refusals.contains(AMQPMessage(exchange: "gaia.events", routingKey: "x", body: [])))
+        #expect(!refusals.contains(reply("gaia.events")))
     }
 
-    @Test("A lost connection does not count as a refusal")
+    @Test("A lost connection or a resource alarm is no refusal, so all messages stay with the worker")
     func lost() {
         var publication = publication()
-        for _ in 0..<20 {
-            publication.apply(
-                [.unknown(reason: "lost"), .unknown(reason: "lost"), .notSent(reason: "lost")][...]
-            ) { _ in false }
-        }
+        publication.bestEffort = [.event("job.retrying", [], correlationID: nil)]
+        let lost = AMQPPublishOutcome.unknown(reason: "lost")
+        let outcomes = [lost, lost, .notSent(reason: "blocked"), lost]
+        #expect([publication].refusedResults(outcomes, isOpen: false).isEmpty)
+        for _ in 0..<20 { publication.apply(outcomes[...], isOpen: false, areKept: true) }
         #expect(publication.refusedTries == 0)
-        #expect((publication.required.count, publication.bestEffort.count) == (1, 2))
-    }
-
-    @Test("Replies survive a long resource alarm of the broker")
-    func alarm() {
-        let begin = ContinuousClock.now
-        var publication = publication()
-        var refusals = BlockedDestinations()
-        for message in publication.required + publication.bestEffort {
-            refusals.note(.unknown(reason: "blocked"), of: message, at: begin, isOpen: false)
-        }
-        #expect(refusals.isEmpty)
-        // Even if their queue has refused messages before.
-        for message in publication.bestEffort { refusals.note(.refused, of: message, at: begin, isOpen: true) }
-        let late = begin + BlockedDestinations.patience
-        let blocked = AMQPPublishOutcome.notSent(reason: "blocked")
-        publication.apply([blocked, blocked, blocked][...]) { refusals.isHopeless($0, at: late) }
-        #expect((publication.required.count, publication.bestEffort.count) == (1, 2))
-        publication.apply([.refused, .refused, .refused][...]) { refusals.isHopeless($0, at: late) }
-        #expect((publication.required.count, publication.bestEffort.count) == (1, 0))
+        #expect((publication.required.count, publication.bestEffort.count) == (3, 1))
     }
 }

@@ -165,6 +165,13 @@ struct HealthyDeployment: Sendable {
         )
     }
 
+    /// What the provider of a shared broker can set. It applies in addition to the policies of the virtual host's users.
+    func setOperatorPolicy(pattern: String, _ definition: String) async throws {
+        try await ask(
+            "PUT", "/api/operator-policies/\(place.name)/provider",
+            #"{"pattern": "\#(pattern)", "definition": \#(definition), "apply-to": "queues"}"#)
+    }
+
     /// Publishes a message like an external producer.
     func publish(to exchange: String, _ routingKey: String, key: String) async throws {
         try await fleet.publish([

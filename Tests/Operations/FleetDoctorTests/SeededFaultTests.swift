@@ -74,6 +74,13 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
                 "gaia-intake", pattern: "^gaia[.](jobs[.].+|enqueue|ordered)$", #"{"max-length": 1000}"#)
             try await deployment.replaceQueue { $0["x-overflow"] = nil }
         },
+        SeededFault(.queueExpires) { try await $0.setOperatorPolicy(pattern: ".*", #"{"expires": 86400000}"#) },
+        SeededFault(.messagesExpire) {
+            try await $0.setOperatorPolicy(pattern: "^gaia[.]dead$", #"{"message-ttl": 86400000}"#)
+        },
+        SeededFault(.jobsExpire) {
+            try await $0.setOperatorPolicy(pattern: "^gaia[.]jobs[.]", #"{"message-ttl": 86400000}"#)
+        },
         SeededFault(.queueUnlimited) { try await $0.ask("DELETE", "/api/policies/\($0.place.name)/gaia-dead-letters") },
     ]
 

@@ -79,6 +79,19 @@ struct SnapshotTests {
         .database(.programArgumentsFree) {
             $0.fleet?.workers = [worker("one", serving: "api", notices: ["\(SubsystemNotice.freeArguments) sh"])]
         },
+        .database(.queueUnavailable) {
+            $0.fleet?.workers = [worker("one", serving: "api", notices: ["\(SubsystemNotice.noQueue) no answer"])]
+        },
+        .database(.resultsUnpublished) {
+            $0.fleet?.overview.unpublished = [
+                UnpublishedGroup(replyTo: nil, type: "api.request.v1", repeating: 2, givenUp: 0, since: "")
+            ]
+        },
+        .database(.databaseDiskFull) { $0.fleet?.overview.isDiskFull = true },
+        .database(.tableLocked) {
+            $0.fleet?.overview.tableLock = TableLock(
+                processId: 7, application: "psql", tables: "gaia.job", isGranted: true)
+        },
         .database(.databaseVersion) { $0.server.version = 140_009 },
         .database(.standbyAsynchronous) { $0.standbys = [.init(name: "second", isSynchronous: false)] },
         .database(.databaseStandby) { $0.server.isStandby = true },

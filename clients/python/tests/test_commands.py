@@ -53,6 +53,9 @@ bulk show {action}
 bulk continue {action} | 65
 bulk stop {action} | 65
 bulk list
+results list | 0 | no results wait
+results retry | 66
+results drop --to gaia.results | 66
 dead list | 0 | (?s)d-.*m-
 dead show failed | 0 | secret
 dead show letter | 0 | queue|payload

@@ -270,6 +270,24 @@ class Cases:
     def removeType(self) -> Case:
         return Case(("DELETE", f"/v1/types/{self.type}", None), f"select from gaia.job_type where name = '{self.type}'")
 
+    def refused_result(self, verb: str) -> Case:
+        def refuse() -> None:
+            self.rig.sql(
+                "insert into gaia.unpublished values ('none', 'k', %s, 'k', now(), 12, 'infinity') "
+                "on conflict (key, subsystem, reply_to, correlation_id) do update set due_at = 'infinity' returning 1",
+                self.name,
+            )
+
+        refuse()
+        state = f"select from gaia.unpublished where reply_to = '{self.name}' and due_at = 'infinity'"
+        return Case(("POST", f"/v1/unpublished/{verb}", {"to": self.name}), state, refuse)
+
+    def retryUnpublished(self) -> Case:
+        return self.refused_result("retry")
+
+    def dropUnpublished(self) -> Case:
+        return self.refused_result("drop")
+
     def releaseLock(self) -> Case:
         def take() -> None:
             self.rig.sql("select gaia.lock_try(%s, 'a test', interval '1 hour')", self.name)

@@ -43,6 +43,8 @@ package struct TakenJob: Sendable {
     package var isNew = true
     /// The time since it entered the backlog, or since an operator retried it.
     package var age = Duration.zero
+    /// Whether a worker that had picked it before was lost.
+    package var wasAbandoned = false
 }
 
 /// What a worker must know about the backlog of a subsystem.
@@ -159,7 +161,7 @@ extension FleetStore {
                 run: try row.get(16), producer: try row.get(9))
             return TakenJob(
                 delivery: BacklogDelivery(identity, takenAt: try row.get(2)), job: job, isNew: try row.get(14),
-                age: .milliseconds(try row.get(15, as: Int64.self)))
+                age: .milliseconds(try row.get(15, as: Int64.self)), wasAbandoned: try row.get("was_abandoned"))
         }
     }
 

@@ -384,6 +384,9 @@ begin
     if stale.lost is not null then
         perform gaia.rescue(the_subsystem, stale.lost);
     end if;
+    if stale.keys is not null then
+        update gaia.backlog set was_abandoned = true where key = any (stale.keys) and subsystem = the_subsystem and not was_abandoned;
+    end if;
     if stale.keys is not null or blocked.keys is not null then
         perform gaia.settle(the_subsystem, stale.keys || blocked.keys, stale.taken_ats, false);
     end if;

@@ -91,7 +91,7 @@ from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $
 -- $1 worker, $2 epoch, $3 request id
 select entry.subsystem, entry.key, taken_at, job.type, payload, reply_to, correlation_id, job.subject, traceparent, producer,
     backoff, job.priority, job.group_name, group_skips, claimed_at is null as is_new,
-    greatest(0, date_part('epoch', now() - greatest(since, retried_at, due_at)) * 1000)::int8 as age_ms, run
+    greatest(0, date_part('epoch', now() - greatest(since, retried_at, due_at)) * 1000)::int8 as age_ms, run, was_abandoned
 from gaia.backlog entry, gaia.job_by_key(entry.subsystem, entry.key) job
 where entry.worker = $1 and entry.epoch = $2 and request = $3
 order by taken_at, entry.priority desc, turn;

@@ -49,6 +49,8 @@ create table gaia.backlog (
     -- The roots that the job needs, sorted. If it writes to `data`, they are {data,data:rw}. We only learn them when a worker that lacks one
     -- has picked the job: see gaia.leave.
     roots text[] not null default '{}',
+    -- True if the leader has taken the job back from a worker. Its payload may have crashed that worker: see gaia.decoding.
+    was_abandoned boolean not null default false,
     primary key (key, subsystem),
     constraint backlog_owner check (num_nonnulls(worker, epoch, request, taken_at) = case state when 'taken' then 4 else 0 end)
 ) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);

@@ -29,6 +29,11 @@ extension FleetStore {
         }
     }
 
+    /// Lets later events overtake these, which the broker has refused.
+    package func postpone(_ events: [OutboxEvent]) async throws {
+        if !events.isEmpty { try await pool.execute(SQL.outboxPostpone, [.int64Array(events.map(\.id))]) }
+    }
+
     package func published(_ events: [OutboxEvent]) async throws {
         if !events.isEmpty { try await pool.execute(SQL.outboxDelete, [.int64Array(events.map(\.id))]) }
     }

@@ -15,5 +15,7 @@ create table gaia.outbox (
     subject text not null,
     data jsonb not null check (jsonb_typeof(data) = 'object' and octet_length(data::text) <= 32768),
     -- If true, the event stays in this table until some queue is bound to its topic and can receive it.
-    is_mandatory boolean not null default true
+    is_mandatory boolean not null default true,
+    -- Set when a queue has refused the event. Other queues may have taken it, so we wait before they get another copy.
+    not_before timestamptz
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

@@ -66,3 +66,15 @@ create table gaia.dead_letter (
     dropped_at timestamptz,
     primary key (subsystem, key)
 );
+
+-- Payloads that a worker is about to decode. The application's code does that before the claim, and can crash the worker. A row that
+-- stays behind tells the next worker so. Only redelivered messages get a row: see Receiving.swift.
+create table gaia.decoding (
+    -- A hash of the subsystem, the key and the payload. A corrected payload has another one.
+    name text primary key,
+    worker bigint not null,
+    epoch integer not null,
+    -- How many workers have begun to decode this payload alone. 0 if it was one of a batch.
+    tries_alone integer not null default 0,
+    at timestamptz not null default now()
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

@@ -40,6 +40,11 @@ package struct FleetOverview: Decodable, Sendable, Equatable {
     package var timelineChange: TimelineChange?
     /// Jobs that were recently found without a message, and published again.
     package var lostMessages = 0
+    package var tableLock: TableLock?
+    /// Only set by those who have called ``FleetStore/isDiskFull()``.
+    package var isDiskFull = false
+    /// Results and replies that the broker has refused.
+    package var unpublished: [UnpublishedGroup] = []
 
     package init() {}
 
@@ -60,6 +65,8 @@ extension FleetStore {
         }
         overview.undecided = try await undecidedJobs()
         overview.timelineChange = try await pool.execute(SQL.timelineChange).records(TimelineChange.self).first
+        overview.tableLock = try await tableLock()
+        overview.unpublished = try await unpublishedGroups()
         overview.schedules = try await scheduleProblems()
         return overview
     }

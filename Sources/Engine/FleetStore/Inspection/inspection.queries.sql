@@ -237,6 +237,7 @@ select gaia.scheduled_count() as scheduled_jobs,
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
     gaia.paused_count(10000) as held_jobs,
     (select count(*) from (select from gaia.discarded_job limit $1) sample) as dead_jobs,
+    (select count(*) from (select from gaia.unpublished order by due_at limit $1) sample) as unpublished_results,
     (select count(*) from (select distinct subsystem, key from (
         select subsystem, key, state from gaia.dependency where state in ('waiting', 'blocked') or progress = 'busy' order by 1, 2 limit $1
     ) sample where state in ('waiting', 'blocked')) waiting) as waiting_jobs,

@@ -14,8 +14,6 @@ package struct DueResult: Sendable {
     package let correlationID, traceparent: String?
     /// The job's own reply queue, and those of its waiters.
     package let replies: [(queue: String, correlationID: String)]
-    /// The time since the job ended.
-    package let age: Duration
 
     fileprivate init(_ row: PostgresRow) throws {
         let identity = try JobIdentity(subsystem: row.get("subsystem"), key: row.get("key"))
@@ -25,24 +23,27 @@ package struct DueResult: Sendable {
             (queue: $0, correlationID: $1)
         }
         isInBacklog = try row.get("is_in_backlog")
-        age = .milliseconds(try row.get("age_ms", as: Int64?.self) ?? 0)
-        guard let type = try row.get("type", as: String?.self), let state = JobState(rawValue: try row.get("state"))
-        else {
-            (result, job) = (nil, nil)
-            return
-        }
-        result = try JobResult(
-            identity: identity, type: type, state: state, attempt: row.get("attempt"),
-            finishedAt: row.get("finished_at"), output: row.get("output"),
-            error: state == .succeeded ? nil : row.get("error", as: String?.self))
+        result = try row.storedResult(of: identity)
         // A type that was damaged by hand must not hold back the result.
-        if let type = try? JobType(validating: type) {
+        if let type = result.flatMap({ try? JobType(validating: $0.type) }) {
             job = try Job(
                 type: type, key: identity.key, payload: [], correlationID: row.get("correlation_id"),
                 subject: row.get("subject"))
         } else {
             job = nil
         }
+    }
+}
+
+extension PostgresRow {
+    /// The result in a row that is joined to its job. Nil if there is no such job, or if it has not ended.
+    func storedResult(of identity: JobIdentity) throws -> JobResult? {
+        guard let type = try get("type", as: String?.self), let state = JobState(rawValue: try get("state")) else {
+            return nil
+        }
+        return try JobResult(
+            identity: identity, type: type, state: state, attempt: get("attempt"), finishedAt: get("finished_at"),
+            output: get("output"), error: state == .succeeded ? nil : get("error", as: String?.self))
     }
 }
 

@@ -186,3 +186,20 @@ create table gaia.waiter (
     created_at timestamptz not null default now(),
     primary key (key, subsystem, reply_to, correlation_id)
 );
+
+-- Results and replies that the broker has refused, for example because a subscriber's queue is full. The job's row has their content.
+-- The leader repeats them, so that no worker has to keep their messages: see unpublished.queries.sql.
+create table gaia.unpublished (
+    subsystem text not null,
+    key text not null,
+    -- The reply queue, or '' for the result in gaia.results.
+    reply_to text not null,
+    correlation_id text not null,
+    refused_at timestamptz not null default now(),
+    -- How many of the leader's rounds have failed for it.
+    tries integer not null default 0,
+    -- 'infinity' when the leader has given up. Then an operator decides.
+    due_at timestamptz not null default now() + interval '5 seconds',
+    primary key (key, subsystem, reply_to, correlation_id)
+) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index unpublished_due on gaia.unpublished (due_at);

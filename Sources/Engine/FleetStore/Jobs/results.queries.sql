@@ -80,7 +80,6 @@ with due as materialized (
 )
 select due.subsystem, due.key, due.due_at, job.type, job.state, job.attempt, job.finished_at, job.output,
     gaia.result_error(job.errors)::text as error, job.correlation_id, job.subject, job.traceparent,
-    gaia.to_ms(now() - job.finished_at) as age_ms,
     -- Even a backlog row that a worker has 'taken' counts: that worker may be handing it back right now, unaware that the job has ended.
     exists (select from gaia.backlog_by_key(due.subsystem, due.key)) as is_in_backlog,
     coalesce(replies.queues, '{}') as reply_queues, coalesce(replies.ids, '{}') as reply_ids

@@ -53,6 +53,7 @@ language sql stable as $$
     select
         -- The job's result is not published yet, or the job blocks its group.
         exists (select from gaia.scheduled_by_key(job.subsystem, job.key))
+        or exists (select from gaia.unpublished where key = job.key and subsystem = job.subsystem offset 0)
         or exists (select from gaia.backlog_by_key(job.subsystem, job.key))
         -- A dependent job that can still run needs the states and outputs of its upstream jobs.
         or exists (
@@ -135,6 +136,8 @@ begin
         delete from gaia.dead_letter using sorted where dead_letter.subsystem = sorted.subsystem and dead_letter.key = sorted.key
     ), signals as (
         delete from gaia.signal where key = any (keys) and subsystem = the_subsystem
+    ), unpublished as (
+        delete from gaia.unpublished where key = any (keys) and subsystem = the_subsystem
     )
     delete from gaia.dependency using gone where dependency.subsystem = gone.subsystem and dependency.key = gone.key;
     perform gaia.delete_waiters(array_agg(subsystem), array_agg(key), array_agg(reply_to), array_agg(correlation_id))

@@ -92,6 +92,17 @@ with now_leading as (
             select from gaia.limit_rule rule
             where rule.name = bucket.rule and bucket.ahead - extract(epoch from now() - bucket.at) > -rule.burst / rule.rate)
         for update skip locked))
+), unpublished as (
+    -- These rows keep their jobs. If nobody decides about them, the jobs must not fill the disk.
+    delete from gaia.unpublished
+    where ctid = any (array(
+        select ctid from gaia.unpublished
+        where due_at = 'infinity' and refused_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+        for update skip locked))
+), decodings as (
+    delete from gaia.decoding
+    where name = any (array(
+        select name from gaia.decoding where at < now() - interval '1 day' and exists (select from now_leading) for update skip locked))
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
 ), requests as (

@@ -47,7 +47,14 @@ package final class LedgerSteps: StepLedger {
     private func retrying<Value>(_ failure: String, _ body: () async throws -> Value) async throws -> Value {
         do {
             let loop = RetryLoop(limit: Self.patience)
-            return try await loop(isHopeless: { ($0 as? PostgresError)?.isTransient != true }, body)
+            while true {
+                do {
+                    return try await loop(isHopeless: { ($0 as? PostgresError)?.isTransient != true }, body)
+                } catch  where DatabaseFault.isLock(error) && !Task.isCancelled {
+                    // The database answers, so the lease lasts. To give up would lose the result of an at-most-once step.
+                    continue
+                }
+            }
         } catch let error as PostgresError where error.isTransient {
             throw ClaimLost("\(failure), because the database does not answer: \(error.message)")
         } catch let error as PostgresError where DatabaseFault.isData(error) {

@@ -30,6 +30,11 @@ extension FleetStore {
         try await pool.execute(SQL.subsystemServeDirectly, [.text(subsystem)])
     }
 
+    /// Keeps `gaia web` from consuming a subsystem's queue for this long. Nil lets it go on.
+    package func markRemoving(_ subsystem: String, for time: Duration?) async throws {
+        try await pool.execute(SQL.subsystemRemoving, [.text(subsystem), .milliseconds(time)])
+    }
+
     /// Sets where the new jobs of a subsystem wait, and adds the subsystem if it is unknown. Jobs that wait already stay where they are.
     ///
     /// - Returns: false if remote workers serve it and the mode is `fifo`. Then nothing has changed.

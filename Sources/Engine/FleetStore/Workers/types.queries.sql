@@ -110,6 +110,10 @@ with changed as (
 )
 select pg_notify('gaia_control', '')::text;
 
+-- name: subsystemRemoving
+-- $1 subsystem, $2 for how many ms, or null to end the mark
+update gaia.subsystem set removing_until = now() + gaia.from_ms($2::int8) where name = $1;
+
 -- name: subsystemFairSchedule
 -- Returns a schedule of this subsystem whose jobs have a priority or a group, and so need the mode 'fair'.
 -- $1 subsystem

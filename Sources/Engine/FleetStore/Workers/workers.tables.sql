@@ -83,7 +83,9 @@ create table gaia.subsystem (
     -- Whether remote workers serve it.
     is_remote boolean not null default false check (mode = 'fair' or not is_remote),
     -- The name of a function that chooses its next job in place of fair sharing: see gaia.ask_chooser. A feature can set it.
-    chooser text
+    chooser text,
+    -- Until then 'gaia subsystem remove' deletes its queue, so 'gaia web' must not consume it. If the command dies, the mark lapses.
+    removing_until timestamptz
 );
 
 -- A type that a worker has, or had, a handler for.

@@ -1,12 +1,8 @@
 import AMQPClient
 import FleetModel
 
-/// Queues and exchanges that refuse messages, and since when. Messages wait while a quorum queue elects a leader, which takes
-/// seconds. But a queue that is full for longer must not block other jobs.
+/// Queues and exchanges that have refused their last message, and since when. Other messages must not wait behind theirs.
 package struct BlockedDestinations {
-    /// Best-effort messages to a destination that has refused for this long are tried once and then dropped. RabbitMQ 3.10 was
-    /// seen to refuse messages for five seconds after it had lost a node.
-    package static let patience: Duration = .seconds(30)
     /// The most destinations to remember.
     static let countMax = 10_000
 
@@ -33,12 +29,7 @@ package struct BlockedDestinations {
     }
 
     /// Whether the destination of this message refuses messages.
-    func contains(_ message: AMQPMessage) -> Bool { since[Self.destination(message)] != nil }
-
-    /// Whether to drop this message if it is refused, instead of trying again.
-    package func isHopeless(_ message: AMQPMessage, at now: ContinuousClock.Instant) -> Bool {
-        since[Self.destination(message)].map { now - $0 >= Self.patience } ?? false
-    }
+    package func contains(_ message: AMQPMessage) -> Bool { since[Self.destination(message)] != nil }
 
     /// The queue, if the message names one. Otherwise the exchange, because its queues are not known here.
     private static func destination(_ message: AMQPMessage) -> ExactText {

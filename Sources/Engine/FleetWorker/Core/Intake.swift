@@ -27,8 +27,8 @@ package struct Intake: Sendable {
     private var first = 0
     /// Deliveries to try again later. They have no slot.
     private var postponed = DelayQueue<Arrival>()
-    /// The number of the current connection to the broker.
-    private var generation: UInt32 = 0
+    /// The number of the current connection to the broker, by the channel in its tags. Each queue has its own connection.
+    private var generations: [UInt16: UInt32] = [:]
 
     package init(slots: [String: Int]) {
         lanes = slots.mapValues { Lane(free: $0) }
@@ -37,10 +37,12 @@ package struct Intake: Sendable {
 
     /// - Returns: the deliveries that were not accepted, because their subsystem is paused.
     package mutating func arrive(_ arrivals: [Arrival]) -> [Arrival] {
-        if let newest = arrivals.compactMap(\.tag.message?.generation).max(), newest > generation {
-            generation = newest
+        for case let tag? in arrivals.lazy.map(\.tag.message) where tag.generation > generations[tag.channel] ?? 0 {
+            generations[tag.channel] = tag.generation
             // The old connection is lost, so the broker redelivers these messages.
-            let isLost = { (arrival: Arrival) in arrival.tag.message.map { $0.generation < newest } ?? false }
+            let isLost = { (arrival: Arrival) in
+                arrival.tag.message.map { $0.channel == tag.channel && $0.generation < tag.generation } ?? false
+            }
             for name in order { lanes[name]?.messages.removeAll(where: isLost) }
             postponed.removeAll(where: isLost)
         }

@@ -8,10 +8,13 @@ import FleetStore
 /// Crash table: "before or while publishing the result", "before the acknowledgement". Until the broker has confirmed the result,
 /// the delivery stays unacknowledged. If the worker dies, the message is redelivered and `Claiming` publishes the stored result.
 package struct Publication: Sendable {
-    /// The result, or the message for `gaia.dead`. These must be confirmed before the delivery is acknowledged.
+    /// The result and its replies, or the message for `gaia.dead`. The delivery is acknowledged when the broker has confirmed them,
+    /// or when the ledger has noted that it refuses them.
     package var required: [AMQPMessage] = []
-    /// Replies and events. The required messages have the same facts, so these are dropped if the broker refuses them for long.
+    /// Events, and the notice for the sender of a dead letter. If the broker refuses them, the delivery does not wait.
     package var bestEffort: [AMQPMessage] = []
+    /// The job whose result is among the required messages.
+    package var job: JobIdentity?
     package var acknowledge: AMQPDeliveryTag?
     /// The same for a picked job.
     package var taken: BacklogDelivery?
@@ -39,41 +42,56 @@ package struct Publication: Sendable {
         required.isEmpty && acknowledge == nil && taken == nil && settledRun == nil && waiters.isEmpty
     }
 
-    /// Removes messages that were confirmed, and best-effort messages that the broker keeps refusing.
+    /// Removes the messages for which the delivery need not wait any longer.
     ///
     /// - Parameters:
     ///   - outcomes: one for each message of this publication, in order.
-    ///   - isHopeless: whether to drop a best-effort message that was refused.
-    package mutating func apply(_ outcomes: ArraySlice<AMQPPublishOutcome>, isHopeless: (AMQPMessage) -> Bool) {
-        if outcomes.allSatisfy({ $0 == .confirmed }) {
-            (required, bestEffort) = ([], [])
-            return
-        }
-        var (wasRefused, keep) = (false, [Bool]())
-        for (index, outcome) in outcomes.enumerated() {
-            let isRequired = index < required.count
-            let isForDeadQueue = isRequired && required[index].exchange == FleetBroker.deadExchange
-            let stays = isRequired || !isHopeless(bestEffort[index - required.count])
+    ///   - isOpen: ``AMQPPublisher/isOpen``
+    ///   - areKept: whether the ledger has the refused results and replies, for the leader to repeat.
+    /// - Returns: the best-effort messages that were refused.
+    @discardableResult
+    package mutating func apply(_ outcomes: ArraySlice<AMQPPublishOutcome>, isOpen: Bool, areKept: Bool)
+        -> [AMQPMessage]
+    {
+        let (ownRequired, ownBestEffort) = (exchange(&required, with: []), exchange(&bestEffort, with: []))
+        if outcomes.allSatisfy({ $0 == .confirmed }) { return [] }
+        for (message, outcome) in zip(ownRequired, outcomes) {
             switch outcome {
-            case .confirmed: keep.append(false)
+            case .confirmed: break
+            case .unsendable: isFlawed = true
             // Dead letters that wait for room would fill the prefetch window. The broker can keep them without a worker.
-            case .returned where isForDeadQueue, .refused where isForDeadQueue:
-                isFlawed = true
-                keep.append(false)
-            case .returned, .refused:
-                wasRefused = true
-                keep.append(stays)
-            case .unknown: keep.append(stays)
-            // It did not reach its destination, so that did not refuse it.
-            case .notSent: keep.append(true)
-            case .unsendable:
-                isFlawed = isFlawed || isRequired
-                keep.append(false)
+            case .returned where isDeadLetter, .refused where isDeadLetter: isFlawed = true
+            default: if !(areKept && job != nil && outcome.isRefusal(isOpen: isOpen)) { required.append(message) }
             }
         }
-        if wasRefused { refusedTries += 1 }
-        bestEffort = zip(bestEffort, keep.dropFirst(required.count)).filter(\.1).map(\.0)
-        required = zip(required, keep).filter(\.1).map(\.0)
+        var refused: [AMQPMessage] = []
+        for (message, outcome) in zip(ownBestEffort, outcomes.dropFirst(ownRequired.count)) {
+            switch outcome {
+            case .confirmed, .unsendable: break
+            case _ where outcome.isRefusal(isOpen: isOpen): refused.append(message)
+            // The connection is lost or blocked, so no destination has refused it.
+            default: bestEffort.append(message)
+            }
+        }
+        if outcomes.contains(where: { $0.isRefusal(isOpen: false) }) { refusedTries += 1 }
+        return refused
+    }
+}
+
+extension [Publication] {
+    /// The results and replies that the broker has refused.
+    ///
+    /// - Parameter outcomes: one for each message, in order.
+    package func refusedResults(_ outcomes: [AMQPPublishOutcome], isOpen: Bool) -> [UnpublishedResult] {
+        var rest = outcomes[...]
+        return flatMap { publication -> [UnpublishedResult] in
+            defer { rest.removeFirst(publication.required.count + publication.bestEffort.count) }
+            guard let job = publication.job else { return [] }
+            return zip(publication.required, rest).filter { $1.isRefusal(isOpen: isOpen) }.map { message, _ in
+                let queue = message.exchange.isEmpty ? message.routingKey : nil
+                return UnpublishedResult(job, replyTo: queue, correlationID: message.properties.correlationID)
+            }
+        }
     }
 }
 
@@ -84,9 +102,19 @@ package struct Publication: Sendable {
 package struct Publishing: Sendable {
     package enum Lane: Sendable { case main, slow }
 
+    /// How long the slow lane waits for confirms.
+    static let slowWait: Duration = .seconds(1)
+    /// When a refused event is tried again. RabbitMQ 3.10 was seen to refuse messages for five seconds after it had lost a node.
+    /// There is only one more try, because each gives the healthy subscribers another copy.
+    static let eventPause: Duration = .seconds(10)
+    /// The most events that wait for that try. Further ones are dropped.
+    static let eventsMax = 1_000
+
     private var main = Batcher<Publication>()
     private var slow = Batcher<Publication>()
     private var later = DelayQueue<Publication>()
+    /// A worker that stops does not wait for these.
+    private var refusedEvents = DelayQueue<AMQPMessage>()
     private var blocked = BlockedDestinations()
     /// Publications that are confirmed, but whose deliveries are not acknowledged yet.
     private var concluding = 0
@@ -100,6 +128,11 @@ package struct Publishing: Sendable {
 
     mutating func next(at now: ContinuousClock.Instant) -> ([Publication], Lane)? {
         if !later.isEmpty { slow.add(contentsOf: later.due(at: now)) }
+        if !refusedEvents.isEmpty {
+            var publication = Publication()
+            publication.bestEffort = refusedEvents.due(at: now)
+            if !publication.isDone { slow.add(publication) }
+        }
         if let batch = slow.next(at: now) { return (batch, .slow) }
         guard var batch = main.next(at: now) else { return nil }
         if !blocked.isEmpty {
@@ -118,11 +151,11 @@ package struct Publishing: Sendable {
 
     /// - Parameters:
     ///   - outcomes: one for each message of the batch, in order.
-    ///   - isOpen: ``AMQPPublisher/isOpen``
+    ///   - isOpen, areKept: see ``Publication/apply(_:isOpen:areKept:)``.
     /// - Returns: the publications that are done, and deliveries that only the broker can move to `gaia.dead`, because they are
     ///   too large to be published again, or because that queue is full.
     mutating func published(
-        _ batch: [Publication], _ lane: Lane, _ outcomes: [AMQPPublishOutcome], isOpen: Bool,
+        _ batch: [Publication], _ lane: Lane, _ outcomes: [AMQPPublishOutcome], isOpen: Bool, areKept: Bool,
         at now: ContinuousClock.Instant, using random: inout some RandomNumberGenerator
     ) -> (done: [Publication], flawed: [AMQPDeliveryTag]) {
         if lane == .main { main.done(at: now) } else { slow.done(at: now) }
@@ -137,9 +170,13 @@ package struct Publishing: Sendable {
         var (done, flawed): ([Publication], [AMQPDeliveryTag]) = ([], [])
         for var publication in batch {
             let end = position + publication.required.count + publication.bestEffort.count
-            publication.apply(outcomes[position..<end]) { blocked.isHopeless($0, at: now) }
+            let hadOnlyEvents = publication.hasOnlyEvents
+            let refused = publication.apply(outcomes[position..<end], isOpen: isOpen, areKept: areKept)
             position = end
-            if publication.hasOnlyEvents { continue }
+            if hadOnlyEvents { continue }
+            for event in refused where refusedEvents.count < Self.eventsMax {
+                refusedEvents.add(event, until: now + Self.eventPause)
+            }
             if !publication.isDone {
                 let retryLoop = RetryLoop(initial: .milliseconds(100))
                 let pause = retryLoop.pause(afterFailure: publication.refusedTries + 1, using: &random)

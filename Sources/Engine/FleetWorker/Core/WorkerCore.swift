@@ -31,8 +31,8 @@ import FleetStore
 /// | `LedgerRequests` | what to do when the ledger answers, or does not | |
 ///
 /// Other code decides the remaining rows. The leading dispatcher decides that a worker is dead (`WorkerWatch`) and publishes
-/// jobs whose message is lost (`QueueComparison`). `LedgerCheck.swift` notices lost commits.
-/// `LivenessLock` reconnects. `FleetCoordination` frees the locks of a lost job.
+/// jobs whose message is lost (`QueueComparison`). `LedgerCheck.swift` notices lost commits, and `Receiving.swift`
+/// payloads that crash the worker. `LivenessLock` reconnects. `FleetCoordination` frees the locks of a lost job.
 package struct WorkerCore: Sendable {
     package typealias Instant = ContinuousClock.Instant
 
@@ -73,7 +73,8 @@ package struct WorkerCore: Sendable {
         case progressed(Run, JobProgress)
         case answered(Response)
         case unanswered(Request, RequestFailure)
-        case published([Publication], Publishing.Lane, [AMQPPublishOutcome], isOpen: Bool)
+        /// `areKept`: the ledger has the results and replies that were refused, so that the leader repeats them.
+        case published([Publication], Publishing.Lane, [AMQPPublishOutcome], isOpen: Bool, areKept: Bool = false)
         /// The deliveries of this many publications were acknowledged.
         case concluded(Int)
         /// Events to publish once. No delivery depends on them.
@@ -215,8 +216,9 @@ package struct WorkerCore: Sendable {
             // The database is reachable: it refused the request itself.
             database.answered(at: now)
             handleFailure(of: request, failure)
-        case .published(let batch, let lane, let outcomes, let isOpen):
-            let (done, flawed) = publishing.published(batch, lane, outcomes, isOpen: isOpen, at: now, using: &random)
+        case .published(let batch, let lane, let outcomes, let isOpen, let areKept):
+            let (done, flawed) = publishing.published(
+                batch, lane, outcomes, isOpen: isOpen, areKept: areKept, at: now, using: &random)
             for case let taken? in done.lazy.map(\.taken) { picking.settle(taken, isPublished: true) }
             if !done.isEmpty { actions.append(.conclude(done)) }
             if !flawed.isEmpty { actions.append(.deadLetter(flawed)) }

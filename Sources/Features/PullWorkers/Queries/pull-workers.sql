@@ -25,9 +25,9 @@ with serving as (
 select name from serving;
 
 -- name: subsystemList
--- The subsystems that pull workers serve.
+-- The subsystems that pull workers serve, without those that a command is about to remove.
 select name, attempts_max, claim_limit_ms, repeatable from gaia.pull_subsystem join gaia.subsystem using (name)
-where is_remote order by name;
+where is_remote and (removing_until > now()) is not true order by name;
 
 -- name: pullCheck
 -- Fails unless the principal owns the worker, has its grants, and the epoch has not ended.
@@ -61,17 +61,27 @@ where (known.summary, known.schema, known.attempts_max, known.timeout_ms, known.
 select gaia.check_pull_types($1, $2, $3)::text;
 
 -- name: pullRenew
--- Renews the lease of a pull worker, and stores what it says about itself. Null changes nothing.
--- $1 worker, $2 epoch, $3 lease in ms, $4 busy for ms, $5 jobs whose handlers do not stop
+-- Renews the lease of a pull worker. It uses only the tables of workers, so that it also works while maintenance locks those of jobs.
+-- $1 worker, $2 epoch, $3 lease in ms, $4 busy for ms (null changes nothing), $5 whether some of its handlers do not stop
 with renewed as (
-    update gaia.worker set lease_until = now() + gaia.from_ms($3), renewed_at = now(),
-        not_stopping = case when cardinality($5::text[]) = 0 then '{}'::text[] else array(
-            select subsystem || '/' || key from gaia.backlog
-            where worker = $1 and epoch = $2 and subsystem || '/' || key = any ($5) order by 1) end
+    update gaia.worker
+    set lease_until = now() + gaia.from_ms($3), renewed_at = now(), not_stopping = case when $5::bool then not_stopping else '{}' end
     where id = $1 and epoch = $2 and state <> 'gone'
     returning id
 )
 update gaia.pull_worker set busy_until = now() + gaia.from_ms($4::int8) where worker = (select id from renewed) and $4::int8 is not null;
+
+-- name: pullNotStopping
+-- $1 worker, $2 epoch, $3 jobs whose handlers do not stop. Those that it does not own are left out.
+update gaia.worker set not_stopping = array(
+    select subsystem || '/' || key from gaia.backlog
+    where worker = $1 and epoch = $2 and subsystem || '/' || key = any ($3::text[]) order by 1)
+where id = $1 and epoch = $2;
+
+-- name: pullStatusWithoutJobs
+-- Replaces `SQL.pullStatus` while a table that it needs is locked.
+-- $1 worker
+select json_build_object('status', status, 'jobs', null)::text from gaia.live_pull_worker_by_id($1);
 
 -- name: pullStatus
 -- What a pull worker learns when it renews its lease: `Renewal` in openapi.json.

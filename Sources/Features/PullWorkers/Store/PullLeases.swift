@@ -207,18 +207,25 @@ extension FleetStore {
     /// - Parameters:
     ///   - busy: for how long the worker wants no new jobs; nil changes nothing.
     ///   - notStopping: the jobs whose handlers it cannot stop, as `SUBSYSTEM/KEY`.
-    /// - Returns: its status, and its jobs with their questions and requests to cancel them, as JSON.
+    /// - Returns: its status, and its jobs with their questions and requests to cancel them, as JSON. The jobs are null while
+    ///   their table is locked.
     package func renew(
         _ caller: PullCaller, lease: Duration, busy: Duration? = nil, notStopping: [String] = []
     ) async throws -> String {
         let values: [PostgresValue] = [
-            .int64(lease.milliseconds), busy.map { .int64($0.milliseconds) } ?? .null, .textArray(notStopping),
+            .int64(lease.milliseconds), busy.map { .int64($0.milliseconds) } ?? .null, .bool(!notStopping.isEmpty),
         ]
+        let worker = [PostgresValue.int64(caller.owner.worker)]
         // The check comes after the update has locked the row, so the epoch cannot end in between.
-        return try await refusable([
-            (SQL.pullRenew, caller.owner.values + values), caller.check(),
-            (SQL.pullStatus, [.int64(caller.owner.worker)]),
-        ])[2].single().get(0)
+        let renewal = [(SQL.pullRenew, caller.owner.values + values), caller.check()]
+        let stuck = notStopping.isEmpty ? [] : [(SQL.pullNotStopping, caller.owner.values + [.textArray(notStopping)])]
+        do {
+            let statements = renewal + [(Self.impatient, [])] + stuck + [(SQL.pullStatus, worker)]
+            return try await refusable(statements + [(Self.patientCommit, [])])[statements.count - 1].single().get(0)
+        } catch  where DatabaseFault.isLock(error) {
+            // Maintenance has locked a table of jobs. The lease must not end for that.
+            return try await refusable(renewal + [(SQL.pullStatusWithoutJobs, worker)])[2].single().get(0)
+        }
     }
 
     /// Ends a lease. The worker's jobs go to others at once, unless they must not be repeated.

@@ -166,7 +166,8 @@ actor CodingSession {
         // The response says nothing about a task that is claimed while it is under way.
         let known = claim
         let renewal = try await send(.renew, as: owner, members)
-        let jobs = renewal["jobs"]?.array ?? []
+        // The ledger is locked, and cannot list them.
+        guard let jobs = renewal["jobs"]?.array else { return [] }
         if let known, let current = claim, current.matches(known.job) {
             if let listed = jobs.first(where: current.matches) {
                 claim?.cancelReason = listed["cancel"]?.string ?? current.cancelReason

@@ -153,6 +153,8 @@ extension Problem: ExitStatusError {
     package init?(refusal error: any Error) {
         if let problem = error as? Problem {
             self = problem
+        } else if let lock = error as? TableLock {
+            self = .unavailable(lock.description)
         } else if error is ProcessFailure || error is any ExitStatusError || error is ConfigurationError
             || error is AMQPError || DatabaseFault.isData(error)
         {

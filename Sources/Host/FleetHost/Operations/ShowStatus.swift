@@ -32,13 +32,14 @@ package struct ShowStatus: FleetOperation {
     private static func sample(_ context: OperationContext) async throws -> (
         ledger: LedgerSnapshot, snapshot: FleetSnapshot
     ) {
-        let ledger = try await LedgerSnapshot(reading: context.store, context.settings.statusParts())
+        var ledger = try await LedgerSnapshot(reading: context.store, context.settings.statusParts())
         var snapshot = FleetSnapshot(known: ledger.subsystems.union(context.settings.features.subsystems).sorted())
         let names =
             snapshot.known.map(FleetBroker.jobsQueue) + [
                 FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue,
             ]
-        let broker = try await AMQPSession.withConnection(try context.amqp()) { session in
+        let amqp = try context.amqp()
+        var broker = try await AMQPSession.withConnection(amqp) { session in
             var queues: [BrokerSnapshot.Queue] = []
             for name in names {
                 let status = try await session.queueStatus(name)
@@ -46,8 +47,16 @@ package struct ShowStatus: FleetOperation {
             }
             return BrokerSnapshot(queues: queues, alarm: try await session.alarm())
         }
+        if let management = try context.settings.management(fallback: amqp) {
+            let stats = await BrokerStats.read(amqp, management)
+            (broker.traits, broker.managementFault) = (stats.queues, stats.managementFault)
+        }
         snapshot.ledger.saw(ledger, at: 0)
         snapshot.broker.saw(broker, at: 0)
+        if snapshot.suspectsDisk, try await context.store.isDiskFull() {
+            ledger.overview.isDiskFull = true
+            snapshot.ledger.saw(ledger, at: 0)
+        }
         return (ledger, snapshot)
     }
 }

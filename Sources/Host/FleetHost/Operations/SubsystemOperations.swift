@@ -159,7 +159,10 @@ package struct RemoveSubsystem: ChangingOperation {
 
     package init(_ name: String) { subsystem = name }
 
-    /// Not atomic, because `gaia web` must see the first step.
+    /// If the command dies, `gaia web` consumes the queue again after this time, and binds it again.
+    private static let markTime: Duration = .seconds(20)
+
+    /// Not atomic, because `gaia web` must see the first step. No step needs to be undone if the command dies.
     package var change: Change { Change("remove subsystem", on: subsystem) { $0.isAtomic = false } }
 
     package func check(in context: OperationContext) async throws {
@@ -173,18 +176,17 @@ package struct RemoveSubsystem: ChangingOperation {
 
     package func run(in context: OperationContext) async throws -> ChangeSummary {
         let store = context.store
-        let isPull = try await context.subsystemWorkers()[subsystem] == .pull
         _ = try await hasIntake(store)
-        // `gaia web` can hold jobs, and would declare the queue again. It stops consuming once Swift workers serve the subsystem.
-        if isPull { try await store.serveDirectly(subsystem) }
         do {
+            // `gaia web` can hold jobs, and would declare the queue again.
+            try await store.markRemoving(subsystem, for: Self.markTime)
             let end = ContinuousClock.now + .seconds(8)
             while try await hasIntake(store), .now < end { try await Task.sleep(for: .milliseconds(100)) }
             try await deleteQueue(context.amqp(), store)
         } catch {
-            let (remote, name) = (isPull ? context.settings.features.remoteWorkers : nil, subsystem)
-            try await runDespiteCancellation(within: .seconds(10)) {
-                if let remote { try await remote.serve(name, RemoteDefaults(), in: store) }
+            // `try?`: the mark also lapses by itself, and the caller needs the first error.
+            try? await runDespiteCancellation(within: .seconds(10)) {
+                try await store.markRemoving(subsystem, for: nil)
             }
             throw error
         }
@@ -207,6 +209,7 @@ package struct RemoveSubsystem: ChangingOperation {
             do {
                 for binding in bindings { try await session.unbind(binding) }
                 try await checkQueue(queue, session)
+                try await store.markRemoving(subsystem, for: Self.markTime)
                 if try await hasIntake(store) { throw refused("a gaia web still takes its jobs; check its log") }
             } catch {
                 try await session.declare(AMQPTopology(bindings: bindings))

@@ -388,13 +388,15 @@ class Epoch:
                 due_at = time.monotonic() + min(1, heartbeat / 4)
                 continue
             due_at = sent_at + interval
-            owned = {(job["id"], job["token"]): job for job in answer["jobs"]}
+            owned = {(job["id"], job["token"]): job for job in answer["jobs"] or ()}
             with self.changed:
                 if self.ended.is_set():
                     return
                 self.note_renewal(sent_at)
                 if answer["status"] == "draining":
                     self.pool.drain()
+                if answer["jobs"] is None:  # Their table is locked.
+                    continue
                 for claim, slot in before.items():
                     if claim not in owned or owned[claim].get("cancel") is not None:
                         self.pool.stop(slot, "cancelled" if claim in owned else "lost")

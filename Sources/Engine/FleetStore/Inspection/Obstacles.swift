@@ -1,0 +1,50 @@
+import FleetModel
+import PostgresClient
+
+/// Another session keeps the fleet from writing to some of its tables.
+package struct TableLock: Error, Decodable, Sendable, Equatable, CustomStringConvertible {
+    package let processId: Int
+    package let application, tables: String
+    /// False if the session still waits for the lock.
+    package let isGranted: Bool
+
+    package init(processId: Int, application: String, tables: String, isGranted: Bool) {
+        (self.processId, self.application, self.tables, self.isGranted) = (processId, application, tables, isGranted)
+    }
+
+    package var cause: String {
+        let name = application.isEmpty ? "" : " (\(application))"
+        return
+            "the database session \(processId)\(name) \(isGranted ? "has locked" : "waits to lock") \(tables.prefix(200))"
+    }
+
+    package var advice: String { "wait for that maintenance, or look up the session in pg_stat_activity and end it" }
+    package var description: String { "\(cause); \(advice)" }
+}
+
+extension FleetStore {
+    package func tableLock() async throws -> TableLock? {
+        try await pool.execute(SQL.tableLock).records(TableLock.self).first
+    }
+
+    /// Runs `read`. If that fails because it has waited for a table, this throws the ``TableLock`` instead.
+    package func namingTableLock<Value>(_ read: () async throws -> Value) async throws -> Value {
+        do { return try await read() } catch let error as PostgresError
+            where DatabaseFault.isLock(error) || error.kind == .timeout
+        {
+            throw try await tableLock() ?? error
+        }
+    }
+
+    /// Whether the disk for the server's temporary files is full. Unless `temp_tablespaces` is set, the tables are there too. The server
+    /// may log the file that this writes, so call it only when something is wrong.
+    package func isDiskFull() async throws -> Bool {
+        do {
+            _ = try await pool.pipeline([(SQL.littleMemory, []), (SQL.spill, [])])
+            return false
+        } catch  where error.sqlState != nil {
+            // Another error, such as that for `temp_file_limit`, says nothing about the disk.
+            return DatabaseFault.isDiskFull(error)
+        }
+    }
+}

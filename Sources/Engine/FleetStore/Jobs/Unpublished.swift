@@ -1,0 +1,101 @@
+import FleetModel
+import PostgresClient
+
+/// A result or a reply that the broker has refused: a row of `gaia.unpublished`.
+package struct UnpublishedResult: Sendable, Equatable {
+    package let identity: JobIdentity
+    /// Nil for the result in `gaia.results`.
+    package let replyTo: String?
+    package let correlationID: String
+
+    package init(_ identity: JobIdentity, replyTo: String?, correlationID: String?) {
+        (self.identity, self.replyTo, self.correlationID) = (identity, replyTo, correlationID ?? identity.key)
+    }
+}
+
+/// An ``UnpublishedResult`` that the leader must publish now.
+package struct DueRepeat: Sendable {
+    package let name: UnpublishedResult
+    /// Nil if the job is gone, or if an operator has retried it and it has not ended again.
+    package let result: JobResult?
+    package let hasJob: Bool
+    package let traceparent: String?
+}
+
+/// What a round of the leader has done with a ``DueRepeat``.
+package enum UnpublishedOutcome: String, Sendable {
+    /// The broker has confirmed it, or there is nothing left to publish.
+    case done
+    /// Its destination still refuses messages. That uses a try.
+    case refused
+    /// It was not sent, although its destination may take it.
+    case skipped
+    /// Its job runs again, so it has no result now.
+    case running
+}
+
+/// The unpublished results of one type for one destination.
+package struct UnpublishedGroup: Codable, Sendable, Equatable {
+    /// Nil for `gaia.results`.
+    package let replyTo: String?
+    package let type: String
+    /// How many the leader still repeats, and how many wait for an operator.
+    package let repeating, givenUp: Int
+    /// When the first was refused.
+    package let since: String
+
+    package init(replyTo: String?, type: String, repeating: Int, givenUp: Int, since: String) {
+        (self.replyTo, self.type, self.repeating, self.givenUp) = (replyTo, type, repeating, givenUp)
+        self.since = since
+    }
+}
+
+extension FleetStore {
+    /// How often the leader tries a refused result before it leaves it to an operator.
+    package static let repeatsMax = 12
+
+    /// Asks the leader to repeat these results. A repeat of the call changes nothing.
+    package func keepUnpublished(_ results: [UnpublishedResult]) async throws {
+        if !results.isEmpty { try await pool.execute(SQL.unpublishedKeep, Self.columns(results)) }
+    }
+
+    /// The oldest that are due; none if the term has ended.
+    package func dueRepeats(atMost limit: Int, term: Int64) async throws -> [DueRepeat] {
+        try await pool.execute(SQL.unpublishedDue, [.int64(term), .limit(limit)]).map { row in
+            let identity = try JobIdentity(subsystem: row.get("subsystem"), key: row.get("key"))
+            let queue: String = try row.get("reply_to")
+            return try DueRepeat(
+                name: UnpublishedResult(
+                    identity, replyTo: queue.isEmpty ? nil : queue,
+                    correlationID: row.get("correlation_id", as: String.self)),
+                result: row.storedResult(of: identity), hasJob: row.get("has_job"), traceparent: row.get("traceparent"))
+        }
+    }
+
+    package func settle(_ repeats: [(name: UnpublishedResult, outcome: UnpublishedOutcome)], term: Int64) async throws {
+        if repeats.isEmpty { return }
+        let outcomes = PostgresValue.textArray(repeats.map(\.outcome.rawValue))
+        try await pool.execute(
+            SQL.unpublishedSettle,
+            [.int64(term), .int32(Int32(Self.repeatsMax))] + Self.columns(repeats.map(\.name)) + [outcomes])
+    }
+
+    /// The largest groups first. Together they count at most ``FleetOverview/countMax`` results.
+    package func unpublishedGroups() async throws -> [UnpublishedGroup] {
+        try await pool.execute(SQL.unpublishedGroups, [.limit(FleetOverview.countMax)]).records(UnpublishedGroup.self)
+    }
+
+    /// Lets the leader begin again with unpublished results, or deletes them.
+    ///
+    /// - Parameter destination: a reply queue, or empty for `gaia.results`. Nil for all.
+    /// - Returns: their number.
+    package func decideUnpublished(for destination: String?, drops: Bool) async throws -> Int {
+        try await pool.execute(drops ? SQL.unpublishedDrop : SQL.unpublishedRetry, [.optional(destination)]).single()
+            .get(0)
+    }
+
+    private static func columns(_ results: [UnpublishedResult]) -> [PostgresValue] {
+        results.map(\.identity).values
+            + [.textArray(results.map { $0.replyTo ?? "" }), .textArray(results.map(\.correlationID))]
+    }
+}

@@ -1,0 +1,95 @@
+import AMQPClient
+import FleetBroker
+import FleetModel
+import FleetStore
+
+/// The rules about queues that lose or refuse messages. Policies and the queues of subscribers are known only from the management plugin.
+extension Rules {
+    /// Reads the queues, and applies only the rules about their policies.
+    ///
+    /// - Throws: ``ManagementError``.
+    package static func policyAlarms(_ amqp: AMQPConfiguration, _ management: ManagementAddress) async throws -> [Alarm]
+    {
+        var broker = BrokerSnapshot(queues: [])
+        broker.traits = try await ManagementClient.with(management) { try await $0.queues(of: amqp) }
+        return Rules(nil, broker).alarms
+    }
+
+    /// A policy can change at any time, and one for all queues of a broker also applies to ours.
+    func policies() {
+        for queue in broker.traits where FleetBroker.isOwn(queue: queue.name) {
+            func report(_ fault: Fault, _ property: String, _ effect: String, heading: String) {
+                let names = [
+                    queue.operatorPolicy?.string.map { ("operator policy", $0) },
+                    queue.policy?.string.map { ("policy", $0) },
+                ]
+                let policies = names.compactMap(\.self).filter { !$1.isEmpty }.map { "the \($0) \($1)" }
+                let advice =
+                    queue.arguments["x-\(property)"] != nil || policies.isEmpty
+                    ? "wait until the queue is empty, delete it, and apply the topology"
+                    : "remove \(property) from \(policies.joined(separator: " or ")), or change its pattern so that it leaves out gaia.*"
+                add(
+                    fault.level == .error ? .bad : .warning, "\(queue.name) has \(property): \(effect).", advice,
+                    link: .checks,
+                    fault: fault, place: "queue \(queue.name)", summary: .init(heading, queue.name))
+            }
+            if let time = queue.least("expires") {
+                report(
+                    .queueExpires, "expires",
+                    "after \(Format.span(time / 1_000)) without a consumer, the broker deletes it with its messages",
+                    heading:
+                        "# queues have expires, so the broker deletes them with their messages while nobody consumes them"
+                )
+            }
+            if let time = queue.least("message-ttl") {
+                // `gaia.dead` is the end of the way, and has no dead-letter exchange.
+                let isLost =
+                    queue.value("dead-letter-exchange")?.string != FleetBroker.deadExchange
+                    || queue.name == FleetBroker.deadQueue
+                let fate = isLost ? "are deleted" : "are dead-lettered, and do not run"
+                report(
+                    isLost ? .messagesExpire : .jobsExpire, "message-ttl",
+                    "messages that wait for \(Format.span(time / 1_000)) \(fate)",
+                    heading: "# queues have message-ttl, so messages that wait for long \(fate)")
+            }
+            if queue.hasLimit, !queue.rejectsWhenFull {
+                add(
+                    .bad, "\(queue.name) has a length limit, and drops its oldest messages when it is full.",
+                    "add overflow: reject-publish to its policy", link: .checks, fault: .overflowDrops,
+                    place: "queue \(queue.name)",
+                    summary: .init("# queues drop their oldest messages when they are full", queue.name))
+            }
+        }
+    }
+
+    func unpublished() {
+        let groups = ledger?.overview.unpublished ?? []
+        let refusing = broker.traits.filter { !FleetBroker.isOwn(queue: $0.name) && $0.refusal != nil }
+        for (queue, own) in Dictionary(grouping: groups, by: \.replyTo).sorted(by: { $0.key ?? "" < $1.key ?? "" }) {
+            let (givenUp, all) = (own.reduce(0) { $0 + $1.givenUp }, own.reduce(0) { $0 + $1.repeating + $1.givenUp })
+            let destination = queue ?? FleetBroker.resultsExchange
+            // A refusal names no queue. For gaia.results, any subscriber's can be the cause.
+            let suspects = refusing.filter { queue == nil || $0.name == queue }
+            let cause =
+                suspects.isEmpty
+                ? "\(queue == nil ? "a subscriber's queue" : "that queue") is probably full or has no majority"
+                : Format.list(suspects.map { "the queue \($0.name) \($0.refusal ?? "")" })
+            let what = "\(Format.capped(all)) \(all == 1 ? "result" : "results") of \(Format.list(own.map(\.type)))"
+            let state = givenUp == 0 ? "The leader repeats them." : "The leader has given up \(Format.capped(givenUp))."
+            let remedy = suspects.isEmpty ? "find the queue in the management UI, and empty" : "empty"
+            add(
+                .warning, "The broker has refused \(what) for \(destination): \(cause). \(state)",
+                "\(remedy), repair or unbind it\(givenUp == 0 ? "" : "; then retry or drop the results")",
+                command: "see gaia results list", link: .checks, fault: .resultsUnpublished, place: destination,
+                size: all,
+                summary: .init("The broker has refused results for # destinations", destination))
+        }
+    }
+}
+
+extension FleetBroker {
+    /// Whether a queue holds jobs or dead letters of the fleet.
+    fileprivate static func isOwn(queue: String) -> Bool {
+        queue.hasPrefix(jobsQueue("")) || [enqueueQueue, orderedQueue, deadQueue, unroutableQueue].contains(queue)
+    }
+}
