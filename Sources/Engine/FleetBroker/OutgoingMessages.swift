@@ -137,3 +137,9 @@ extension Settlement {
         return events
     }
 }
+
+extension FleetBroker {
+    /// How long a result waits for its confirm before it counts as refused. A subscriber's queue without a majority never answers, and
+    /// the results behind it wait meanwhile.
+    package static let confirmWait: Duration = .seconds(10)
+}

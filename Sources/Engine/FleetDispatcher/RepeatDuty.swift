@@ -10,8 +10,6 @@ import Logging
 /// destination. If that is confirmed it sends two, then four, and it stops at the first refusal, like the slow start of TCP.
 extension DutyContext {
     private static let batchMax = 500
-    /// A queue without a majority never answers, and must not hold up the other destinations for long.
-    private static let confirmWait: Duration = .seconds(5)
 
     private struct Destination {
         var waiting: ArraySlice<(name: UnpublishedResult, message: AMQPMessage)> = []
@@ -51,21 +49,27 @@ extension DutyContext {
         _ size: Int, toEachOf destinations: inout [Destination]
     ) async -> [(name: UnpublishedResult, outcome: UnpublishedOutcome)] {
         let messages = destinations.flatMap { $0.waiting.prefix(size).map(\.message) }
-        var answers = await publisher.publish(messages, within: Self.confirmWait)[...]
+        var answers = await publisher.publish(messages, within: FleetBroker.confirmWait)[...]
         let isOpen = publisher.isOpen
         var outcomes: [(name: UnpublishedResult, outcome: UnpublishedOutcome)] = []
         for index in destinations.indices {
-            var failure: UnpublishedOutcome?
+            var (open, failure): ([UnpublishedResult], UnpublishedOutcome?) = ([], nil)
             for _ in 0..<size {
                 guard let name = destinations[index].waiting.popFirst()?.name else { break }
                 let outcome = Self.outcome(of: answers.removeFirst(), isOpen: isOpen)
-                outcomes.append((name, outcome))
-                if outcome == .done { destinations[index].hasTakenOne = true } else { failure = outcome }
+                if outcome == .done {
+                    outcomes.append((name, .done))
+                    destinations[index].hasTakenOne = true
+                } else {
+                    open.append(name)
+                    failure = outcome
+                }
             }
             guard let failure else { continue }
-            // A subscriber that is only slow gets the others soon. They have not used a try.
-            let rest = destinations[index].hasTakenOne ? UnpublishedOutcome.skipped : failure
-            outcomes += exchange(&destinations[index].waiting, with: []).map { ($0.name, rest) }
+            open += exchange(&destinations[index].waiting, with: []).map(\.name)
+            // The leader never gives up on a subscriber that keeps taking results.
+            let rest = destinations[index].hasTakenOne ? UnpublishedOutcome.slow : failure
+            outcomes += open.map { ($0, rest) }
         }
         destinations.removeAll { $0.waiting.isEmpty }
         return outcomes

@@ -19,7 +19,7 @@ extension DutyContext {
         let due = try await settle(found, term: term)
         if due.isEmpty { return found.count == Self.batchMax ? .zero : Self.poll }
         let messages = due.map(Self.messages)
-        var outcomes = await publisher.publish(Array(messages.joined()))[...]
+        var outcomes = await publisher.publish(Array(messages.joined()), within: FleetBroker.confirmWait)[...]
         let isOpen = publisher.isOpen
         var (ended, refused, lost): ([DueResult], [UnpublishedResult], AMQPPublishOutcome?) = ([], [], nil)
         var droppedEvents = 0

@@ -50,7 +50,7 @@ extension DutyContext {
                 var message = AMQPMessage.event(event.type, event.document, correlationID: nil)
                 (message.routingKey, message.mandatory) = (event.topic, event.isMandatory)
                 return message
-            })
+            }, within: FleetBroker.confirmWait)
         try await store.published(zip(events, outcomes).filter { $1 == .confirmed }.map(\.0))
         try await store.postpone(zip(events, outcomes).filter { $1 == .refused }.map(\.0))
         if let outcome = outcomes.first(where: { $0 != .confirmed }) {

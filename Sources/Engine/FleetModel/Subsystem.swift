@@ -37,6 +37,7 @@ package enum SubsystemNotice {
     package static let freeArguments = "jobs can choose the arguments or the directory of these commands:"
     /// The broker's error follows.
     package static let noQueue = "cannot consume from its queue:"
+    package static let blockedThreads = "all of Swift's shared threads compute or block"
     /// The key of the job follows.
     package static let stuckDecoding = "decoding or validating a payload does not end, for the job"
 }

@@ -13,13 +13,13 @@ import SystemThreads
 /// |---|---|---|
 /// | for the first time | decodes it at once | the broker, or the leader's sweep, marks the message as redelivered |
 /// | again | notes the whole batch in the ledger, decodes it, and deletes the notes | the notes stay |
-/// | with a note | notes this message alone, and decodes it | this message is the cause |
-/// | after that | rejects it without decoding | |
+/// | with a note | notes this message alone, and decodes it | that counts against this message |
+/// | after two such deaths | rejects it without decoding | |
 ///
 /// Crash table: "while it decodes or validates a payload".
 extension Worker {
-    /// How long to wait for the leader to find out whether the worker of a note is dead. Then the message gets another try.
-    private static let verdictWait: Duration = .seconds(3)
+    /// One is no proof: something else can kill a worker while it waits for the ledger, and a good job would be rejected.
+    private static let deathsAloneMax = 2
 
     func receive() async {
         await consumer.receive(on: handlerThreads) { [self] batch in
@@ -100,36 +100,30 @@ extension Worker {
         func result(_ index: Int) -> Result<Arrival, Rejection> { Result { () throws(Rejection) in try parse(index) } }
         let noted = names.compactMap(\.self)
         if noted.isEmpty { return names.indices.map(result) }
-        guard let owner else { throw ClaimLost("this worker has no lease") }
-        let verdicts = try await store.beginDecoding(noted, by: owner)
-        var results = names.indices.map { index in names[index].flatMap { verdicts[$0] } == nil ? result(index) : nil }
-        try await store.endDecoding(noted.filter { verdicts[$0] == nil })
+        guard let worker = owner?.worker else { throw ClaimLost("this worker has no lease") }
+        let deaths = try await store.beginDecoding(noted, by: worker)
+        var results = names.indices.map { index in names[index].flatMap { deaths[$0] } == nil ? result(index) : nil }
+        try await store.endDecoding(noted.filter { deaths[$0] == nil })
         for (index, name) in names.enumerated() {
-            guard let name, let verdict = verdicts[name] else { continue }
-            results[index] = try await decodeAlone(name, verdict, by: owner) { result(index) }
+            guard let name, let count = deaths[name] else { continue }
+            results[index] =
+                count < Self.deathsAloneMax
+                ? try await decodeAlone(name, by: worker) { result(index) } : .failure(Self.crashing)
         }
         return results.compactMap(\.self)
     }
 
+    private static let crashing = Rejection(
+        .crashesWorkers,
+        "workers died or hung while they decoded or validated this payload; their logs show where. "
+            + "Correct the payload, or deploy corrected code and retry it")
+
+    /// One at a time in this worker. Otherwise the crash of one suspect would also be blamed on that of another queue.
     private func decodeAlone(
-        _ name: DecodingName, _ first: DecodingVerdict, by owner: WorkerEpoch, _ parse: () -> Result<Arrival, Rejection>
+        _ name: DecodingName, by worker: Int64, _ parse: () -> Result<Arrival, Rejection>
     ) async throws -> Result<Arrival, Rejection> {
-        var verdict: DecodingVerdict? = first
-        let end = ContinuousClock.now + Self.verdictWait
-        while verdict == .undecided, .now < end {
-            try await Task.sleep(for: .milliseconds(100))
-            verdict = try await store.beginDecoding([name], by: owner)[name]
-        }
-        if verdict == .guilty {
-            return .failure(
-                Rejection(
-                    .crashesWorkers,
-                    "workers died or hung while they decoded or validated this payload; their logs show where. "
-                        + "Correct the payload, or deploy corrected code and retry it"))
-        }
-        // One at a time in this worker. Otherwise the crash of one message would also be blamed on that of another queue.
-        return try await decoding.turn.withPermit(within: configuration.lease) {
-            try await store.decodeAlone(name, by: owner)
+        try await decoding.turn.withPermit(within: configuration.lease) {
+            try await store.decodeAlone(name, by: worker)
             let result = parse()
             try await store.endDecoding([name])
             return result

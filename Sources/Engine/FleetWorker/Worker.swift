@@ -50,6 +50,7 @@ public final class Worker: Service {
     let upkeepThreads = ElasticExecutor("worker-upkeep", width: 1, threadsMax: 16)
     let cancellationsDue = AsyncSignal()
     let decoding = DecodingWatch()
+    let sharedThreads = SharedThreadsWatch()
     /// Nil for an intake: it runs no jobs, so its lease is enough.
     let liveness: LivenessLock?
     let locks: LockClient
@@ -143,7 +144,8 @@ public final class Worker: Service {
         amqp.connectionName = "\(configuration.name) publishing"
         // Only the consumer declares job queues, because it notices if one was lost.
         publisher = AMQPPublisher(
-            configuration: amqp, topology: FleetBroker.topology(subsystems: []), logger: logger,
+            configuration: amqp, topology: FleetBroker.topology(subsystems: []),
+            publishTimeout: FleetBroker.confirmWait, logger: logger,
             onEvent: { [publishing] in publishing.note($0) })
         amqp.connectionName = "\(configuration.name) consuming"
         consumer = QueueConsumers(
@@ -263,6 +265,7 @@ public final class Worker: Service {
     private func serve() async throws {
         let clock = try WorkerClock { [self] number in
             feed(.tick)
+            if number.isMultiple(of: 20) { sharedThreads.probe() }
             if number.isMultiple(of: Int(Self.cancellationsInterval / WorkerClock.interval)) {
                 cancellationsDue.notify()
             }
@@ -270,9 +273,10 @@ public final class Worker: Service {
         defer { clock.stop() }
         // If a part throws, the others are cancelled, and the worker drains.
         try await runTogether([
-            publisher.run, consumer.run, receive, followControlMessages, followCancellations, reportProgress,
+            publisher.run, consumer.run, receive, followCancellations, reportProgress,
             keepWritingLogs,
             reportHandlersThatDoNotStop, compareWithLedger, history.run, followRoots,
+            { await withTaskExecutorPreference(self.upkeepThreads) { await self.followControlMessages() } },
             { await self.roots?.keepSweeping() },
             { await self.liveness?.keep() },
             { await self.locks.run { self.feed(.fenced($0)) } },

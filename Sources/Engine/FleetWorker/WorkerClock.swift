@@ -25,3 +25,22 @@ final class WorkerClock: Sendable {
 
     func stop() { isStopped.store(true, ordering: .relaxed) }
 }
+
+/// Notices when Swift's shared threads run no more tasks, because the application keeps them all.
+final class SharedThreadsWatch: Sendable {
+    private static let patience: Duration = .seconds(10)
+
+    /// When the task that has not run yet was started.
+    private let waitingSince = Mutex<ContinuousClock.Instant?>(nil)
+
+    /// Starts a task there, unless the last one still waits.
+    func probe() {
+        let isFirst = waitingSince.withLock { since in
+            defer { since = since ?? .now }
+            return since == nil
+        }
+        if isFirst { Task { waitingSince.withLock { $0 = nil } } }
+    }
+
+    var areBlocked: Bool { waitingSince.withLock { $0.map { .now - $0 >= Self.patience } ?? false } }
+}

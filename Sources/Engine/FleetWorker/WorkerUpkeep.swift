@@ -138,6 +138,8 @@ extension Worker {
         return [
             fault.map { "\(SubsystemNotice.noQueue) \($0)" },
             decoding.stuckKey(of: subsystem).map { "\(SubsystemNotice.stuckDecoding) \($0)" },
+            // It concerns the whole worker, so one subsystem reports it.
+            subsystem == subsystems.first && sharedThreads.areBlocked ? SubsystemNotice.blockedThreads : nil,
         ].compactMap(\.self)
     }
 

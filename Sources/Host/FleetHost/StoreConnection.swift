@@ -26,7 +26,7 @@ extension FleetConfiguration {
         _ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Value
     ) async throws -> Value {
         try await withStore(applicationName) { store in
-            try await store.requireSchema(features.schemas)
+            try await store.namingTableLock { try await store.requireSchema(features.schemas) }
             return try await body(store)
         }
     }

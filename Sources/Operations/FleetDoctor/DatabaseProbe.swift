@@ -32,7 +32,7 @@ struct DatabaseProbe: Sendable {
         let pool = PostgresPool(configuration: configuration, logger: logger)
         let running = Task { try await pool.run() }
         return try await withCleanup {
-            try await read(pool, &notChecked)
+            try await FleetStore(pool: pool).namingTableLock { try await read(pool, &notChecked) }
         } cleanup: {
             await pool.close()
             try await running.value

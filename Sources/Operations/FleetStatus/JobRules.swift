@@ -118,10 +118,17 @@ extension Rules {
                     fault: .queueUnavailable, place: "queue \(queue)")
                 continue
             }
+            if notice == SubsystemNotice.blockedThreads {
+                add(
+                    .bad, "\(workers): \(notice), so its sleeps, its timers and a shutdown wait.",
+                    "cancel its job that does this in Task or Task.detached, and do that work in the handler itself",
+                    link: .workers)
+                continue
+            }
             if notice.hasPrefix(SubsystemNotice.stuckDecoding) {
                 var alarm = Alarm(
                     .bad, "\(place): \(notice). The jobs behind it wait.",
-                    "kill and restart that worker; when this payload has stopped three workers, it is rejected",
+                    "kill and restart that worker; when this payload has stopped four workers, it is rejected",
                     link: .workers)
                 alarm.content = .init(types: [subsystem], textWithout: "\(place): decoding a payload does not end.")
                 found.append(alarm)

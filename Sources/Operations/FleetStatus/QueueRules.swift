@@ -55,7 +55,8 @@ extension Rules {
             if queue.hasLimit, !queue.rejectsWhenFull {
                 add(
                     .bad, "\(queue.name) has a length limit, and drops its oldest messages when it is full.",
-                    "add overflow: reject-publish to its policy", link: .checks, fault: .overflowDrops,
+                    "give it overflow: reject-publish with an ordinary policy, as in docs/how-to/production.md; an operator policy cannot set that",
+                    link: .checks, fault: .overflowDrops,
                     place: "queue \(queue.name)",
                     summary: .init("# queues drop their oldest messages when they are full", queue.name))
             }
@@ -72,7 +73,7 @@ extension Rules {
             let suspects = refusing.filter { queue == nil || $0.name == queue }
             let cause =
                 suspects.isEmpty
-                ? "\(queue == nil ? "a subscriber's queue" : "that queue") is probably full or has no majority"
+                ? "\(queue == nil ? "a subscriber's queue" : "that queue") was probably full or had no majority"
                 : Format.list(suspects.map { "the queue \($0.name) \($0.refusal ?? "")" })
             let what = "\(Format.capped(all)) \(all == 1 ? "result" : "results") of \(Format.list(own.map(\.type)))"
             let state = givenUp == 0 ? "The leader repeats them." : "The leader has given up \(Format.capped(givenUp))."

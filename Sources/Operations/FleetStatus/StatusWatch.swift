@@ -159,7 +159,7 @@ package final class StatusWatch: Sendable {
     /// - Returns: whether it has succeeded.
     private func readLedger(_ store: FleetStore) async -> Bool {
         do {
-            if try await store.schemaStatus(parts.schemas).needsMigration {
+            if try await store.namingTableLock({ try await store.schemaStatus(parts.schemas) }).needsMigration {
                 update { $0.snapshot.ledger.failed("its schema is missing or out of date; run: gaia migrate") }
                 return false
             }

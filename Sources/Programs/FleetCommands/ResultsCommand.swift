@@ -10,7 +10,7 @@ struct ResultsCommand: AsyncParsableCommand {
         commandName: "results", abstract: "List, retry or drop the results that the broker has refused.",
         discussion: """
             The broker refuses a result if a subscriber's queue is full or has no majority. The leader repeats it \
-            \(FleetStore.repeatsMax) times in about six hours. Then it waits here for a week.
+            \(FleetStore.repeatsMax) times in four and a half hours. Then it waits here for a week.
             """,
         subcommands: [List.self, Retry.self, Drop.self])
 

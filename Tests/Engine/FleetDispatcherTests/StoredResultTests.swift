@@ -108,10 +108,11 @@ struct StoredResultTests {
                 "select gaia.enqueue('test.work.v1', '{}', 'k', reply_to => 'reply'), gaia.cancel('test', 'k')")
             #expect(try await fleet.mailbox.reply("k").outcome == "cancelled")
             try await eventually("only the refused results to be left") {
-                try await fleet.store.fleetState().scheduledJobs == 600
+                let state = try await fleet.store.fleetState()
+                return try state.scheduledJobs == 0 && state.gauge("unpublished_results") == 600
             }
             try await fleet.place.withBroker { _ = try await $0.deleteQueue("full") }
-            try await eventually("them to be published") { try await fleet.store.fleetState().scheduledJobs == 0 }
+            try await eventually("them to be published") { try await fleet.store.unpublishedGroups().isEmpty }
         }
     }
 }

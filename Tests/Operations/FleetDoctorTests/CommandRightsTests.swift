@@ -152,7 +152,9 @@ private struct Bench {
         if command.hasPrefix("gaia bulk continue") || command.hasPrefix("gaia bulk stop") {
             return status == .exited(65)
         }
-        if ["gaia service remove", "gaia root set", "gaia root remove"].contains(where: command.hasPrefix) {
+        if ["gaia service remove", "gaia root set", "gaia root remove", "gaia results retry", "gaia results drop"]
+            .contains(where: command.hasPrefix)
+        {
             return status == .exited(66)
         }
         if command.hasPrefix("gaia lock release") || command.hasPrefix("gaia memory model remove") {

@@ -154,7 +154,7 @@ struct RolesTests {
     @Test("The owner can apply migrations, and the other roles can use what they add", .long)
     func laterTables() async throws {
         let migrations = [
-            "create table gaia.later (id serial primary key);",
+            "create table gaia.later (id bigserial primary key);",
             "create index concurrently later_id on gaia.later (id);",
         ]
         try await LedgerRoles.use { roles in

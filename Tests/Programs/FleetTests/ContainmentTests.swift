@@ -81,7 +81,6 @@ struct ContainmentTests {
             try await eventually("the payload to be rejected") {
                 if !service.isRunning {
                     crashes += 1
-                    // There are three. A fourth follows if the leader is slow to notice the third.
                     try #require(crashes <= 4, "\(service.capturedOutput)")
                     service = try startService(fleet.place)
                 }
@@ -106,6 +105,11 @@ struct ContainmentTests {
             #expect(!results.contains { $0.outcome == "indeterminate" })
             #expect(
                 try await value(fleet, "select count(*) from gaia.decoding") == "1", "the neighbours' notes are gone")
+            try await fleet.store.noteDeadLetters(
+                .retried(since: PostgresTimestamp(microsecondsSinceUnixEpoch: 0)),
+                of: [JobIdentity(subsystem: "unruly", key: "poison")])
+            #expect(
+                try await value(fleet, "select count(*) from gaia.decoding") == "0", "a retry gives it a new chance")
         }
     }
 
@@ -120,8 +124,9 @@ struct ContainmentTests {
                     service.capturedOutput.components(separatedBy: "hogging").count
                         > ProcessInfo.processInfo.activeProcessorCount
                 }
-                // Tasks that leave the handler's threads stop the claims of this worker too.
-                if way != "detaches" {
+                if way == "detaches" {
+                    if isLongRun { try await awaitStatus(fleet.place, saying: "shared threads compute or block") }
+                } else {
                     try await fleet.enqueue([job("unruly.quiet.v1", "neighbour")])
                     #expect(try await fleet.mailbox.result(of: "neighbour").outcome == "succeeded")
                 }
@@ -162,7 +167,7 @@ struct ContainmentTests {
             // The last try.
             try await eventually("the leader to give up") {
                 try await fleet.store.pool.script(
-                    "update gaia.unpublished set tries = 11, due_at = now() where due_at < 'infinity' and due_at > now()"
+                    "update gaia.unpublished set tries = 13, due_at = now() where due_at < 'infinity' and due_at > now()"
                 )
                 return try await value(fleet, "select count(*) from gaia.unpublished where due_at = 'infinity'")
                     == "395"
@@ -173,14 +178,26 @@ struct ContainmentTests {
             #expect(copies < (isReplyQueue ? 1 : keys.count), "a round repeats only one result while that is refused")
             if !isReplyQueue { #expect(fleet.mailbox.now.replies.count == keys.count) }
 
-            let first = try await place.take(5, from: "full")
+            var first = try await place.take(5, from: "full")
+            // A subscriber that takes some results again gets new tries for all.
+            try await fleet.store.pool.script("update gaia.unpublished set tries = 13, due_at = now()")
+            first += try await place.take(10, from: "full")
+            #expect(try await value(fleet, "select count(*) from gaia.unpublished where due_at = 'infinity'") == "0")
+            try await eventually("the leader to give up again") {
+                try await fleet.store.pool.script(
+                    "update gaia.unpublished set tries = 13, due_at = now() where due_at < 'infinity' and due_at > now()"
+                )
+                return try await value(fleet, "select count(*) from gaia.unpublished where due_at = 'infinity'")
+                    == "380"
+            }
+            first += try await place.take(5, from: "full")
             try await place.withBroker { session in
                 try await session.deleteQueue("full")
                 try await session.declare(
                     AMQPTopology(queues: [AMQPQueue(name: "full")], bindings: isReplyQueue ? [] : [bindings[0]]))
             }
-            #expect(try await gaia(place, "results", "retry", "--to", destination).contains("395 results"))
-            let all = try await first + place.take(395, from: "full")
+            #expect(try await gaia(place, "results", "retry", "--to", destination).contains("380 results"))
+            let all = try await first + place.take(380, from: "full")
             #expect(Set(all.compactMap(\.properties.correlationID)) == Set(keys))
             try await eventually("the list to be empty") {
                 try await gaia(place, "results", "list").contains("no results wait")
@@ -189,7 +206,7 @@ struct ContainmentTests {
         }
     }
 
-    @Test("A worker serves its other subsystems while one queue has no majority, and that one when it is back", .long)
+    @Test("While a job queue and a subscriber have no majority, other jobs go on, and both catch up afterwards", .long)
     func queueWithoutMajority() async throws {
         let directory = temporaryDirectory("minority")
         let cluster = try await PrivateCluster.start(in: directory)
@@ -197,10 +214,13 @@ struct ContainmentTests {
             var topology = FleetBroker.topology(subsystems: ["other"])
             let queue = try #require(topology.queues.firstIndex { $0.name == FleetBroker.jobsQueue("other") })
             topology.queues[queue].arguments["x-quorum-initial-group-size"] = .int(1)
+            topology.queues.append(AMQPQueue(name: "silent", arguments: topology.queues[queue].arguments))
+            topology.bindings.append(
+                AMQPBinding(queue: "silent", exchange: FleetBroker.resultsExchange, routingKey: "#"))
             try await AMQPSession.withConnection(try AMQPConfiguration(url: cluster.nodes[0].amqpURL)) {
                 try await $0.declare(FleetBroker.topology(subsystems: ["unruly"]))
             }
-            // Its only member is on the node that declares it.
+            // Their only members are on the node that declares them.
             try await AMQPSession.withConnection(try AMQPConfiguration(url: cluster.nodes[2].amqpURL)) { [topology] in
                 try await $0.declare(topology)
             }
@@ -208,13 +228,21 @@ struct ContainmentTests {
             try await Isolated.use(amqpURL: cluster.nodes[0].amqpURL) { place in
                 try await TestFleet.use(place, workers: 0) { fleet in
                     try await cluster.nodes[2].stop()
-                    try await withService(place) { _ in
-                        try await fleet.enqueuePatiently([job("unruly.quiet.v1", "first")])
-                        #expect(try await fleet.mailbox.result(of: "first").outcome == "succeeded")
+                    try await withService(place, ["GAIA_WORKER_SLOTS_DEFAULT": "10"]) { _ in
+                        // More than the worker prefetches.
+                        let keys = (0..<200).map { "job-\($0)" }
+                        try await fleet.enqueuePatiently(keys.map { job("unruly.quiet.v1", $0) })
+                        for key in keys { #expect(try await fleet.mailbox.result(of: key).outcome == "succeeded") }
+                        try await awaitStatus(place, saying: "refused 200 results")
                         try await awaitStatus(place, saying: "cannot consume from gaia.jobs.other")
                         try await cluster.nodes[2].startAgain()
                         try await fleet.enqueuePatiently([job("other.quiet.v1", "second")])
                         #expect(try await fleet.mailbox.result(of: "second").outcome == "succeeded")
+                        try await fleet.addDispatcher(subsystems: [])
+                        var missing = Set(keys)
+                        while !missing.isEmpty {
+                            missing.remove(try await place.take(1, from: "silent")[0].properties.correlationID ?? "")
+                        }
                     }
                 }
             }

@@ -69,7 +69,10 @@ on conflict (subsystem, key) do update set at = case when $3 then dead_letter.at
 -- name: deadLetterForget
 -- Forgets dead letters that an operator has published again. We keep rows newer than $3: they mean that the new message was rejected too.
 -- $1 subsystems, $2 keys, $3 a time before the messages were published
-delete from gaia.dead_letter where (subsystem, key) in (select * from unnest($1::text[], $2::text[])) and at < $3;
+with forgotten as (
+    delete from gaia.dead_letter where (subsystem, key) in (select * from unnest($1::text[], $2::text[])) and at < $3
+)
+select gaia.forget_decoding($1, $2)::text;
 
 -- name: largestCauses
 -- Lists the failure causes with the most jobs for each given type ('' for all types), or the largest subgroups of each given cause.

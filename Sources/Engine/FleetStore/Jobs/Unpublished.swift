@@ -28,7 +28,9 @@ package enum UnpublishedOutcome: String, Sendable {
     case done
     /// Its destination still refuses messages. That uses a try.
     case refused
-    /// It was not sent, although its destination may take it.
+    /// Its destination has taken other results, and is full again. Its tries start anew.
+    case slow
+    /// The connection has failed.
     case skipped
     /// Its job runs again, so it has no result now.
     case running
@@ -52,7 +54,7 @@ package struct UnpublishedGroup: Codable, Sendable, Equatable {
 
 extension FleetStore {
     /// How often the leader tries a refused result before it leaves it to an operator.
-    package static let repeatsMax = 12
+    package static let repeatsMax = 14
 
     /// Asks the leader to repeat these results. A repeat of the call changes nothing.
     package func keepUnpublished(_ results: [UnpublishedResult]) async throws {

@@ -196,7 +196,7 @@ create table gaia.unpublished (
     reply_to text not null,
     correlation_id text not null,
     refused_at timestamptz not null default now(),
-    -- How many of the leader's rounds have failed for it.
+    -- How many of the leader's rounds have failed for it since its destination last took a result.
     tries integer not null default 0,
     -- 'infinity' when the leader has given up. Then an operator decides.
     due_at timestamptz not null default now() + interval '5 seconds',

@@ -22,8 +22,8 @@ left join gaia.job_by_key(due.subsystem, due.key) job on job.finished_at is not 
 order by due.due_at;
 
 -- name: unpublishedSettle
--- Stores an `UnpublishedOutcome` for each row. The pauses double from 5 s, so twelve tries take almost six hours. A row that is locked
--- stays as it is, and is published again in the next round.
+-- Stores an `UnpublishedOutcome` for each row. The pauses double from 2 s, so 14 tries take four and a half hours. A row that is
+-- locked stays as it is, and is published again in the next round.
 -- $1 term, $2 the most tries; $3 subsystems, $4 keys, $5 reply queues, $6 correlation ids, $7 outcomes
 with locked as materialized (
     select found.row_id, given.outcome
@@ -37,12 +37,12 @@ with locked as materialized (
     delete from gaia.unpublished where ctid = any (array(select row_id from locked where outcome = 'done'))
 )
 update gaia.unpublished
-set tries = tries + (outcome = 'refused')::integer,
+set tries = case outcome when 'refused' then tries + 1 when 'slow' then 0 else tries end,
     due_at = case
-        when outcome = 'skipped' then now() + interval '1 second'
+        when outcome in ('slow', 'skipped') then now() + interval '1 second'
         when outcome = 'running' then now() + interval '1 minute'
         when tries + 1 >= $2::int4 then 'infinity'
-        else now() + interval '10 seconds' * 2 ^ tries end
+        else now() + interval '2 seconds' * 2 ^ tries end
 from locked
 where unpublished.ctid = locked.row_id and outcome <> 'done';
 

@@ -128,6 +128,7 @@ create or replace function gaia.restart_jobs(
     subsystems text[], keys text[], note jsonb, payloads text[] default null, repeated text[] default '{}') returns void
 language plpgsql as $$
 begin
+    perform gaia.forget_decoding(subsystems, keys);
     with named as materialized (
         select given.*, subsystem || '/' || key = any (repeated) as is_repeated, (
             select case
