@@ -64,9 +64,10 @@ extension Injector {
             brokerLog.count { $0.contains("delivery acknowledgement") || $0.contains("acknowledgement timed out") }
         }
         let before = count()
-        // Only some jobs of the workload take longer than a second.
-        try await probes.hold(1)
         try await set(timeout: 1_000, tick: 500)
+        // Only some jobs of the workload take longer than a second. This one must start after the change: its message is acknowledged
+        // after 10 s, and on a busy machine the change takes longer.
+        try await probes.hold(1)
         try await Task.sleep(for: length)
         try await chaosEventually("a delivery to time out") { count() > before }
         let cut = count() - before
