@@ -31,7 +31,7 @@ final class EnqueueService: Sendable {
     private let counters: [EnqueueResult.Status: Counter]
     private let logger: Logger
     /// When each reply queue has first and last refused an answer.
-    private let refusing = Mutex<[String: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)]>([:])
+    private let refusing = Mutex<[ExactText: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)]>([:])
     private let done = AsyncStream.makeStream(of: Never.self)
 
     /// How long to wait for broker or database before the jobs of a request are reported as failed.
@@ -176,7 +176,7 @@ final class EnqueueService: Sendable {
             let outcome = await publisher.publish([message], within: Self.answerWait)[0]
             switch outcome {
             case .confirmed: return consumer.acknowledge([delivery.tag])
-            case .refused where isWorthRetrying(replyTo):
+            case .refused where isWorthRetrying(ExactText(replyTo)):
                 failures += 1
                 if (try? await Task.sleep(for: RetryLoop().pause(afterFailure: failures))) != nil { continue }
             case .unsendable: break
@@ -195,7 +195,7 @@ final class EnqueueService: Sendable {
 
     /// Notes that a reply queue has refused an answer. Only a few requests are served at once, so a client whose queue stays full must
     /// not make each of its requests wait.
-    private func isWorthRetrying(_ queue: String) -> Bool {
+    private func isWorthRetrying(_ queue: ExactText) -> Bool {
         let now = ContinuousClock.now
         return refusing.withLock { refusing in
             refusing = refusing.filter { now - $0.value.last < Self.patience * 2 }

@@ -57,14 +57,17 @@ extension Worker {
                     FleetBroker.subsystem(ofQueue: delivery.queue), delivery.properties.messageID, delivery.body)
                 : nil
         }
+        var failures = 0
         while true {
             do {
                 return try await decode(names) { index throws(Rejection) in try parse(batch[index]) }
             } catch {
                 // The pool logs outages.
                 logger.debug("redelivered messages wait for the ledger: \(error)")
+                failures += 1
+                let pause = RetryLoop(initial: .milliseconds(200), cap: .seconds(2)).pause(afterFailure: failures)
                 guard state.withLock({ $0.core?.canClaim == true }),
-                    (try? await Task.sleep(for: .milliseconds(200))) != nil
+                    (try? await Task.sleep(for: pause)) != nil
                 else { return nil }
             }
         }

@@ -76,7 +76,7 @@ extension Rules {
                 ? "\(queue == nil ? "a subscriber's queue" : "that queue") was probably full or had no majority"
                 : Format.list(suspects.map { "the queue \($0.name) \($0.refusal ?? "")" })
             let what = "\(Format.capped(all)) \(all == 1 ? "result" : "results") of \(Format.list(own.map(\.type)))"
-            let state = givenUp == 0 ? "The leader repeats them." : "The leader has given up \(Format.capped(givenUp))."
+            let state = givenUp == 0 ? "The leader repeats them." : "No tries are left for \(Format.capped(givenUp))."
             let remedy = suspects.isEmpty ? "find the queue in the management UI, and empty" : "empty"
             add(
                 .warning, "The broker has refused \(what) for \(destination): \(cause). \(state)",

@@ -28,7 +28,7 @@ struct ResultsCommand: AsyncParsableCommand {
 
         func run() async throws {
             let groups = try await settings.load().perform(ListUnpublished()).groups
-            let head = ["to", "type", "repeating", "given up", "since"]
+            let head = ["to", "type", "repeating", "no tries left", "since"]
             try format.printTable(head, groups, empty: "no results wait") {
                 [$0.replyTo ?? FleetBroker.resultsExchange, $0.type, "\($0.repeating)", "\($0.givenUp)", $0.since]
             }
@@ -41,7 +41,7 @@ struct ResultsCommand: AsyncParsableCommand {
     struct Retry: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "retry",
-            abstract: "Let the leader repeat refused results now, also those that it has given up.",
+            abstract: "Let the leader repeat refused results now, including those with no tries left.",
             discussion:
                 "Subscribers that already have a result get it again, with the same id. Exit status 66 if there are none."
         )

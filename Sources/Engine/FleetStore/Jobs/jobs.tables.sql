@@ -198,7 +198,7 @@ create table gaia.unpublished (
     refused_at timestamptz not null default now(),
     -- How many of the leader's rounds have failed for it since its destination last took a result.
     tries integer not null default 0,
-    -- 'infinity' when the leader has given up. Then an operator decides.
+    -- 'infinity' after the leader's last try. Then an operator decides.
     due_at timestamptz not null default now() + interval '5 seconds',
     primary key (key, subsystem, reply_to, correlation_id)
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

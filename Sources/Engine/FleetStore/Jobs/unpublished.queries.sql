@@ -60,21 +60,13 @@ limit 100;
 -- Lets the leader begin again with these rows.
 -- $1 a reply queue, '' for gaia.results, or null for all
 with changed as (
-    update gaia.unpublished set tries = 0, due_at = now()
-    where ctid = any (array(
-        select ctid from gaia.unpublished where reply_to = coalesce($1::text, reply_to)
-        order by subsystem, key, reply_to, correlation_id for update))
-    returning 1
+    update gaia.unpublished set tries = 0, due_at = now() where reply_to = coalesce($1::text, reply_to) returning 1
 )
 select count(*) from changed;
 
 -- name: unpublishedDrop
 -- $1 as for `SQL.unpublishedRetry`
 with dropped as (
-    delete from gaia.unpublished
-    where ctid = any (array(
-        select ctid from gaia.unpublished where reply_to = coalesce($1::text, reply_to)
-        order by subsystem, key, reply_to, correlation_id for update))
-    returning 1
+    delete from gaia.unpublished where reply_to = coalesce($1::text, reply_to) returning 1
 )
 select count(*) from dropped;

@@ -25,7 +25,7 @@ package struct ListUnpublished: FleetOperation {
 package struct RetryUnpublished: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/unpublished/retry", needs: .grant(.operate), .control,
-        "Let the leader repeat refused results and replies now, also those that it has given up.",
+        "Let the leader repeat refused results and replies now, including those with no tries left.",
         members: ["to": destinationText], errors: [404])
     let to: String?
 
