@@ -559,6 +559,8 @@ components:
         x-gaia-flaw: {type: string, description: Why a job from the ledger does not fit into a message.}
         x-gaia-stored: {type: boolean, description: The leader has published the job from the ledger.}
         x-gaia-marker: {type: integer, description: The time of a marker. Markers show which jobs a queue has lost.}
+        x-gaia-state: {type: string, description: 'In `gaia.long-jobs`: the state of the job that the note is about.'}
+        x-gaia-noted-at: {type: integer, description: 'In `gaia.long-jobs`: the time of the note, in milliseconds since 1970.'}
     JobProperties:
       type: object
       required: [message_id]
@@ -2357,6 +2359,9 @@ x-queues:
   gaia.ordered:
     type: quorum
     bindings: [gaia.jobs ordered.#]
+  gaia.long-jobs:
+    type: quorum
+    bindings: []
   gaia.jobs.api:
     type: quorum
     bindings: [gaia.jobs api.#]

@@ -40,6 +40,7 @@ jobs:
   too-old: [permanent, "The handler still postpones the job at its maximum age (a week, or that of the type)."]
   worker-lost: [transient, "The worker was lost while it ran the job. The kind is `unsafe` if the job must not be repeated."]
   workflow.invalid: [permanent, "A handler enqueued an invalid job, used another job's key, made a cycle, or read an output of another form."]
+  workflow.lost: [transient, "A failover or a restore may have lost the job's children. The job runs again, or is indeterminate if it must not."]
   workflow.unavailable: [transient, "The database did not answer, or the job in `before` does not exist yet."]
 
 rejections:
@@ -97,6 +98,7 @@ problems:
   root_local: [409, Each worker has its own files in this root. Let a job copy the file to a shared root.]
   root_missing: [409, "`gaia web` does not have the root, or cannot open it. Check its `file.roots`."]
   stale_epoch: [409, "The worker's lease has ended. Stop its jobs, and register with the old id as `previous`."]
+  enqueue_again: [409, "A failover may have lost the children of this attempt. Enqueue them again, or fail the attempt."]
   stale_token: [409, The worker no longer owns these jobs. Drop them.]
   question_closed: [409, "The question has an answer or was withdrawn, or its task has ended."]
   superseded: [409, The worker has sent another claim or registered again. Use the newer claim.]
@@ -156,6 +158,7 @@ sql:
   GA006: The registration or claim of a pull worker is not valid.
   GA007: The other kind of worker, Swift or pull, serves this subsystem.
   GA008: The token has too many live workers.
+  GA009: A failover or a restore may have lost the jobs that this attempt has enqueued.
   GM403: The quota of memories is used up.
   GM404: The user has no memory with the id in `replaces`.
   GM409: The memory conflicts with another, the user has too many, or the user is erased.

@@ -202,6 +202,8 @@ package enum AMQPLinkEvent: Sendable {
     case unblocked
     /// The publishing channel was reopened, because the broker had refused messages for a while.
     case channelRenewed
+    /// These exchanges and queues had vanished, and are empty and unbound now. An example is `the queue gaia.dead`.
+    case declaredAgain([String])
 }
 
 /// A queue to consume from.

@@ -104,7 +104,7 @@ final class ConsumerRole: LinkRole {
     }
 
     private func provideTopology(_ link: Link) throws(AMQPError) {
-        for flaw in try topology.provide(link, channel: setupChannel) { context.logger.warning("\(flaw)") }
+        try topology.provide(link, channel: setupChannel, context)
     }
 
     /// Schedules a retry of a subscription if only its queue is the problem.

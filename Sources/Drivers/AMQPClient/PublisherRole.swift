@@ -67,7 +67,7 @@ final class PublisherRole: LinkRole {
     }
 
     private func provideTopology(_ link: Link) throws(AMQPError) {
-        for flaw in try topology.provide(link, channel: Self.setupChannel) { context.logger.warning("\(flaw)") }
+        try topology.provide(link, channel: Self.setupChannel, context)
     }
 
     private func openChannel(_ link: Link) throws(AMQPError) {

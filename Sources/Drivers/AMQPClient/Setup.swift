@@ -10,6 +10,16 @@ extension Link {
         }
     }
 
+    /// Whether a durable exchange or queue does not exist.
+    fileprivate func lacks(_ part: AMQPTopology.Part, channel: UInt16) throws(AMQPError) -> Bool {
+        guard part.isDurable, let check = part.passiveDeclaration else { return false }
+        do throws(AMQPError) { try call(check, onOpen: channel) } catch {
+            guard case .channelClosed(let code, _) = error.kind else { throw error }
+            return code == ReplyCode.notFound
+        }
+        return false
+    }
+
     /// Opens the channel if necessary.
     func call(_ call: Call, onOpen channel: UInt16) throws(AMQPError) {
         if !isOpen(channel) { try openChannel(channel) }
@@ -33,15 +43,20 @@ struct RequiredTopology {
     /// Makes sure that the topology exists. Uses its own channel, since a refusal closes the channel. Declares everything; if the
     /// user may not, it checks exchanges and queues. Bindings cannot be checked.
     ///
+    /// - Parameter onDeclaredAgain: gets the name of each part that had existed and has vanished since.
     /// - Returns: parts that are missing, and parts that exist with other properties and are used as they are. Problems that the
     ///   last call returned are left out. They are not thrown, because one bad queue must not stop the others.
     /// - Throws: if nothing exists. The kind is `topologyMissing` if the user may not declare it.
-    mutating func provide(_ link: Link, channel: UInt16) throws(AMQPError) -> [AMQPError] {
+    mutating func provide(_ link: Link, channel: UInt16, onDeclaredAgain: (String) -> Void = { _ in }) throws(AMQPError)
+        -> [AMQPError]
+    {
         var (flaws, missing): ([AMQPError], Int) = ([], 0)
         let parts = try topology.parts()
         for part in parts {
             do throws(AMQPError) {
+                let hasVanished = mayDeclare && existed ? try link.lacks(part, channel: channel) : false
                 if mayDeclare { try link.call(part.declaration, onOpen: channel) }
+                if hasVanished { onDeclaredAgain(part.name) }
             } catch {
                 guard case .channelClosed(let code, _) = error.kind else { throw error }
                 switch code {
@@ -70,6 +85,18 @@ struct RequiredTopology {
         defer { reported = Set(flaws.map(\.message)) }
         return flaws.filter { !reported.contains($0.message) }
     }
+
+    /// The same for a consumer or a publisher, which logs what it finds.
+    mutating func provide(_ link: Link, channel: UInt16, _ context: LinkContext) throws(AMQPError) {
+        var vanished: [String] = []
+        // Also after an error, because the next call would find these parts in their place.
+        defer {
+            for name in vanished { context.logger.warning("\(name) had vanished, and was declared again") }
+            if !vanished.isEmpty { context.onEvent?(.declaredAgain(vanished)) }
+        }
+        let flaws = try provide(link, channel: channel) { vanished.append($0) }
+        for flaw in flaws { context.logger.warning("\(flaw)") }
+    }
 }
 
 extension AMQPTopology {
@@ -79,6 +106,8 @@ extension AMQPTopology {
         let declaration: Call
         /// A passive declaration, which needs no permission.
         var passiveDeclaration: Call?
+        /// Whether it should outlast every connection.
+        var isDurable = false
     }
 
     /// In dependency order.
@@ -88,13 +117,14 @@ extension AMQPTopology {
             parts.append(
                 Part(
                     name: "the exchange \(exchange.name)", declaration: try .declare(exchange),
-                    passiveDeclaration: try .declare(exchange, passive: true)))
+                    passiveDeclaration: try .declare(exchange, passive: true), isDurable: true))
         }
         for queue in queues {
             parts.append(
                 Part(
                     name: "the queue \(queue.name)", declaration: try .declare(queue),
-                    passiveDeclaration: try .declare(queue, passive: true)))
+                    passiveDeclaration: try .declare(queue, passive: true),
+                    isDurable: queue.durable && !queue.exclusive && !queue.autoDelete))
         }
         for binding in bindings {
             parts.append(Part(name: "the binding of \(binding.exchange)", declaration: try .bind(binding)))

@@ -40,8 +40,8 @@ package struct BrokerDefinitions: Sendable {
         /// The exchanges that the role can publish to. Results reach a `reply_to` queue through `amq.default`.
         package var write: String {
             switch self {
-            case .worker: "^(amq[.]default|gaia[.](results|events|dead))$"
-            case .dispatcher: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
+            // A worker publishes the message of a long job again if the database may have lost the job.
+            case .worker, .dispatcher: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
             // To bind the queue of a new subsystem, it must write to the queue and read from the exchange.
             case .web: "^(amq[.]default|gaia[.](jobs|jobs[.].+|results|events|dead))$"
             case .producer: "^gaia[.](jobs|enqueue)$"
@@ -62,10 +62,10 @@ package struct BrokerDefinitions: Sendable {
             // For a bulk cancel, it reads the job queues that have no worker.
             case .dispatcher: "^gaia[.](jobs[.].+|enqueue|ordered|unroutable)$"
             // It erases people from dead letters.
-            case .web: "^gaia[.](\(others)dead|unroutable|jobs|(jobs|wait)[.].+)$"
+            case .web: "^gaia[.](\(others)dead|unroutable|long-jobs|jobs|(jobs|wait)[.].+)$"
             case .producer: Self.replyQueues
             case .monitor: Self.nothing
-            case .operator: "^gaia[.](dead|unroutable)$"
+            case .operator: "^gaia[.](dead|unroutable|long-jobs)$"
             case .admin: Self.everything
             }
         }

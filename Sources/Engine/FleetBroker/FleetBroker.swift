@@ -1,3 +1,4 @@
+import AMQPClient
 import FleetModel
 
 /// # FleetBroker
@@ -32,12 +33,18 @@ package enum FleetBroker {
     package static let enqueueQueue = "gaia.enqueue"
     /// The queue of all jobs with a group. One dispatcher at a time reads it, so the jobs keep their order.
     package static let orderedQueue = "gaia.ordered"
+    /// The queue of ``LongJobNote``s. Nobody consumes it.
+    package static let longJobsQueue = "gaia.long-jobs"
 
     /// The prefix of producers' reply queues.
     package static let replyPrefix = "gaia.reply."
     /// The prefix of dispatchers' reply queues, for HTTP clients that wait for results. It differs from ``replyPrefix`` so that
     /// permissions can keep producers and dispatchers out of each other's queues.
     package static let waitPrefix = "gaia.wait."
+
+    /// The fleet subscribes to its queues with this argument. The broker ignores it, and `gaia status` finds strangers by its absence.
+    package static let ownConsumerArgument = "gaia-fleet"
+    package static let ownConsumer: [String: AMQPValue] = [ownConsumerArgument: .bool(true)]
 
     /// The queue of a subsystem's jobs.
     package static func jobsQueue(_ subsystem: String) -> String { "gaia.jobs.\(subsystem)" }

@@ -21,6 +21,7 @@ extension FleetBroker {
             ),
             AMQPQueue(name: enqueueQueue, arguments: quorumWithDeadLetters),
             AMQPQueue(name: orderedQueue, arguments: quorumInOrder),
+            AMQPQueue(name: longJobsQueue, arguments: quorumForNotes),
         ]
         topology.bindings = [
             AMQPBinding(queue: enqueueQueue, exchange: enqueueExchange, routingKey: ""),
@@ -44,6 +45,11 @@ extension FleetBroker {
     /// message. Since RabbitMQ 4.0 the default limit is only 20.
     private static let quorumWithHighLimit: [String: AMQPValue] = quorum.merging([
         "x-delivery-limit": .int(deadLetterDeliveryLimit)
+    ]) { $1 }
+
+    /// The broker drops the oldest notes, so it never refuses a new one.
+    private static let quorumForNotes: [String: AMQPValue] = quorumWithHighLimit.merging([
+        "x-max-length": .int(Int64(LongJobNote.keptMax)), "x-message-ttl": .int(LongJobNote.lifetime.milliseconds),
     ]) { $1 }
 
     /// At-least-once dead-lettering works only with `reject-publish`.

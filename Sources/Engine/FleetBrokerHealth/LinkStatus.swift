@@ -58,7 +58,7 @@ package final class LinkStatus: Sendable {
                 if state.blockedSince == nil { state.blockedSince = now }
                 state.blockedReason = reason
             case .unblocked: state.unblock(now)
-            case .channelRenewed: break
+            case .channelRenewed, .declaredAgain: break
             }
         }
     }

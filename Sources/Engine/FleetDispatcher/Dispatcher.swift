@@ -45,11 +45,20 @@ package final class Dispatcher: Service {
         self.configuration = configuration
         self.logger = logger
         self.onReady = onReady
+        databaseRecord = DatabaseRecord(part: "dispatcher", metrics: metrics)
+        var pooled = FleetStore.keyed(configuration.database)
+        pooled.retriesFirstLogin = true
+        pool = PostgresPool(configuration: pooled, logger: logger, onAnswer: databaseRecord.note)
+        store = FleetStore(pool: pool)
         let topology = FleetBroker.topology(subsystems: configuration.subsystems)
         var watched = configuration.watchedAMQP
         watched.connectionName = "\(configuration.name) publishing"
         publisher = AMQPPublisher(
-            configuration: watched, topology: topology, logger: logger, onEvent: { [publishing] in publishing.note($0) }
+            configuration: watched, topology: topology, logger: logger,
+            onEvent: { [publishing, store] event in
+                publishing.note(event)
+                store.noteVanishedParts(in: event, logger: logger)
+            }
         )
         var amqp = configuration.amqp
         amqp.retriesFirstLogin = true
@@ -58,15 +67,15 @@ package final class Dispatcher: Service {
             configuration: amqp,
             subscriptions: [
                 AMQPSubscription(
-                    queue: FleetBroker.enqueueQueue, prefetch: Self.requestPrefetch, consumerTag: configuration.name)
+                    queue: FleetBroker.enqueueQueue, prefetch: Self.requestPrefetch, consumerTag: configuration.name,
+                    arguments: FleetBroker.ownConsumer)
             ],
-            topology: topology, logger: logger, onEvent: { [consuming] in consuming.note($0) })
+            topology: topology, logger: logger,
+            onEvent: { [consuming, store] event in
+                consuming.note(event)
+                store.noteVanishedParts(in: event, logger: logger)
+            })
         consumerCheck = ConsumerCheck(amqp)
-        databaseRecord = DatabaseRecord(part: "dispatcher", metrics: metrics)
-        var pooled = FleetStore.keyed(configuration.database)
-        pooled.retriesFirstLogin = true
-        pool = PostgresPool(configuration: pooled, logger: logger, onAnswer: databaseRecord.note)
-        store = FleetStore(pool: pool)
         var requesting = pooled
         requesting.poolSize = max(1, requesting.poolSize / 2)
         requestPool = PostgresPool(

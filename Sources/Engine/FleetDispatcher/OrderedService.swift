@@ -67,11 +67,12 @@ struct OrderedService: Sendable {
         // The other dispatchers get nothing until the broker notices that this one hangs.
         var amqp = configuration.watchedAMQP
         amqp.connectionName = "\(configuration.name) ordered"
-        var subscription = AMQPSubscription(queue: FleetBroker.orderedQueue, prefetch: Self.prefetch)
+        var subscription = AMQPSubscription(
+            queue: FleetBroker.orderedQueue, prefetch: Self.prefetch, arguments: FleetBroker.ownConsumer)
         subscription.keepsOrder = true
         let consumer = AMQPConsumer(
             configuration: amqp, subscriptions: [subscription], topology: FleetBroker.topology(subsystems: []),
-            logger: logger)
+            logger: logger, onEvent: { [store, logger] in store.noteVanishedParts(in: $0, logger: logger) })
         let inbox = Inbox()
         @Sendable func receive() async {
             for await batch in consumer.deliveries {

@@ -38,7 +38,7 @@ struct UnroutableService: Sendable {
             configuration: amqp,
             subscriptions: [AMQPSubscription(queue: FleetBroker.unroutableQueue, prefetch: Self.prefetch)],
             topology: FleetBroker.topology(subsystems: []),
-            logger: logger)
+            logger: logger, onEvent: { [store, logger] in store.noteVanishedParts(in: $0, logger: logger) })
         await withDiscardingTaskGroup { group in
             group.addTask {
                 do { try await consumer.run() } catch {

@@ -40,6 +40,10 @@ package enum SubsystemNotice {
     package static let blockedThreads = "all of Swift's shared threads compute or block"
     /// The key of the job follows.
     package static let stuckDecoding = "decoding or validating a payload does not end, for the job"
+    /// The key of the job follows.
+    package static let lockedJob = "another transaction keeps jobs locked, such as"
+    /// The key of the job and the database's error follow.
+    package static let refusedJob = "the database refuses jobs, such as"
 }
 
 extension Subsystem {

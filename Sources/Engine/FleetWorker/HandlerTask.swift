@@ -10,6 +10,8 @@ package final class HandlerTask: Sendable {
 
     /// Nil until the handler begins.
     let steps = Mutex<AttemptSteps?>(nil)
+    /// The server that has the jobs which the handler has enqueued. Nil until the handler ends, and if there are none.
+    let enqueuedOn = Mutex<String?>(nil)
     let log = Mutex(AttemptLog())
 
     func set(_ task: Task<Void, Never>) {

@@ -102,6 +102,7 @@ final class BrokerHints: Sendable {
     /// Subsystems whose messages may be lost, and the last marker of each subsystem.
     private let state = Mutex<(doubts: Set<String>, markers: [String: QueueMarker])>(([], [:]))
     private let lastDoubt = Mutex<ContinuousClock.Instant?>(nil)
+    private let vanished = Mutex<Set<String>>([])
     let wakeUp = AsyncSignal()
 
     /// When a subscription or the connection last broke. That returns messages to their queue, if it still exists.
@@ -112,6 +113,9 @@ final class BrokerHints: Sendable {
         state.withLock { $0.doubts.formUnion(subsystems) }
         wakeUp.notify()
     }
+
+    /// The worker has declared these exchanges and queues again.
+    func note(vanished parts: [String]) { vanished.withLock { $0.formUnion(parts) } }
 
     func add(_ marker: QueueMarker) { state.withLock { $0.markers[marker.subsystem] = marker } }
 
@@ -125,5 +129,9 @@ final class BrokerHints: Sendable {
             throw error
         }
         for marker in markers.values { try await store.passed(marker) }
+        let parts = vanished.withLock(\.self)
+        if parts.isEmpty { return }
+        try await store.note(vanished: Array(parts))
+        vanished.withLock { $0.subtract(parts) }
     }
 }

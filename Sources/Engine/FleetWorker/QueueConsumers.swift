@@ -25,10 +25,9 @@ final class QueueConsumers: Sendable {
 
     private let members: [Member]
 
-    /// - Parameter onInterruption: called with a subsystem whose subscription or connection has broken. It must return at once.
     init(
         _ subsystems: [String], _ amqp: AMQPConfiguration, tag: String, prefetch: (String) -> UInt16, logger: Logger,
-        onInterruption: @escaping @Sendable (String) -> Void
+        hints: BrokerHints
     ) {
         let refusals = Refusals()
         members = subsystems.map { subsystem in
@@ -37,14 +36,16 @@ final class QueueConsumers: Sendable {
             logger[metadataKey: "subsystem"] = "\(subsystem)"
             let link = LinkStatus(role: "consume", part: "worker")
             let subscription = AMQPSubscription(
-                queue: FleetBroker.jobsQueue(subsystem), prefetch: prefetch(subsystem), consumerTag: tag)
+                queue: FleetBroker.jobsQueue(subsystem), prefetch: prefetch(subsystem), consumerTag: tag,
+                arguments: FleetBroker.ownConsumer)
             let consumer = AMQPConsumer(
                 configuration: amqp, subscriptions: [subscription],
                 topology: FleetBroker.topology(subsystems: [subsystem]), logger: logger,
                 onEvent: { event in
                     link.note(event)
                     switch event {
-                    case .consumerCancelled, .disconnected: onInterruption(subsystem)
+                    case .consumerCancelled, .disconnected: hints.doubt([subsystem])
+                    case .declaredAgain(let parts): hints.note(vanished: parts)
                     default: break
                     }
                 },

@@ -61,6 +61,7 @@ public final class Worker: Service {
     /// Nil if none of its subsystems opens roots.
     let roots: RootWatch?
     let brokerHints = BrokerHints()
+    let heldUpJobs = Mutex(HeldUpJobs())
 
     struct State {
         /// Nil until the worker is registered.
@@ -146,12 +147,15 @@ public final class Worker: Service {
         publisher = AMQPPublisher(
             configuration: amqp, topology: FleetBroker.topology(subsystems: []),
             publishTimeout: FleetBroker.confirmWait, logger: logger,
-            onEvent: { [publishing] in publishing.note($0) })
+            onEvent: { [publishing, brokerHints] event in
+                publishing.note(event)
+                if case .declaredAgain(let parts) = event { brokerHints.note(vanished: parts) }
+            })
         amqp.connectionName = "\(configuration.name) consuming"
         consumer = QueueConsumers(
             subsystems, amqp, tag: configuration.name,
             prefetch: { configuration.prefetch(of: $0, slots: configuration.slotCount(of: $0)) }, logger: logger,
-            onInterruption: { [brokerHints] in brokerHints.doubt([$0]) })
+            hints: brokerHints)
         consumerCheck = ConsumerCheck(amqp)
         var database = configuration.database
         database.retriesFirstLogin = true

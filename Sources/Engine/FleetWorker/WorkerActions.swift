@@ -137,16 +137,19 @@ extension Worker {
         if roots?.rootsIfLacking(for: arrival) != nil { return .handedBack }
         let trace = trace(run)
         let claimant = LockClaimant(job: arrival.identity, token: ownership.token, owner: run.owner)
+        let enqueued = EnqueuedJobs(workflows)
+        defer { run.handler.enqueuedOn.withLock { $0 = enqueued.server } }
         let context = JobContext(
             type: arrival.job.type, key: arrival.job.key, attempt: ownership.attempt, token: ownership.token,
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent, run: ownership.run,
             revisions: ownership.revisions,
-            locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: workflows,
-            steps: steps(of: run), senderCheck: senderCheck,
+            locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: enqueued,
+            steps: steps(of: run, enqueued), senderCheck: senderCheck,
             confirm: { try await self.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) },
             withLog: { change in run.handler.log.withLock { change(&$0) } })
         do {
             let output = try await AttemptTrace.within(trace, context) { try await arrival.run(context) }
+            if enqueued.server != nil { await confirm(enqueued, of: run) }
             return Outcome(output: output, bytesMax: configuration.outputBytesMax)
         } catch {
             let outcome = Outcome(error: error, of: arrival.run)
@@ -155,6 +158,13 @@ extension Worker {
                 await roots?.findsReplacedRoot(of: arrival) == true
             else { return outcome }
             return .handedBack
+        }
+    }
+
+    private func confirm(_ enqueued: EnqueuedJobs, of run: Run) async {
+        do { try await enqueued.confirm() } catch {
+            // The ledger checks the server again when it gets the outcome.
+            logger.info("cannot confirm the jobs that \(run.identity) has enqueued: \(error)", metadata: metadata(run))
         }
     }
 
@@ -170,10 +180,10 @@ extension Worker {
             "this attempt (token \(claimant.token)) no longer owns \(claimant.job); another worker may run it")
     }
 
-    private func steps(of run: Run) -> AttemptSteps {
+    private func steps(of run: Run, _ enqueued: EnqueuedJobs) -> AttemptSteps {
         // A cancelled handler has a fifth of the lease to end, and may need two writes.
         let ledger = LedgerSteps(
-            steps, claim: ClaimID(run.identity, token: run.ownership.token),
+            steps, claim: ClaimID(run.identity, token: run.ownership.token), enqueued: enqueued,
             grace: min(configuration.lease / 20, .seconds(2)))
         let canRunAgain = run.arrival.run.isRepeatable
         // The end of the drain time could interrupt a step that must not be repeated.

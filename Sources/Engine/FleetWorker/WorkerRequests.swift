@@ -14,29 +14,34 @@ extension Worker {
             return .answered(answer)
         } catch {
             if DatabaseFault.isData(error) { return .unanswered(request, .invalidData("\(error)")) }
-            let isLock = DatabaseFault.isLock(error)
+            let (isLock, refusal) = (DatabaseFault.isLock(error), Self.refusal(in: error, of: request))
             if isLock { databaseErrors.withLock { $0.lockedAt = .now } }
             if databaseErrors.withLock({ $0.fail("\(error)", isClaim: request.isClaim, at: .now) }) {
                 let what =
                     switch error {
                     case _ where isLock: "another transaction keeps a job's row or a table locked"
                     case _ where DatabaseFault.isDiskFull(error): "the database's disk is full"
+                    case _ where refusal != nil: "the database refuses some jobs"
                     case is NotReady: "this worker gets no new lease"
                     default: "the database does not answer"
                     }
                 logger.warning("\(what): \((error as? PostgresError)?.message ?? "\(error)")")
             }
-            return .unanswered(request, isLock || isFaultOfOneSubsystem(error, in: request) ? .locked : .noAnswer)
+            guard isLock || refusal != nil else { return .unanswered(request, .noAnswer) }
+            if let job = request.onlyJob { heldUpJobs.withLock { $0.note(job, error: refusal, at: .now) } }
+            return .unanswered(request, .locked)
         }
     }
 
-    /// An intake stores the jobs of several subsystems in one batch, and a feature's trigger can fail for one of them. Those jobs must
-    /// then wait like locked ones, so that the others go on.
-    private func isFaultOfOneSubsystem(_ error: any Error, in request: WorkerCore.Request) -> Bool {
-        guard configuration.mode == .intake, case .store = request, let error = error as? PostgresError else {
-            return false
-        }
-        return error.sqlState != nil && !error.isTransient
+    /// A batch has the jobs of several subsystems, and a trigger can fail for some of them. Those jobs must then wait like locked
+    /// ones, so that the others go on.
+    ///
+    /// - Returns: the database's message; nil if the error is an outage, or concerns every job.
+    private static func refusal(in error: any Error, of request: WorkerCore.Request) -> String? {
+        guard request.jobs != nil, let error = error as? PostgresError, let state = error.sqlState, !error.isTransient
+        else { return nil }
+        // Without its privileges, the worker must return its messages to other workers.
+        return state == "42501" ? nil : error.message
     }
 
     /// An application can keep a job's row locked for hours. That job is tried again every second, together with other jobs, and
@@ -60,7 +65,9 @@ extension Worker {
             note(answers, batch)
             return .claims(batch, answers, owner, isRepeat: true)
         case .handOver(let batch, let owner):
-            return .handedOver(batch, try await handOver(batch, by: owner))
+            let answers = try await handOver(batch, by: owner)
+            await leaveNotes(zip(batch, answers).compactMap { if case .parked = $1 { $0 } else { nil } })
+            return .handedOver(batch, answers)
         case .store(let batch, let owner):
             // A worker without the handler does not know how many attempts a type has. With 0, the first claim decides.
             let requests = batch.map {
@@ -163,6 +170,18 @@ extension Worker {
         }
     }
 
+    /// The messages are acknowledged even if this fails. To keep them would fill the broker's disk.
+    private func leaveNotes(_ arrivals: [Arrival]) async {
+        let outcomes = await publisher.publish(arrivals.map { note($0, .running) }, within: Publishing.slowWait)
+        guard let problem = outcomes.first(where: { $0 != .confirmed }) else { return }
+        logger.info(
+            "'gaia job lost' may miss some long jobs, because \(FleetBroker.longJobsQueue) takes no notes: \(problem)")
+    }
+
+    private func note(_ arrival: Arrival, _ state: JobState) -> AMQPMessage {
+        LongJobNote(arrival.identity, type: arrival.job.type.name, state: state, worker: configuration.name).message
+    }
+
     private func note(_ answers: [ClaimAnswer], _ batch: [Arrival]) {
         for (arrival, answer) in zip(batch, answers) {
             switch answer {
@@ -247,11 +266,12 @@ extension Worker {
         let logging = settledRuns.lazy.map(\.run).filter(\.hasNewLines)
         if !logging.isEmpty { await writeLogs(of: Array(logging), haveEnded: true) }
         var completions = settledRuns.map(\.completion)
+        let canChange = completions.contains(where: \.isConditional)
         let answers = try await batchStore.complete(deciding: &completions, worker: configuration.name)
-        try await storeAgain(zip(settledRuns, answers).filter { $1 == .fenced }.map(\.0))
-        let written = zip(settledRuns, completions).map {
-            $0.ifStepsFinished == nil ? $0 : SettledRun(run: $0.run, ended: $0.ended, settlement: $1.settlement)
-        }
+        let written =
+            !canChange
+            ? settledRuns
+            : zip(settledRuns, completions).map { SettledRun(run: $0.run, ended: $0.ended, settlement: $1.settlement) }
         configuration.fault?.reach(.completed, settledRuns.map(\.run.arrival.job.key))
         let now = ContinuousClock.now
         if let worker = written.first?.run.owner.worker {
@@ -269,7 +289,7 @@ extension Worker {
                 logger.warning(
                     "fenced: the outcome of \(run.identity) attempt \(run.ownership.attempt) was rejected, because its claim has ended",
                     metadata: metadata(run))
-                return CompletionResult(run, nil)
+                return CompletionResult(run, nil, isFenced: true)
             }
             run.arrival.metrics.ended(JobMetrics.Outcome(settled.settlement))
             history.count(
@@ -284,17 +304,11 @@ extension Worker {
             var publication = Publication(
                 settled, finishedAt: finishedAt == nil ? nil : moment?.text, attempt: attempt, waiters,
                 worker: configuration.name, slow: configuration.slow)
+            if settled.settlement.state.isFinal, settled.ended - run.startedAt >= configuration.handOver {
+                publication.bestEffort.append(note(run.arrival, settled.settlement.state))
+            }
             publication.setTraceparent(trace(run)?.sending ?? run.arrival.job.traceparent)
             return CompletionResult(run, publication)
-        }
-    }
-
-    /// An outcome is also rejected if a failover or a restore has lost the job. A long job has no message that could bring it back, so
-    /// this stores it again. If the ledger still has the job, it counts as a repeat.
-    private func storeAgain(_ fenced: [SettledRun]) async throws {
-        for settled in fenced where settled.run.arrival.tag.message != nil {
-            guard settled.ended - settled.run.arrival.delivered >= configuration.handOver else { continue }
-            _ = try await batchStore.store([settled.run.arrival.claim], by: settled.run.owner)
         }
     }
 
@@ -351,6 +365,17 @@ struct DatabaseErrors: Sendable {
 }
 
 extension WorkerCore.Request {
+    /// The jobs of a batch that the core splits until it has found those that cause an error. Nil for other requests.
+    fileprivate var jobs: [JobIdentity]? {
+        switch self {
+        case .claim(let batch, _), .classify(let batch, _), .store(let batch, _): batch.map(\.identity)
+        case .complete(let batch): batch.map(\.run.identity)
+        default: nil
+        }
+    }
+
+    fileprivate var onlyJob: JobIdentity? { jobs.flatMap { $0.count == 1 ? $0[0] : nil } }
+
     fileprivate var isClaim: Bool {
         switch self {
         case .claim, .classify, .store, .backlog: true

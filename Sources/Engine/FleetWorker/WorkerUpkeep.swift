@@ -138,6 +138,7 @@ extension Worker {
         return [
             fault.map { "\(SubsystemNotice.noQueue) \($0)" },
             decoding.stuckKey(of: subsystem).map { "\(SubsystemNotice.stuckDecoding) \($0)" },
+            heldUpJobs.withLock { $0.notice(of: subsystem, at: .now) },
             // It concerns the whole worker, so one subsystem reports it.
             subsystem == subsystems.first && sharedThreads.areBlocked ? SubsystemNotice.blockedThreads : nil,
         ].compactMap(\.self)

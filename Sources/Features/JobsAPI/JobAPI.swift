@@ -74,7 +74,7 @@ final class JobAPI: WebPart {
             ListDevices.self, AddDevice.self, RemoveDevice.self,
             ListSubsystems.self, SetSubsystem.self, RemoveSubsystem.self, ListTypes.self, RemoveType.self,
             ListDeadLetters.self, ShowDead.self, RetryMessages.self, DropDead.self,
-            ListUnpublished.self, RetryUnpublished.self, DropUnpublished.self,
+            ListUnpublished.self, RetryUnpublished.self, DropUnpublished.self, ListLostJobs.self,
             ListRoots.self, SetRoot.self, RemoveRoot.self,
             ListLocks.self, ReleaseLock.self, ShowJobTree.self, CheckDeployment.self, ShowTop.self,
         ]

@@ -137,6 +137,8 @@ final class PullAPI: WebPart {
             } catch let refusal as PullRefusal {
                 if refusal.code == .missingGrant { try caller.require(Grant("work", refusal.description)) }
                 throw Problem(refusal)
+            } catch let error as PostgresError where DatabaseFault.isOtherServer(error) {
+                throw Problem(PullRefusal(.enqueueAgain, error.message))
             }
         }
     }
@@ -246,7 +248,9 @@ final class PullAPI: WebPart {
     {
         let jobs = try body.jobs(of: verb)
         let ended = try jobs.map {
-            try PulledOutcome($0, outcome(verb, of: $0, $1, call), note: $1.note("note") ?? $1.note("message"))
+            try PulledOutcome(
+                $0, outcome(verb, of: $0, $1, call), note: $1.note("note") ?? $1.note("message"),
+                enqueuedOn: $1.enqueuedOn())
         }
         let next = try body.json("claim").map {
             try DocumentFields($0, of: "'claim'", known: APISchema.nextClaim.memberNames).request(by: caller)
@@ -353,7 +357,7 @@ extension Problem {
             case .missingGrant: .forbidden
             case .tooManyWorkers: .tooManyRequests
             case .invalid: .unprocessableContent
-            case .staleEpoch, .staleToken, .nameInUse, .superseded, .wrongMode: .conflict
+            case .staleEpoch, .staleToken, .nameInUse, .superseded, .wrongMode, .enqueueAgain: .conflict
             }
         self.init(status, code: refusal.code.rawValue, refusal.description)
     }

@@ -125,6 +125,15 @@ extension DocumentFields {
         }
     }
 
+    /// The server that has stored the jobs of this attempt: see `EnqueuedJobs`.
+    func enqueuedOn() throws -> String? {
+        guard let server = try string("enqueued_on") else { return nil }
+        if let flaw = PullLimit.flaw(inName: server, lengthMax: 100) {
+            throw InvalidJobDocument("'enqueued_on' \(flaw); copy it from the last answer to 'enqueue'")
+        }
+        return server
+    }
+
     /// The members `id` and `token`.
     func claim() throws -> ClaimID {
         let id = try required("id") { try string($0) }

@@ -52,6 +52,9 @@ extension APISchema {
     static let logOffset = APISchema.integer(
         "Only with `log`: how many lines this claim has logged before these. With it, a repeated request stores no line twice.",
         in: 0...1_000_000_000)
+    static let enqueuedOn = APISchema.string(
+        "From the last answer to `enqueue` in this attempt. With it, a failover cannot lose the attempt's children unnoticed.",
+        length: 1...100)
     static let note = APISchema.string(
         "A text for people, and for the next session that gets the task. It is cut after 2,000 characters.")
 
@@ -128,7 +131,7 @@ extension APISchema {
         ),
     ]).acceptingNull
     static let completedJob = APISchema.claimed.adding(optional: [
-        "output": .any("Any JSON, at most `limits.output_bytes`.")
+        "output": .any("Any JSON, at most `limits.output_bytes`."), "enqueued_on": .enqueuedOn,
     ]).acceptingNull
     static let failedJob = APISchema.claimed.adding(
         required: ["message": .string()],
@@ -138,7 +141,7 @@ extension APISchema {
                 ["transient", "throttled", "permanent", "unsafe"],
                 "`transient` (the default) is retried. `throttled` is retried and uses no attempt. `permanent` is discarded. `unsafe` waits for an operator."
             ), "limit": .usedLimit, "units": .units,
-            "retry_after_ms": .integer("For `throttled`.", in: PullLimit.milliseconds),
+            "retry_after_ms": .integer("For `throttled`.", in: PullLimit.milliseconds), "enqueued_on": .enqueuedOn,
         ]
     ).acceptingNull
     static let snoozedJob = APISchema.claimed.adding(optional: [
@@ -172,11 +175,12 @@ extension APISchema {
             "jobs": .array(
                 of: .object(
                     "As for `POST /v1/jobs`, without `delay_ms`, `cron` and `after`.",
-                    required: ["type": .any(), "key": .any(), "payload": .any()]), count: 1...500)
+                    required: ["type": .any(), "key": .any(), "payload": .any()]),
+                "It can be empty if the request has `enqueued_on`. That only checks the server.", count: 0...500)
         ],
         optional: [
             "after": .array(of: .any(), "What each child waits for, as in a job."), "before": .jobID,
-            "always": .boolean(), "on_failure": .boolean(),
+            "always": .boolean(), "on_failure": .boolean(), "enqueued_on": .enqueuedOn,
         ])
     static let lockRequest = APISchema.fenced.adding(
         required: ["name": .string(length: 1...200)], optional: ["use": .useNumber]
@@ -317,7 +321,7 @@ extension RouteDescription {
         let refusals: [Int: APISchema] = [
             404: "`unknown_worker`: this token has registered no such worker.",
             409:
-                "Nothing has changed. `code` is `stale_epoch`, `stale_token`, `superseded`, `name_in_use` or `wrong_mode`.",
+                "Nothing has changed. `code` is `stale_epoch`, `stale_token`, `superseded`, `name_in_use`, `wrong_mode` or `enqueue_again`.",
         ]
         return RouteDescription(
             id, tag, text, path: ["worker": .integer("From the registration.", in: 1...1 << 53)],
@@ -371,7 +375,10 @@ extension ContextVerb {
                 (
                     "enqueueChildren",
                     "Enqueue children of a job, all or none. They start when the job has succeeded or waits.",
-                    .object(required: ["jobs": .array(of: .object(required: ["id": .jobID]))])
+                    .object(required: [
+                        "jobs": .array(of: .object(required: ["id": .jobID])),
+                        "enqueued_on": .string("Names the database server that has stored the jobs."),
+                    ])
                 )
             case .lock: ("takeLock", "Take a lock until the claim ends.", .object(required: ["lock_token": .integer()]))
             case .unlock: ("releaseLock", "Release a lock.", .object())

@@ -26,8 +26,10 @@ extension FleetConfiguration {
         _ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Value
     ) async throws -> Value {
         try await withStore(applicationName) { store in
-            try await store.namingTableLock { try await store.requireSchema(features.schemas) }
-            return try await body(store)
+            try await store.namingTableLock {
+                try await store.requireSchema(features.schemas)
+                return try await body(store)
+            }
         }
     }
 

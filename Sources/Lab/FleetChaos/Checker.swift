@@ -130,7 +130,12 @@ struct Checker: Sendable {
     }
 
     private func noJobIsLost() -> [Finding] {
-        let absent = acknowledged.filter { evidence.ledger[$0] == nil && !losses.canHaveLost($0) }
+        func isExcused(_ key: String) -> Bool {
+            // If the ledger has the success of a parent, it must have the children too, whatever it has lost.
+            let parent = byKey[key]?.parent.flatMap { evidence.ledger[evidence.workload[$0].key] }
+            return losses.canHaveLost(key) && parent?.state != "succeeded"
+        }
+        let absent = acknowledged.filter { evidence.ledger[$0] == nil && !isExcused($0) }
         return finding(absent) { "\($0) confirmed jobs are not in the ledger" }
     }
 
@@ -347,23 +352,18 @@ struct Checker: Sendable {
     /// these commits are lost later, the job's message can outlive them, and a worker claims it.
     private func workflowOrder() -> [Finding] {
         var ends: [String: String] = [:]
-        var (stored, started, early): (Set<String>, Set<String>, Set<String>) = ([], [], [])
+        var (started, early): (Set<String>, Set<String>) = ([], [])
         for line in evidence.transitions {
-            stored.insert(line.key)
             if line.isEnd { ends[line.key] = line.newState }
             guard ["queued", "running"].contains(line.newState), let item = byKey[line.key],
                 started.insert(line.key).inserted
             else { continue }
+            // Only a job that was stored again from its message can have been released by ends that the ledger has lost.
             let fate = evidence.workload.fate(of: item) { key in
-                // A handler links its jobs with `before`. If the commit of such a job is lost, its link is lost too.
-                if byKey[key]?.parent != nil, !stored.contains(key), losses.canHaveLost(key) { return "succeeded" }
-                let lost = losses.changes(of: key).filter { line.isClaim && $0.isEnd && $0.at <= line.at }.map(
-                    \.newState)
-                return lost.contains("succeeded") ? "succeeded" : ends[key] ?? lost.last ?? "scheduled"
+                let lost = losses.changes(of: key).filter { line.oldState == nil && $0.isEnd && $0.at <= line.at }
+                return lost.last?.newState ?? ends[key] ?? "scheduled"
             }
-            // A lost success does not count against a job that was released after its upstream job had ended in another way.
-            let fateWithoutLosses = evidence.workload.fate(of: item) { ends[$0] ?? "scheduled" }
-            if fate != .runs, fateWithoutLosses != .runs { early.insert(line.key) }
+            if fate != .runs { early.insert(line.key) }
         }
         return finding(early) { "\($0) jobs started before their upstream jobs had ended as they must" }
     }

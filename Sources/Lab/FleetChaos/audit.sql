@@ -59,34 +59,25 @@ for each row when (old.state <> new.state or new.state = 'started' and old.token
 -- Writes that only the leader may do, by a dispatcher that was no longer the leader when it sent the statement.
 create table chaos.stale_write (what text not null, application text not null, leader text not null);
 
--- When each term was first renewed. `gaia.leader.since` is too early to judge a write: the term begins only with the commit.
-create table chaos.term (term bigint primary key, renewed_at timestamptz not null);
-
-create function chaos.note_term() returns trigger language plpgsql as $$
-begin
-    insert into chaos.term values (new.term, now()) on conflict do nothing;
-    return null;
-end $$;
-
-create trigger chaos_term after update on gaia.leader
-for each row when (old.term = new.term) execute function chaos.note_term();
+-- Whether the calling dispatcher was deposed before it sent its statement. A term begins with its commit, which comes
+-- a moment after `since`. So the function is stable: it sees a term only if that was committed when the writing statement began.
+create function chaos.is_deposed() returns boolean language sql stable as $$
+    select count(*) > 0 from gaia.leader
+    where current_setting('application_name') like 'dispatcher%' and current_setting('application_name') <> name
+      and statement_timestamp() > since
+$$;
 
 create function chaos.note_stale_write() returns trigger language plpgsql as $$
-declare
-    lead gaia.leader;
 begin
-    select * into lead from gaia.leader;
-    if current_setting('application_name') like 'dispatcher%' and current_setting('application_name') <> lead.name
-        and statement_timestamp() > (select renewed_at from chaos.term where term = lead.term) then
-        insert into chaos.stale_write values (tg_op || ' of ' || tg_table_name, current_setting('application_name'), lead.name);
-    end if;
+    insert into chaos.stale_write
+    values (tg_op || ' of ' || tg_table_name, current_setting('application_name'), (select name from gaia.leader));
     return null;
 end $$;
 
 create trigger chaos_scheduled_job after delete on gaia.scheduled_job
-for each row execute function chaos.note_stale_write();
+for each row when (chaos.is_deposed()) execute function chaos.note_stale_write();
 create trigger chaos_worker after update of epoch on gaia.worker
-for each row execute function chaos.note_stale_write();
+for each row when (chaos.is_deposed()) execute function chaos.note_stale_write();
 
 -- The epochs that have ended, and until when their leases were renewed.
 create table chaos.epoch (

@@ -24,7 +24,8 @@ extension Fault {
     package static let ofEngine: [Fault] = [
         .exchangeMissing, .exchangeKind, .alternateExchangeMissing, .queueMissing, .queueKind, .bindingMissing,
         .deliveryLimitMissing, .deliveryLimitLow, .deadLetterExchange, .deadLetterStrategy, .overflowDrops,
-        .queueUnlimited, .queueExpires, .messagesExpire, .jobsExpire, .queueUnavailable, .resultsUnpublished,
+        .queueUnlimited, .queueExpires, .messagesExpire, .jobsExpire, .queueUnavailable, .queueFull,
+        .resultsUnpublished,
         .userShared, .permissionMissing, .permissionWide, .tagWide, .guestPassword, .brokerVersion,
         .featureFlag, .consumerTimeoutShort, .memoryAlarm, .memoryHigh, .diskAlarm, .diskLow,
         .nodeDown, .clusterPartition, .queueSingleMember, .queueMembersFew, .brokerWithoutTLS, .managementWithoutTLS,
@@ -83,6 +84,9 @@ extension Fault {
         "queue-unavailable", .error,
         "A worker reaches the broker but cannot consume from a queue, for example because the queue has no majority.",
         hasAlarm: true)
+    package static let queueFull = Fault(
+        "queue-full", .error, "A queue of the fleet has reached its length limit, and refuses messages.", hasAlarm: true
+    )
     package static let resultsUnpublished = Fault(
         "results-unpublished", .warning,
         "The broker refuses results or replies, for example because a subscriber's queue is full.", hasAlarm: true)

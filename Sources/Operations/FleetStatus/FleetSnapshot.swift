@@ -93,6 +93,8 @@ package struct BrokerSnapshot: Sendable {
     package var managementFault: String?
     /// All queues of the virtual host, also those of subscribers. Empty without the management plugin.
     package var traits: [QueueTraits] = []
+    /// Nil without the management plugin.
+    package var wiring: BrokerWiring?
 
     package init(queues: [Queue], alarms: [ResourceAlarm] = [], managementFault: String? = nil) {
         (self.queues, self.alarms, self.managementFault) = (queues, alarms, managementFault)

@@ -134,6 +134,20 @@ extension Rules {
                 found.append(alarm)
                 continue
             }
+            if let kind = [SubsystemNotice.lockedJob, SubsystemNotice.refusedJob].first(where: notice.hasPrefix) {
+                let isLock = kind == SubsystemNotice.lockedJob
+                let suspect = isLock ? ledger?.overview.oldestJobWriter : nil
+                let cause = suspect.map { " The oldest transaction that has touched jobs is in \($0)." } ?? ""
+                var alarm = Alarm(
+                    .bad, "\(place): \(notice).\(cause)",
+                    isLock
+                        ? "wait for that transaction, or look it up in pg_stat_activity and end it"
+                        : "repair or drop the trigger on gaia.job that raises this error; the jobs then go on",
+                    link: .workers)
+                alarm.content = .init(types: [subsystem], textWithout: "\(place): \(kind) (hidden).\(cause)")
+                found.append(alarm)
+                continue
+            }
             if notice == SubsystemNotice.sharedUser {
                 add(
                     .warning, "\(place): \(notice).",

@@ -81,10 +81,15 @@ extension Rules {
             worker.load.compactMap(\.stalledSeconds).max().map { (name: worker.name, seconds: $0) }
         }
         if let longest = stalls.map(\.seconds).max() {
+            let isExplained = present.flatMap(\.load).filter { $0.stalledSeconds != nil }.flatMap(\.notices).contains {
+                $0.hasPrefix(SubsystemNotice.lockedJob) || $0.hasPrefix(SubsystemNotice.refusedJob)
+            }
             add(
                 .bad,
                 "\(Format.list(stalls.map(\.name))) received jobs but claimed none for \(Format.span(Double(longest))).",
-                "look for the reason in its log or its /health/claims, then restart it", link: .workers,
+                isExplained
+                    ? "see the alarm about its locked or refused jobs; a restart does not help"
+                    : "look for the reason in its log or its /health/claims, then restart it", link: .workers,
                 fault: .claimsStalled,
                 place: "worker \(Format.list(stalls.map(\.name)))")
         }

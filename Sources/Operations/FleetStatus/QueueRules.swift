@@ -52,6 +52,16 @@ extension Rules {
                     "messages that wait for \(Format.span(time / 1_000)) \(fate)",
                     heading: "# queues have message-ttl, so messages that wait for long \(fate)")
             }
+            // The doctor has a check of its own for this.
+            if let limit = queue.effectivePolicyDefinition?["delivery-limit"]?.double,
+                0..<Double(FleetBroker.deliveryLimit) ~= limit
+            {
+                add(
+                    .warning,
+                    "\(queue.name) has delivery-limit \(Int(limit)): if workers die, the broker takes healthy messages out of it.",
+                    "remove delivery-limit from its policy, or change the policy's pattern so that it leaves out gaia.*",
+                    link: .checks, summary: .init("# queues have a low delivery-limit", queue.name))
+            }
             if queue.hasLimit, !queue.rejectsWhenFull {
                 add(
                     .bad, "\(queue.name) has a length limit, and drops its oldest messages when it is full.",
@@ -60,6 +70,51 @@ extension Rules {
                     place: "queue \(queue.name)",
                     summary: .init("# queues drop their oldest messages when they are full", queue.name))
             }
+        }
+    }
+
+    /// Finds queues that take no messages, parts that are missing, and programs that take the fleet's messages.
+    func wiring() {
+        for queue in broker.traits {
+            guard let refusal = queue.refusal else { continue }
+            if FleetBroker.isOwn(queue: queue.name), queue.isFull {
+                let isDead = DeadLetters.queues.contains(queue.name)
+                add(
+                    .bad, "\(queue.name) is full, so it refuses \(isDead ? "further messages" : "new jobs").",
+                    "\(isDead ? "retry or drop its messages" : "let more workers empty it"), or raise its length limit",
+                    command: isDead ? "see gaia dead list" : "", link: .checks, fault: .queueFull,
+                    place: "queue \(queue.name)", summary: .init("# queues are full", queue.name))
+            } else if broker.wiring?.eventSubscribers.contains(queue.name) == true {
+                add(
+                    .warning,
+                    "The queue \(queue.name) \(refusal), so it misses events, and other subscribers get some twice.",
+                    "empty, repair or unbind it", link: .checks,
+                    summary: .init("# subscribers of gaia.events take no messages", queue.name))
+            }
+        }
+        guard let wiring = broker.wiring else { return }
+        var missing = FleetBroker.topology(subsystems: []).exchanges.map(\.name).filter {
+            !wiring.exchanges.contains($0)
+        }
+        .map { "the exchange \($0)" }
+        // ``consumers()`` reports the other queues.
+        if !broker.traits.contains(where: { $0.name == FleetBroker.longJobsQueue }) {
+            missing.append("the queue \(FleetBroker.longJobsQueue)")
+        }
+        if !missing.isEmpty {
+            add(
+                .bad, "The broker lacks \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
+                link: .checks)
+        }
+        for (queue, strangers) in Dictionary(grouping: wiring.strangers, by: \.queue).sorted(by: { $0.key < $1.key })
+        where FleetBroker.isOwn(queue: queue) && !DeadLetters.queues.contains(queue) {
+            let names = Set(strangers.map { "the user \($0.user) on \($0.host)" }).sorted()
+            add(
+                .bad,
+                "\(queue) has a consumer that is no process of the fleet: \(Format.list(names)). The jobs that it takes do not run.",
+                "stop that program, and let it subscribe to gaia.results or gaia.events with a queue of its own",
+                link: .checks,
+                summary: .init("# queues have consumers that are no processes of the fleet", queue))
         }
     }
 

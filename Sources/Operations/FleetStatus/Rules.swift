@@ -44,6 +44,7 @@ package final class Rules {
             remoteWorkers()
         }
         policies()
+        wiring()
         unpublished()
         failures()
         deadLetters()
@@ -128,7 +129,20 @@ package final class Rules {
         if let change = ledger?.overview.timelineChange {
             add(
                 .warning, change.text, "jobs that have run since then can run again; enqueue missing jobs again",
+                command: "see gaia job lost",
                 link: Alarm.Link("Show jobs", "/jobs"))
+        }
+        for (kind, advice) in [
+            ("queue", "the leader publishes again the jobs that the ledger has; enqueue the others again"),
+            ("exchange", "bind the queues of your own subscribers again"),
+        ] {
+            let parts = ledger?.overview.vanished.filter { $0.hasPrefix("the \(kind) ") } ?? []
+            if parts.isEmpty { continue }
+            let lost = kind == "queue" ? "messages" : "bindings"
+            add(
+                .warning,
+                "In the last hour, \(Format.list(parts)) had vanished. \(parts.count == 1 ? "It is" : "They are") back, without the \(lost).",
+                "\(advice), and find out who has deleted \(parts.count == 1 ? "it" : "them")", link: .checks)
         }
         if let lost = ledger?.overview.lostMessages, lost > 0 {
             add(

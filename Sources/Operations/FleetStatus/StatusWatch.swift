@@ -219,7 +219,7 @@ package final class StatusWatch: Sendable {
                     unacknowledged: stats.queues.first { $0.name == name }?.messagesUnacknowledged?.int))
         }
         var broker = BrokerSnapshot(queues: queues, alarms: stats.alarms, managementFault: stats.managementFault)
-        broker.traits = stats.queues
+        (broker.traits, broker.wiring) = (stats.queues, stats.wiring)
         update { $0.snapshot.broker.saw(broker, at: now) }
     }
 }

@@ -12,7 +12,7 @@ struct JobCommand: AsyncParsableCommand {
         subcommands: [
             List.self, Show.self, Steps.self, Logs.self, Explain.self, Tree.self, Cancel.self, Signal.self,
             Resolve.self,
-            Retry.self, RunNow.self,
+            Retry.self, RunNow.self, Lost.self,
         ])
 
     /// `gaia job list`
@@ -148,6 +148,34 @@ extension JobCommand {
                 Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")
             default: Terminal.print("\(identity) is cancelled")
             }
+        }
+    }
+}
+
+extension JobCommand {
+    /// `gaia job lost`
+    struct Lost: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "lost", abstract: "List the long jobs that a failover or a restore has lost.",
+            discussion: """
+                After 10 seconds, a job in a Swift worker has no message any more. The broker keeps a note about it for 14 days, \
+                without its payload. Enqueue a listed job again if it must run; it may have had its effect already. Jobs that \
+                never ran for so long are not listed. Reading 100,000 notes takes a few minutes.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @OptionGroup var format: OutputFormat
+
+        func run() async throws {
+            let answer = try await settings.load().perform(ListLostJobs())
+            let head = ["job", "type", "last known state", "worker", "at"]
+            try format.printTable(head, answer.jobs, empty: "no lost jobs among those that had run for 10 s") {
+                [$0.id, $0.type, $0.state, $0.worker, $0.at]
+            }
+            if answer.succeeded > 0 {
+                Terminal.error("gaia: not listed: \(Format.jobs(answer.succeeded)) that had succeeded before the loss")
+            }
+            for gap in answer.gaps { Terminal.error("gaia: \(gap)") }
         }
     }
 }

@@ -29,22 +29,20 @@ struct MigrateCommand: AsyncParsableCommand {
         // Building an index takes longer than the normal timeouts, and waits for long transactions without blocking the fleet.
         try await loaded.withStore("gaia migrate", connections: 2, statementTimeout: .zero) { [revertFunctions] store in
             let schemas = loaded.features.schemas
-            let isNew = try await store.schemaStatus() == .empty
             let applied = try await store.migrate(
                 schemas, ifPresent: loaded.features.unusedSchemas, revertsFunctions: revertFunctions,
                 progress: { Terminal.print("\($0)") })
-            // Register the types, so that a misspelt one is rejected even before the first worker starts.
-            if !applied.isEmpty { try await store.remember(definitions) }
-            // A new ledger records where it is, so that restoring even its first backup is noticed.
-            if isNew, !applied.isEmpty { try await store.checkTimeline() }
             for name in applied { Terminal.print("applied \(name)") }
             if case .ahead(let names) = try await store.schemaStatus(schemas) {
-                Terminal.print(
+                return Terminal.print(
                     "kept the functions of a newer program (\(names.joined(separator: ", "))); to replace them: --revert-functions"
                 )
-            } else if applied.isEmpty {
-                Terminal.print("the schema is up to date")
             }
+            // These two follow even if nothing was applied, because an earlier run may have been interrupted before them.
+            // Register the types, so that a misspelt one is rejected even before the first worker starts.
+            try await store.remember(definitions)
+            try await store.beginTimeline()
+            if applied.isEmpty { Terminal.print("the schema is up to date") }
         }
     }
 }

@@ -72,6 +72,9 @@ extension HTTPCall {
                 let timer = channel.close(.all, after: timeout)
                 defer { timer.cancel() }
                 try await writer.write(ByteBuffer(bytes: piece))
+                // The writer pushes back only after the event loop has taken a piece. If that thread is busy, the whole body could
+                // pile up in memory.
+                try await channel.eventLoop.submit {}.get()
             }
             try await given.finish(nil)
         }

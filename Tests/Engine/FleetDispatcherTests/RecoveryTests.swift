@@ -278,6 +278,93 @@ struct RecoveryTests {
         }
     }
 
+    @Test("Handlers that run on through a failover store again the children that it has lost")
+    func lostChildren() async throws {
+        try await use { database, _, fleet in
+            let (recorder, enqueued, mayEnqueue, mayEnd) = (Recorder(), ObservedValue(0), Gate(), Gate())
+            let definition = Work.definition(recorder, timeout: .seconds(3_600)) { work, context in
+                guard work.text != "child" else { return "" }
+                @Sendable func enqueueAndWait() async throws -> Bool {
+                    try await mayEnqueue.pass(within: testTimeout)
+                    let total = try Job(Work("child"), key: "\(work.text)/total")
+                    try await context.enqueue([total], after: [Upstream(context.identity.description)])
+                    enqueued.update { $0 += 1 }
+                    try await mayEnd.pass(within: testTimeout * 5)
+                    return true
+                }
+                guard work.text == "step" else {
+                    _ = try await enqueueAndWait()
+                    let parts = work.text == "more" ? [try Job(Work("child"), key: "more/part")] : []
+                    try await context.enqueue(parts, before: "test/more/total")
+                    return ""
+                }
+                // The next attempt skips this step, so the child must be there when the step is recorded.
+                _ = try await context.step("plan", enqueueAndWait)
+                if recorder.runs(of: context.key).count == 1 { throw JobFailure(.transient, code: "x", message: "x") }
+                return ""
+            }
+            try await fleet.addWorker([definition]) { ($0.slotsDefault, $0.lease) = (4, .seconds(3_600)) }
+            for name in ["ends", "more", "step"] { try await fleet.enqueueBySQL(name, 1) }
+            try await fleet.awaitJobs([.running: 3])
+            try await database.withStandby(.asynchronous) { standby in
+                try await standby.stopReplication()
+                mayEnqueue.open()
+                try await enqueued.wait(for: "the children", within: testTimeout) { $0 == 3 }
+                try database.kill()
+                try await standby.promote()
+            }
+            try await fleet.awaitJobs([.running: 3])
+            mayEnd.open()
+            try await fleet.awaitJobs([.succeeded: 7])
+            #expect(["ends-1", "more-1", "step-1"].map { recorder.runs(of: $0).count } == [1, 1, 2])
+            let order = recorder.runs.map(\.context.key).filter { $0.hasPrefix("more/") }
+            #expect(order == ["more/part", "more/total"])
+        }
+    }
+
+    @Test("A long job that a restore has lost runs again if its worker lives, and is listed if it does not", .long)
+    func lostLongJobs() async throws {
+        try await use { database, _, fleet in
+            let (recorder, open) = (Recorder(), ObservedValue<Set<String>>([]))
+            let dump = try await database.dump(database: fleet.place.name)
+            func runWithoutMessage(_ name: String) async throws {
+                try await fleet.enqueue(Work(name), key: name)
+                let sql = "select from gaia.scheduled_job where key = '\(name)' and reason = 'recheck'"
+                try await eventually("the ledger to take the place of the message") {
+                    try await fleet.place.withPool { try await !$0.execute(.init(name: name, sql: sql)).isEmpty }
+                }
+            }
+            func addWorker() async throws {
+                try await fleet.addWorker([gated(recorder, open)]) {
+                    ($0.handOver, $0.drain) = (.milliseconds(100), .zero)
+                }
+            }
+            try await addWorker()
+            for name in ["ended", "orphan"] { try await runWithoutMessage(name) }
+            open.update { $0 = ["ended"] }
+            try await fleet.awaitJobs([.succeeded: 1, .running: 1])
+            // The ledger takes the job back, and the worker forgets it.
+            try await fleet.stopMembers()
+            try await fleet.place.withBroker { try await $0.purge("gaia.jobs.test") }
+            try await addWorker()
+            try await runWithoutMessage("known")
+
+            try await database.restore(dump)
+            try await fleet.addDispatcher()
+            try await recorder.wait(for: "the job to run again") { $0.count { $0.work.text == "known" } == 2 }
+            open.update { $0 = ["known", "orphan"] }
+            try await fleet.awaitJobs([.succeeded: 1])
+            try await eventually("the alarm") { try await fleet.gaia("status").output.contains("gaia job lost") }
+            let lost = try await fleet.gaia("job", "lost").output
+            #expect(lost.contains("test/orphan") && !lost.contains("known") && !lost.contains("test/ended"), "\(lost)")
+
+            try await fleet.enqueue(Work("orphan"), key: "orphan")
+            try await fleet.awaitJobs([.succeeded: 2])
+            let rest = try await fleet.gaia("job", "lost").output
+            #expect(rest.contains("no lost jobs"), "\(rest)")
+        }
+    }
+
     @Test("A switch to a synchronous standby cancels no job, and a restart raises no alarm")
     func plannedSwitch() async throws {
         try await use { database, _, fleet in

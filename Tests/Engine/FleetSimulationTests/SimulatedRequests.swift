@@ -198,7 +198,7 @@ extension SimulatedWorker {
                     if case .fenced = answer {
                         world.note(.fenced, self, key, number: settled.run.ownership.token)
                         let isPublished = world.mutants.contains(.fencedOutcomePublished)
-                        return CompletionResult(settled.run, isPublished ? publication : nil)
+                        return CompletionResult(settled.run, isPublished ? publication : nil, isFenced: true)
                     }
                     world.note(.settled, self, key, number: settled.run.ownership.token)
                     if case .handBack = settled.settlement { return CompletionResult(settled.run, nil) }
@@ -288,6 +288,10 @@ extension SimulatedMessage {
         let parts = (message.properties.messageID ?? "").split(separator: "/")
         if message.exchange == FleetBroker.deadExchange, let delivery {
             self = .deadLetter(delivery)
+        } else if message.exchange == FleetBroker.jobsExchange, let key = parts.first.flatMap({ Int($0) }) {
+            let payload = JobContent.number(String(decoding: message.body, as: UTF8.self))
+            let replyTo = message.properties.replyTo.flatMap { Int($0) }
+            self = .job(JobDelivery(key: key, content: JobContent(payload: payload), replyTo: replyTo, origin: nil))
         } else if parts.count == 3, let key = Int(parts[1]),
             let state = JobState(rawValue: String(parts[2].prefix { $0 != "-" }))
         {

@@ -556,7 +556,7 @@ extension Ledger {
         JobContext(
             type: "test.do.v1", key: key, attempt: attempt.attempt, token: attempt.token, subject: nil,
             traceparent: nil,
-            workflows: LedgerWorkflows(store: store))
+            workflows: EnqueuedJobs(LedgerWorkflows(store: store)))
     }
 
     /// The first column of each row.

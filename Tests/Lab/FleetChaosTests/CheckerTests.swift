@@ -460,16 +460,16 @@ struct CheckerTests {
         #expect(run.violations.isEmpty, "\(run.violations)")
     }
 
-    @Test("A job does not wait for one that named it in 'before', if a failover has lost the commit of that")
+    @Test("A failover does not excuse a lost child of a successful job, nor the job that has not waited for that child")
     func lostLink() throws {
         var run = SampleRun()
         let part = run.workload[try #require(run.downstream("succeeded", ofHandler: true).after.last).index]
         run.forget(part.key)
-        #expect(run.violations.contains { $0.invariant == "jobs start after their upstream jobs" })
         run.move(part.key, nil, "queued", token: 0, at: 0)
         let lost = run.transitions.removeLast()
         run.inject(.databaseFailover, at: 0) { $0.lostChanges = [lost] }
-        #expect(run.violations.isEmpty, "\(run.violations)")
+        let broken = Set(run.violations.map(\.invariant))
+        #expect(broken.isSuperset(of: ["jobs start after their upstream jobs", "no confirmed job is lost"]))
     }
 
     @Test("Tasks for different files of one directory can run at the same time")

@@ -108,6 +108,13 @@ struct SnapshotTests {
             backlog.unservedRoots = ["data"]
             $0.fleet?.backlogs = [backlog]
         },
+        Change(.queueFull) {
+            let limit: JSONValue = .object(["max-length": .number(5), "overflow": .string("reject-publish")])
+            var queue = QueueTraits(
+                name: "gaia.dead", type: "quorum", arguments: .null, effectivePolicyDefinition: limit)
+            queue.messagesReady = .number(5)
+            $0.broker?.traits = [queue]
+        },
         .database(.claimsStalled) { $0.fleet?.workers = [worker("one", serving: "api", stalledSeconds: 12)] },
         .database(.consumerMissing) { $0.fleet?.workers.append(worker("two", serving: "file")) },
     ]

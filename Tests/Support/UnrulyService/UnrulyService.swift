@@ -13,6 +13,13 @@ enum UnrulyService {
                 JobDefinition(Quiet.self) { (_: Quiet, _: JobContext) async throws -> Void in },
                 JobDefinition(Quiet.self) { (_: Quiet, _: JobContext) async throws -> Void in }.renamed(
                     "other.quiet.v1"),
+                JobDefinition(Act.self, timeout: .seconds(600)) { (act: Act, job: JobContext) in try await act.run(job)
+                },
+                JobDefinition(Act.self, timeout: .seconds(2)) { (act: Act, job: JobContext) in try await act.run(job) }
+                    .renamed("unruly.short.v1"),
+                JobDefinition(Act.self, timeout: .seconds(600), isRepeatable: false) { (act: Act, job: JobContext) in
+                    try await act.run(job)
+                }.renamed("other.once.v1"),
             ]
             return [try Worker(settings, definitions: definitions, logger: logger)]
         }
@@ -63,5 +70,49 @@ struct Hog: JobParameters {
             stop.isSet.store(true, ordering: .relaxed)
         }
         try Task.checkCancellation()
+    }
+}
+
+/// Does one thing until a file exists.
+struct Act: JobParameters {
+    enum Way: String, Codable {
+        case waits, traps, logs, steps, locks
+        /// It does not stop when it is cancelled.
+        case ignores
+        /// Its validation blocks.
+        case stalls
+    }
+
+    static let type: JobType = "unruly.act.v1"
+    var way: Way
+    var until: String
+
+    private var isOver: Bool { access(until, F_OK) == 0 }
+
+    func validate() throws(InvalidParameters) { if way == .stalls { block() } }
+
+    private func block() { while !isOver { usleep(50_000) } }
+
+    private func wait(doing work: (Int) async throws -> Void = { _ in }) async throws {
+        for round in 0... {
+            try await work(round)
+            if isOver { return }
+            try await Task.sleep(for: .milliseconds(50))
+        }
+    }
+
+    func run(_ job: JobContext) async throws {
+        switch way {
+        case .waits, .stalls: try await wait()
+        case .traps: precondition(isOver, "this handler traps")
+        case .ignores: block()
+        case .locks: try await job.withLock("shared", within: .seconds(1)) { _ in try await wait() }
+        case .steps: try await wait { round in _ = try await job.step("step-\(round)") { round } }
+        case .logs:
+            try await wait { round in
+                job.log("round \(round)")
+                job.progress(0.5, "round \(round)")
+            }
+        }
     }
 }

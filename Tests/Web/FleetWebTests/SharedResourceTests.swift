@@ -67,6 +67,23 @@ struct SharedResourceTests {
                     try await gate.pass()
                     return done
                 },
+                Route(.get, "stream", needs: .anyToken) { call in
+                    let (pieces, produced) = (20, ObservedValue(0))
+                    let body = call.responseBody(length: pieces, timeout: noTimeLimit) { send in
+                        // The thread that writes to the socket gets no processor for a while, as on a busy machine.
+                        let finished = DispatchSemaphore(value: 0)
+                        call.channel.eventLoop.execute {
+                            _ = finished.wait(timeout: .now() + .milliseconds(300))
+                            inside.update { $0 = produced.value }
+                        }
+                        for _ in 0..<pieces {
+                            try await send([0x20])
+                            produced.update { $0 += 1 }
+                        }
+                        finished.signal()
+                    }
+                    return Response(status: .ok, body: body)
+                },
                 Route(.get, "database", needs: .anyToken) { call in
                     try await pool.withConnection { _ in if call.caller.name != "ada" { try await gate.pass() } }
                     return done
@@ -102,6 +119,15 @@ struct SharedResourceTests {
                     return socket
                 }
             }
+        }
+    }
+
+    @Test("A download waits for the thread that writes it, so its pieces do not pile up in memory")
+    func busyWriter() async throws {
+        try await Server.use { server in
+            let answer = try await server.ask("GET /t/stream", as: "ada")
+            #expect(answer.hasSuffix(String(repeating: " ", count: 20)))
+            #expect(server.inside.value == 0)
         }
     }
 

@@ -382,3 +382,28 @@ async def async_trouble(params: Trouble, job: Job) -> None:
             await job.step("fail", fail)
         case "empty":
             await job.step("first", lambda: next(iter(list[int]())))
+
+
+@fleet.job(f"{SUBSYSTEM}.plan.v1")
+def plan(params: dict[str, Any], job: PlainJob) -> None:
+    def enqueue() -> None:
+        job.enqueue([echo.new({"padding": "x" * params.get("bytes", 0)}, key=f"{job.key}/{n}") for n in range(params["jobs"])])
+        note("enqueued")
+        while not is_open():
+            time.sleep(0.02)
+
+    if params.get("in_step"):
+        job.step("plan", enqueue)
+        if not is_open("snoozed"):  # The next attempt skips the step.
+            (FOLDER / "snoozed").touch()
+            raise Snooze(timedelta(seconds=1))
+    else:
+        enqueue()
+
+
+@fleet.job(f"{SUBSYSTEM}.plan-async.v1")
+async def plan_async(params: dict[str, Any], job: Job) -> None:
+    await job.enqueue([echo.new({}, key=f"{job.key}/0")])
+    note("enqueued")
+    while not is_open():
+        await asyncio.sleep(0.02)

@@ -53,6 +53,7 @@ bulk show {action}
 bulk continue {action} | 65
 bulk stop {action} | 65
 bulk list
+job lost | 0 | no lost jobs
 results list | 0 | no results wait
 results retry | 66
 results drop --to gaia.results | 66

@@ -19,6 +19,9 @@ package enum DatabaseFault {
     /// Whether another transaction locked a row for longer than the statement could wait.
     package static func isLock(_ error: any Error) -> Bool { (error as? PostgresError)?.sqlState == "55P03" }
 
+    /// Whether a statement relied on commits from before a failover or a restore: see `gaia.require_server`.
+    package static func isOtherServer(_ error: any Error) -> Bool { (error as? PostgresError)?.sqlState == "GA009" }
+
     package static func isDiskFull(_ error: any Error) -> Bool { (error as? PostgresError)?.sqlState == "53100" }
 
     /// Sends a batch in one statement. If data is at fault, it sends each half separately, and so on, until only the invalid

@@ -40,7 +40,11 @@ package struct FleetOverview: Decodable, Sendable, Equatable {
     package var timelineChange: TimelineChange?
     /// Jobs that were recently found without a message, and published again.
     package var lostMessages = 0
+    /// The exchanges and queues that had vanished in the last hour, such as `the queue gaia.dead`.
+    package var vanished: [String] = []
     package var tableLock: TableLock?
+    /// The oldest open transaction that has stored, changed or locked jobs. It is the likely cause if a worker finds a job locked.
+    package var oldestJobWriter: DatabaseSession?
     /// Only set by those who have called ``FleetStore/isDiskFull()``.
     package var isDiskFull = false
     /// Results and replies that the broker has refused.
@@ -66,6 +70,8 @@ extension FleetStore {
         overview.undecided = try await undecidedJobs()
         overview.timelineChange = try await pool.execute(SQL.timelineChange).records(TimelineChange.self).first
         overview.tableLock = try await tableLock()
+        overview.oldestJobWriter = try await pool.execute(SQL.oldestJobWriter).records(DatabaseSession.self).first
+        overview.vanished = try await pool.execute(SQL.vanished).map { try $0.get(0) }
         overview.unpublished = try await unpublishedGroups()
         overview.schedules = try await scheduleProblems()
         return overview

@@ -1,6 +1,16 @@
 import FleetModel
 import PostgresClient
 
+/// A row of `pg_stat_activity`.
+package struct DatabaseSession: Decodable, Sendable, Equatable, CustomStringConvertible {
+    let processId: Int
+    let application: String
+
+    package var description: String {
+        "the database session \(processId)\(application.isEmpty ? "" : " (\(application))")"
+    }
+}
+
 /// Another session keeps the fleet from writing to some of its tables.
 package struct TableLock: Error, Decodable, Sendable, Equatable, CustomStringConvertible {
     package let processId: Int
@@ -13,9 +23,8 @@ package struct TableLock: Error, Decodable, Sendable, Equatable, CustomStringCon
     }
 
     package var cause: String {
-        let name = application.isEmpty ? "" : " (\(application))"
-        return
-            "the database session \(processId)\(name) \(isGranted ? "has locked" : "waits to lock") \(tables.prefix(200))"
+        let session = DatabaseSession(processId: processId, application: application)
+        return "\(session) \(isGranted ? "has locked" : "waits to lock") \(tables.prefix(200))"
     }
 
     package var advice: String { "wait for that maintenance, or look up the session in pg_stat_activity and end it" }

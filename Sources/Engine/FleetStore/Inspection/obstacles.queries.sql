@@ -23,3 +23,12 @@ select set_config('work_mem', '64kB', true);
 -- Makes the server write a temporary file of some hundred kilobytes. No function tells how much space is free, and this works for a role
 -- that can only read.
 select count(*) from generate_series(1, 30000);
+
+-- name: oldestJobWriter
+-- PostgreSQL does not list the locks on rows. But whoever has one also has a transaction id, and a weak lock on the table.
+select pid as process_id, coalesce(application_name, '') as application
+from pg_locks join pg_stat_activity using (pid)
+where datname = current_database() and relation = to_regclass('gaia.job') and mode in ('RowShareLock', 'RowExclusiveLock')
+  and backend_xid is not null
+order by age(backend_xid) desc
+limit 1;

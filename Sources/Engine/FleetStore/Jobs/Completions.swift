@@ -11,6 +11,8 @@ package struct Completion: Sendable {
     /// What to write instead if the ledger has no unfinished at-most-once step. A worker cannot know that: a write that it has given
     /// up on can still be committed.
     package private(set) var ifStepsFinished: Settlement?
+    /// The server that has stored the jobs of this attempt, and the facts that decide what to write if the ledger has moved.
+    fileprivate var enqueued: (server: String, isRepeatable: Bool, isUndoing: Bool)?
     /// For its error, if the batch has the completions of several workers.
     package var workerName: String?
 
@@ -27,6 +29,39 @@ package struct Completion: Sendable {
     }
 
     fileprivate mutating func assumeStepsFinished() { settlement = ifStepsFinished.take() ?? settlement }
+
+    /// Makes a success count only if the ledger is still on the server that has stored the attempt's jobs: see ``EnqueuedJobs``.
+    /// Otherwise the job runs again, or waits for an operator. The same holds for an attempt that has undone a cancelled job.
+    ///
+    /// - Parameter server: nil if the attempt has enqueued no jobs.
+    package mutating func requireJobs(enqueuedOn server: String?, isRepeatable: Bool, isUndoing: Bool) {
+        enqueued = server.map { ($0, isRepeatable, isUndoing) }
+    }
+
+    /// Whether the ledger can write another settlement than this one.
+    package var isConditional: Bool { ifStepsFinished != nil || enqueued != nil }
+
+    /// Replaces the settlement if the attempt's jobs were stored on another server.
+    fileprivate mutating func assume(server: String) {
+        guard let (known, isRepeatable, isUndoing) = enqueued, known != server else { return }
+        func replacement(_ settlement: Settlement) -> Settlement {
+            switch settlement {
+            case .succeed: break
+            case .cancel where isUndoing: break
+            // Its jobs cannot start before a later attempt has enqueued them again.
+            default: return settlement
+            }
+            let reason =
+                "the database has failed over or was restored, and may have lost jobs that this attempt has enqueued"
+            guard isRepeatable else {
+                let advice = "the attempt has otherwise succeeded; enqueue the missing jobs, then resolve it"
+                return .markIndeterminate(JobFailure(.unsafe, code: "workflow.lost", message: "\(reason); \(advice)"))
+            }
+            let failure = JobFailure(.transient, code: "workflow.lost", message: "\(reason); it runs again")
+            return .retry(failure, delay: .zero, spendsAttempt: false)
+        }
+        (settlement, ifStepsFinished, enqueued) = (replacement(settlement), ifStepsFinished.map(replacement), nil)
+    }
 }
 
 /// The result of a completion.
@@ -64,15 +99,31 @@ package struct Waiter: Sendable, Hashable {
 }
 
 extension FleetStore {
-    /// Like ``complete(_:worker:then:)``, for attempts with steps. Afterwards each completion has the settlement that was written.
+    /// Like ``complete(_:worker:then:)``, for attempts with steps or children. Afterwards each completion has the settlement that was written.
     package func complete(
         deciding completions: inout [Completion], worker: String,
         then statements: [(PostgresStatement, [PostgresValue])] = []
     ) async throws -> [CompletionAnswer] {
-        var answers = try await complete(completions, worker: worker, then: statements)
+        func write(_ indices: some Collection<Int>) async throws -> [CompletionAnswer] {
+            while true {
+                let servers = indices.compactMap { completions[$0].enqueued?.server }
+                do {
+                    return try await complete(
+                        indices.map { completions[$0] }, worker: worker,
+                        then: statements + (servers.isEmpty ? [] : [Self.requiring(servers: servers)]))
+                } catch  where DatabaseFault.isOtherServer(error) {
+                    let current = try await server()
+                    for index in indices { completions[index].assume(server: current) }
+                }
+            }
+        }
+        if !completions.contains(where: \.isConditional) {
+            return try await complete(completions, worker: worker, then: statements)
+        }
+        var answers = try await write(completions.indices)
         let open = completions.indices.filter { completions[$0].ifStepsFinished != nil && answers[$0] == .fenced }
         for index in open { completions[index].assumeStepsFinished() }
-        let second = try await complete(open.map { completions[$0] }, worker: worker, then: statements)
+        let second = try await write(open)
         for (index, answer) in zip(open, second) { answers[index] = answer }
         return answers
     }

@@ -69,6 +69,11 @@ extension FleetStore {
         return try (row.get(0), row.get(1), row.get(2))
     }
 
+    /// Notes that a process has declared these exchanges and queues again, for an alarm.
+    package func note(vanished parts: [String]) async throws {
+        try await pool.execute(SQL.noteVanished, [.textArray(parts)])
+    }
+
     /// A worker holds the messages of these jobs, and has not claimed them yet.
     ///
     /// - Parameter returned: when it last returned messages to the broker.

@@ -36,6 +36,31 @@ extension FleetStore {
         try await pool.execute(SQL.checkTimeline).records(TimelineChange.self).first
     }
 
+    /// Records where a new ledger is, so that restoring even its first backup is noticed. It leaves any later change to the leader.
+    package func beginTimeline() async throws { try await pool.execute(SQL.beginTimeline) }
+
+    /// A statement that fails its transaction unless the ledger is on each of these servers: see ``EnqueuedJobs``.
+    static func requiring(servers: [String]) -> (PostgresStatement, [PostgresValue]) {
+        (SQL.requireServer, [.textArray(Set(servers).sorted())])
+    }
+
+    /// The name of the server that has the ledger now.
+    ///
+    /// - Throws: an error for which `DatabaseFault.isOtherServer` is true, if it is not `expected`.
+    @discardableResult
+    package func server(expected: String? = nil) async throws -> String {
+        try await pool.pipeline([Self.requiring(servers: expected.map { [$0] } ?? [])])[0].single().get(0)
+    }
+
+    /// Finds the jobs that a failover or a restore has lost.
+    ///
+    /// - Parameter jobs: each with a time at which it existed, in milliseconds since 1970.
+    /// - Returns: their positions in `jobs`.
+    package func lost(among jobs: [(job: JobIdentity, time: Int64)]) async throws -> [Int] {
+        try await pool.execute(SQL.lostJobs, jobs.map(\.job).values + [.int64Array(jobs.map(\.time))])
+            .map { try $0.get(0, as: Int.self) - 1 }
+    }
+
     /// The claims that the epoch must confirm or ``abandon(_:)``.
     package func recheckedClaims(of owner: WorkerEpoch) async throws -> [ClaimID] {
         try await pool.execute(SQL.rechecked, owner.values).map(ClaimID.init)

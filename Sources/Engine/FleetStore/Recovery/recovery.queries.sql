@@ -222,3 +222,28 @@ with locked as materialized (
     update gaia.job set epoch = 0 from locked where job.subsystem = locked.subsystem and job.key = locked.key
 )
 select gaia.publish_now(subsystem, key)::text from locked;
+
+-- name: requireServer
+-- Fails the transaction unless the ledger is on each of these servers. Returns the current one. $1 servers
+select gaia.require_server($1);
+
+-- name: lostJobs
+-- Picks the jobs that the ledger does not have, and that existed while a failover, a restore or a crash may have lost commits.
+-- $1 subsystems, $2 keys, $3 a time at which each job existed, in ms since 1970
+select number
+from unnest($1::text[], $2::text[], $3::int8[]) with ordinality as given (subsystem, key, time_ms, number),
+    to_timestamp(time_ms / 1000.0) as moment
+where not exists (select from gaia.job_by_key(given.subsystem, given.key))
+  and (gaia.may_have_lost(moment)
+    or exists (select from gaia.timeline where cause = 'crash' and moment between lost_since - interval '1 second' and noticed_at));
+
+-- name: noteVanished
+-- $1 exchanges and queues
+insert into gaia.vanished (part, at) select distinct unnest($1::text[]), now() order by 1
+on conflict (part) do update set at = excluded.at;
+
+-- name: vanished
+select part from gaia.vanished where at > now() - interval '1 hour' order by part limit 100;
+
+-- name: beginTimeline
+select case when not exists (select from gaia.timeline) then (select count(*) from gaia.check_timeline()) end;

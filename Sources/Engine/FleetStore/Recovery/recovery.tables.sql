@@ -53,3 +53,11 @@ create table gaia.queue_wait (
     -- When we first saw the queue shrink by more than the workers' reports explain, or null. We still count those messages for up to 10 s.
     fell_at timestamptz
 );
+
+-- The exchanges and queues that had vanished from the broker, and that a process has declared again. An alarm shows them for an hour,
+-- because their messages and the bindings of subscribers do not come back.
+create table gaia.vanished (
+    -- For example 'the queue gaia.dead'.
+    part text primary key,
+    at timestamptz not null
+);

@@ -34,6 +34,20 @@ create or replace view gaia.server as
 select pg_postmaster_start_time() as started_at, gaia.wal_timeline() as wal_timeline,
     (select oid from pg_database where datname = current_database()) as database_oid, 'gaia.timeline'::regclass::oid as table_oid;
 
+-- Returns a name for the current server. A failover or a restore changes it, and a restart does not. Raises GA009 if `expected` has
+-- another name. A transaction calls this if it relies on earlier commits, which another server may not have: see `EnqueuedJobs`.
+create or replace function gaia.require_server(expected text[]) returns text
+language plpgsql as $$
+declare
+    here constant pg_catalog.text := (select concat_ws('-', wal_timeline, database_oid, table_oid) from gaia.server);
+begin
+    if here <> any (expected) then
+        raise exception 'the database has failed over or was restored, and may have lost the jobs that this attempt has enqueued; %',
+            'enqueue them again, and then repeat this request with the new enqueued_on' using errcode = 'GA009';
+    end if;
+    return here;
+end $$;
+
 -- Returns the lowest token that can be issued now. The value is correct right after a failover or a restore, even before the leader has
 -- noticed it. The function writes nothing, so a rollback cannot undo it, and it blocks nobody.
 create or replace function gaia.token_floor() returns bigint

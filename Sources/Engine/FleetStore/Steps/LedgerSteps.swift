@@ -6,6 +6,7 @@ import Synchronization
 package final class LedgerSteps: StepLedger {
     private let store: StepStore
     private let claim: ClaimID
+    private let enqueued: EnqueuedJobs
     private let grace: Duration
     private let lastAlone = Mutex<Task<StepAnswer, any Error>?>(nil)
 
@@ -13,8 +14,8 @@ package final class LedgerSteps: StepLedger {
     private static let patience: Duration = .seconds(30)
 
     /// - Parameter grace: how long a cancelled handler waits for a write. It must end before its worker's lease does.
-    package init(_ store: StepStore, claim: ClaimID, grace: Duration) {
-        (self.store, self.claim, self.grace) = (store, claim, grace)
+    package init(_ store: StepStore, claim: ClaimID, enqueued: EnqueuedJobs, grace: Duration) {
+        (self.store, self.claim, self.enqueued, self.grace) = (store, claim, enqueued, grace)
     }
 
     package func finishedSteps() async throws -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
@@ -26,8 +27,10 @@ package final class LedgerSteps: StepLedger {
             Task {
                 _ = await previous?.result
                 try Task.checkCancellation()
-                return try await retrying("the step '\(name)' could not be recorded") {
-                    try await store.write(write, step: name, of: claim)
+                return try await enqueued.relyingOnJobs { server in
+                    try await retrying("the step '\(name)' could not be recorded") {
+                        try await store.write(write, step: name, of: claim, on: write.endsBody ? server : nil)
+                    }
                 }
             }
         }

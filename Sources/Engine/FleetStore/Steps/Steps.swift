@@ -5,7 +5,7 @@ import PostgresClient
 package final class StepStore: Sendable {
     /// The columns of `gaia.write_step`.
     package typealias Row = (answer: String, result: String?)
-    private typealias Request = (claim: ClaimID, name: String, write: StepWrite, sender: [String])
+    private typealias Request = (claim: ClaimID, name: String, write: StepWrite, sender: [String], server: String?)
 
     private let store: FleetStore
     private let statement: PostgresStatement
@@ -29,18 +29,23 @@ package final class StepStore: Sendable {
 
     /// A repeat of the call changes nothing. The write goes on if the task is cancelled, so that no result of a step is lost.
     ///
+    /// - Parameter server: nothing is written if the ledger is on another one: see ``EnqueuedJobs``.
     /// - Throws: `PostgresError`.
-    package func write(_ write: StepWrite, step name: String, of claim: ClaimID) async throws -> StepAnswer {
-        let row = try await send(write, step: name, of: claim, sender: [])
+    package func write(_ write: StepWrite, step name: String, of claim: ClaimID, on server: String? = nil) async throws
+        -> StepAnswer
+    {
+        let row = try await send(write, step: name, of: claim, sender: [], on: server)
         return try StepAnswer(row.answer, row.result, step: name, of: claim.identity)
     }
 
     /// The same for another statement.
     ///
     /// - Parameter sender: its further arguments. It gets each as an array of texts.
-    package func send(_ write: StepWrite, step name: String, of claim: ClaimID, sender: [String]) async throws -> Row {
+    package func send(_ write: StepWrite, step name: String, of claim: ClaimID, sender: [String], on server: String?)
+        async throws -> Row
+    {
         if let flaw = write.flaw(step: name, outputBytesMax: outputBytesMax) { return ("invalid", flaw) }
-        let request = (claim, name, write, sender)
+        let request = (claim, name, write, sender, server)
         return try await Task {
             if write.isSentAlone { return try await retryingOnce { try await self.writeAlone(request) } }
             return try await merger.send(request, together: writeTogether, alone: writeAlone)
@@ -48,15 +53,21 @@ package final class StepStore: Sendable {
     }
 
     private func writeTogether(_ requests: [Request]) async throws -> [Row?] {
-        try await store.pool.execute(statement, Self.values(requests, isShared: true)).map { row in
+        try await execute(requests, isShared: true).map { row in
             let answer: String = try row.get(0)
             return answer == "busy" ? nil : try (answer, row.get(1))
         }
     }
 
     private func writeAlone(_ request: Request) async throws -> Row {
-        let row = try await store.pool.execute(statement, Self.values([request], isShared: false)).single()
+        let row = try await execute([request], isShared: false).single()
         return try (row.get(0), row.get(1))
+    }
+
+    private func execute(_ requests: [Request], isShared: Bool) async throws -> PostgresRows {
+        let (values, servers) = (Self.values(requests, isShared: isShared), requests.compactMap(\.server))
+        if servers.isEmpty { return try await store.pool.execute(statement, values) }
+        return try await store.pool.pipeline([FleetStore.requiring(servers: servers), (statement, values)])[1]
     }
 
     private static func values(_ requests: [Request], isShared: Bool) -> [PostgresValue] {
@@ -85,6 +96,14 @@ package final class StepStore: Sendable {
 extension StepWrite {
     /// A call must lock its child. Large results would make a batch huge, and hold up the steps of other jobs.
     var isSentAlone: Bool { kind == .call || outputBytes > 256 << 10 }
+
+    /// Whether later attempts skip the step's body, and so do not enqueue its jobs again.
+    var endsBody: Bool {
+        switch self {
+        case .record, .fail: true
+        case .start, .forget, .sleep, .signal, .call: false
+        }
+    }
 }
 
 extension StepAnswer {

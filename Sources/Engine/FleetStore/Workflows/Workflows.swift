@@ -112,53 +112,84 @@ extension FleetStore {
     }
 }
 
+/// One request of a running attempt to enqueue jobs, all or none. A repeat changes nothing.
+package struct EnqueueCall: Sendable {
+    fileprivate let attempt: ClaimID
+    fileprivate let next: JobIdentity?
+    fileprivate let arguments: [PostgresValue]
+    /// About how much memory it needs.
+    let bytes: Int
+
+    package init(
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool,
+        by attempt: JobContext
+    ) {
+        let documents = "[\(jobs.map { $0.line(hasKey: true, hasSender: true) }.joined(separator: ","))]"
+        let upstream = after.document
+        (self.attempt, self.next) = (ClaimID(attempt.identity, token: attempt.token), next)
+        bytes = documents.utf8.count + upstream.utf8.count + 500
+        arguments = [
+            .text(attempt.type.subsystem), .text(attempt.key), .int64(attempt.token), .optional(attempt.traceparent),
+            .text(documents), .text(upstream), .optional(next?.subsystem), .optional(next?.key), .bool(always),
+            .bool(onFailure),
+        ]
+    }
+}
+
 /// The workflows of the handlers of one worker.
-package final class LedgerWorkflows: JobWorkflows {
+package final class LedgerWorkflows: Sendable {
     private let store: FleetStore
-    private let lastWrite = Mutex<Task<String, any Error>?>(nil)
+    private let lastWrite = Mutex<Task<Void, any Error>?>(nil)
 
     /// How long a call is repeated while the database does not answer.
     private static let patience: Duration = .seconds(10)
 
     package init(store: FleetStore) { self.store = store }
 
-    package func enqueue(
-        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool,
-        by attempt: JobContext
-    ) async throws {
-        let arguments: [PostgresValue] = [
-            .text(attempt.type.subsystem), .text(attempt.key), .int64(attempt.token), .optional(attempt.traceparent),
-            .text("[\(jobs.map { $0.line(hasKey: true, hasSender: true) }.joined(separator: ","))]"),
-            .text(after.document),
-            .optional(next?.subsystem), .optional(next?.key), .bool(always), .bool(onFailure),
-        ]
-        // One write at a time. Otherwise many handlers could keep all connections busy until the worker's lease has ended.
+    /// Runs one write at a time. Otherwise many handlers could keep all connections busy until the worker's lease has ended.
+    func inTurn(_ body: @escaping @Sendable () async throws -> Void) async throws {
         let write = lastWrite.withLock { last in
-            let task = Task { [previous = last] () -> String in
+            let task = Task { [previous = last] in
                 _ = await previous?.result
                 try Task.checkCancellation()
-                return try await self.execute(SQL.fanOut, arguments).single().get(0)
+                try await body()
             }
             last = task
             return task
         }
         defer { write.cancel() }
         // A cancelled handler does not wait for the writes of others.
-        let answer = try await write.value(afterCancellation: .zero)
-        let name = next?.description ?? ""
-        switch answer {
-        case "enqueued": return
+        try await write.value(afterCancellation: .zero)
+    }
+
+    /// - Parameter server: where the attempt's earlier calls were stored; nil if there were none.
+    /// - Returns: the server that has stored this one.
+    /// - Throws: ``WorkflowError``, ``ClaimLost``, or an error for which `DatabaseFault.isOtherServer` is true.
+    package func enqueue(_ call: EnqueueCall, on server: String?) async throws -> String {
+        let answers = try await repeating {
+            try await store.pool.pipeline([
+                FleetStore.requiring(servers: server.map { [$0] } ?? []), (SQL.fanOut, call.arguments),
+            ])
+        }
+        let (parent, name) = (call.attempt.identity, call.next?.description ?? "")
+        switch try answers[1].single().get(0, as: String.self) {
+        case "enqueued": return try answers[0].single().get(0)
         case "fenced":
             throw ClaimLost(
-                "this attempt (token \(attempt.token)) no longer owns \(attempt.identity), so it cannot enqueue jobs")
+                "this attempt (token \(call.attempt.token)) no longer owns \(parent), so it cannot enqueue jobs")
         case "absent":
-            throw WorkflowError.unavailable("there is no job \(name); enqueue it with \(attempt.identity) in 'after'")
+            throw WorkflowError.unavailable("there is no job \(name); enqueue it with \(parent) in 'after'")
         case "not-waiting":
             throw WorkflowError.invalid(
-                "\(name) does not wait for \(attempt.identity), or it no longer waits; see: \(shell: "gaia job explain \(name)")"
+                "\(name) does not wait for \(parent), or it no longer waits; see: \(shell: "gaia job explain \(name)")"
             )
-        default: throw UnknownState(name: answer)
+        case let answer: throw UnknownState(name: answer)
         }
+    }
+
+    /// Throws as ``enqueue(_:on:)`` does if the ledger is on another server now.
+    package func require(server: String) async throws {
+        try await repeating { _ = try await store.server(expected: server) }
     }
 
     package func upstreams(
@@ -184,14 +215,16 @@ package final class LedgerWorkflows: JobWorkflows {
         )
     }
 
-    /// The statements are harmless to repeat, also if it is unknown whether they were committed.
     private func execute(_ statement: PostgresStatement, _ arguments: [PostgresValue]) async throws -> PostgresRows {
+        try await repeating { try await store.pool.execute(statement, arguments) }
+    }
+
+    /// The statements are harmless to repeat, also if it is unknown whether they were committed.
+    private func repeating<Value>(_ body: () async throws -> Value) async throws -> Value {
         do {
-            return try await RetryLoop(limit: Self.patience)(isHopeless: { ($0 as? PostgresError)?.isTransient != true }
-            ) {
-                try await store.pool.execute(statement, arguments)
-            }
-        } catch let error as PostgresError {
+            let loop = RetryLoop(limit: Self.patience)
+            return try await loop(isHopeless: { ($0 as? PostgresError)?.isTransient != true }, body)
+        } catch let error as PostgresError where !DatabaseFault.isOtherServer(error) {
             // Classes 22 and 23: the database has refused the values.
             guard let state = error.sqlState, state.hasPrefix("22") || state.hasPrefix("23") else {
                 throw WorkflowError.unavailable(error.description)

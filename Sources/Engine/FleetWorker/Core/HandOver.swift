@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetBroker
 import FleetStore
 
 /// Lets the ledger take over messages that would stay unacknowledged for long.
@@ -10,6 +11,9 @@ import FleetStore
 /// |---|---|---|
 /// | of a claimed job | ``WorkerCore/Settings/handOver`` | a recheck, as for a repeat. If this worker dies, the leader publishes the job |
 /// | that waits here for a slot | six times as long | the job, in the backlog. Any worker can pick it |
+///
+/// A restore can then lose the only copy of a running job. So the worker publishes the message again if the ledger does not take the
+/// job's outcome. In case the worker dies too, it also leaves a ``LongJobNote`` in the broker.
 struct HandOver: Sendable {
     /// Whether a request waits for its answer.
     var isAsking = false
@@ -55,7 +59,7 @@ extension WorkerCore {
         var tags: [AMQPDeliveryTag] = []
         for case (let arrival, .parked) in zip(arrivals, answers) {
             if let entry = running.entries[arrival.identity], entry.run.arrival === arrival {
-                if !entry.isSettled, let tag = running.takeTag(of: arrival.identity) { tags.append(tag) }
+                if !entry.isSettled, let tag = running.handOver(arrival.identity) { tags.append(tag) }
             } else if claiming.suspects.items.contains(where: { $0.arrival === arrival }), let tag = arrival.tag.message
             {
                 handOver.acknowledged.insert(arrival.tag)
@@ -75,11 +79,21 @@ extension WorkerCore {
         handOver.backoff = (pause, now + pause)
     }
 
+    /// Publishes the messages of those runs again that were handed over. If the ledger still has a job, its message is only a repeat.
+    mutating func returnMessages(of runs: [Run]) {
+        for run in runs where running.takeBack(run) {
+            guard let message = DeadLetter(run.arrival.whole).original else { continue }
+            var publication = Publication()
+            publication.required = [message]
+            publishing.add([publication])
+        }
+    }
+
     /// Adds a claimed job to the running ones, without its message if that was acknowledged.
     mutating func addRun(_ arrival: Arrival, _ ownership: Ownership, _ owner: WorkerEpoch) -> Run {
         let run = running.begin(arrival, ownership, owner, at: now)
         if ownership.isSuspect, handOver.acknowledged.remove(arrival.tag) != nil {
-            _ = running.takeTag(of: arrival.identity)
+            _ = running.handOver(arrival.identity)
         }
         return run
     }

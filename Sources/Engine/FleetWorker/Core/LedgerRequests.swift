@@ -129,7 +129,12 @@ extension WorkerCore {
             refusals.failed([refusal], at: now, using: &random)
             if !canClaim { returnUnclaimed() }
         case .complete(let batch):
-            if case .noAnswer = failure { return settledRuns.failed(batch, at: now, using: &random) }
+            if case .noAnswer = failure {
+                settledRuns.failed(batch, at: now, using: &random)
+                // The database may come back from a backup, or only after this worker has stopped.
+                if isDraining || database.isUnreachable { returnMessages(of: settledRuns.items.map(\.run)) }
+                return
+            }
             // One outcome that the ledger does not accept must not block the others of its batch.
             if batch.count > 1 { return settledRuns.halve(batch) }
             guard let reason = failure.invalidData else {

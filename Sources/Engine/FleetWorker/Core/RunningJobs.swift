@@ -37,6 +37,8 @@ package struct RunningJobs: Sendable {
         /// The delivery to acknowledge. It changes if the connection was lost and the broker redelivered the message. Nil if the
         /// message was already returned to the broker, or the ledger has taken its place.
         var tag: DeliveryTag?
+        /// Whether the ledger has taken the place of its message, and so has the only copy of the job.
+        var isHandedOver = false
         package var interruption: Interruption?
         var interruptedAt: ContinuousClock.Instant?
         /// Whether its handler has ended. Its outcome waits to be written to the ledger.
@@ -111,6 +113,20 @@ package struct RunningJobs: Sendable {
         guard let tag = entries[identity]?.tag?.message else { return nil }
         entries[identity]?.tag = nil
         return tag
+    }
+
+    /// Removes the delivery of a job, to acknowledge it while the job runs.
+    mutating func handOver(_ identity: JobIdentity) -> AMQPDeliveryTag? {
+        guard let tag = takeTag(of: identity) else { return nil }
+        entries[identity]?.isHandedOver = true
+        return tag
+    }
+
+    /// Returns true once for a job that was handed over. The caller must then publish its message again.
+    mutating func takeBack(_ run: Run) -> Bool {
+        guard let entry = entries[run.identity], entry.run === run, entry.isHandedOver else { return false }
+        entries[run.identity]?.isHandedOver = false
+        return true
     }
 
     /// The jobs that were claimed before `time`, and whose handlers still run while their messages are unacknowledged.

@@ -40,9 +40,13 @@ package final class SettledRun: Sendable {
     }
 
     package var completion: Completion {
-        Completion(
+        var completion = Completion(
             identity: run.identity, owner: run.owner, token: run.ownership.token, attempt: attempt,
             settlement: settlement, ifStepsFinished: ifStepsFinished)
+        completion.requireJobs(
+            enqueuedOn: run.handler.enqueuedOn.withLock(\.self), isRepeatable: run.arrival.run.isRepeatable,
+            isUndoing: run.ownership.undoReason != nil)
+        return completion
     }
 }
 
@@ -52,8 +56,12 @@ package struct CompletionResult: Sendable {
     /// Publish this, then acknowledge the delivery. Nil returns the message to the broker: another worker should run the job, or
     /// already owns it.
     package let publication: Publication?
+    /// Whether the ledger has rejected the outcome. Another claim owns the job, or the ledger has lost it.
+    package let isFenced: Bool
 
-    package init(_ run: Run, _ publication: Publication?) { (self.run, self.publication) = (run, publication) }
+    package init(_ run: Run, _ publication: Publication?, isFenced: Bool = false) {
+        (self.run, self.publication, self.isFenced) = (run, publication, isFenced)
+    }
 }
 
 /// From the end of a handler to the commit in the ledger.
@@ -94,6 +102,7 @@ extension WorkerCore {
         var publications: [Publication] = []
         publications.reserveCapacity(batch.count)
         for completed in batch {
+            if completed.isFenced { returnMessages(of: [completed.run]) }
             let tag = running.remove(completed.run)
             if var publication = completed.publication {
                 publication.settle(tag)

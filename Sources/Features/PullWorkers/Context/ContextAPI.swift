@@ -156,6 +156,14 @@ final class ContextAPI: Sendable {
 
     private func enqueue(_ request: Request) async throws -> String {
         let (body, caller) = (request.body, request.call.caller)
+        let (ledger, known) = (LedgerWorkflows(store: web.store), try body.enqueuedOn())
+        if let known, body.json("jobs")?.elements?.isEmpty == true {
+            if let option = ["after", "before", "always", "on_failure"].first(where: { body.json($0) != nil }) {
+                throw InvalidJobDocument("'\(option)' needs at least one job in 'jobs'")
+            }
+            try await ledger.require(server: known)
+            return Self.enqueued([], on: known)
+        }
         guard let given = body.json("jobs")?.elements, (1...Self.childrenMax).contains(given.count) else {
             throw InvalidJobDocument(
                 "'jobs' must be a list of 1 to \(Self.childrenMax) jobs; send more in further requests")
@@ -181,16 +189,20 @@ final class ContextAPI: Sendable {
         for case (let child, let refusal?) in zip(children, refusals) {
             throw PullRefusal(.invalid, "no job was enqueued: \(child.job.identity): \(refusal)")
         }
-        try await LedgerWorkflows(store: web.store).enqueue(
+        let call = EnqueueCall(
             children.map { JobDocument(job: $0.job, payload: $0.payload, delay: nil) }, after: after, before: next,
             always: always, onFailure: onFailure, by: request.job)
+        let server = try await ledger.enqueue(call, on: known)
         for child in children { web.unfinished.add(child, for: caller) }
-        let ids = children.map { child in
-            return JSONWriter.object { json in
-                json.member("id", child.job.identity.description)
-            }.text
-        }
-        return #"{"jobs":[\#(ids.joined(separator: ","))]}"#
+        return Self.enqueued(children.map(\.job.identity), on: server)
+    }
+
+    private static func enqueued(_ jobs: [JobIdentity], on server: String) -> String {
+        let ids = jobs.map { job in JSONWriter.object { $0.member("id", job.description) }.text }
+        return JSONWriter.object { json in
+            json.member("jobs", json: "[\(ids.joined(separator: ","))]")
+            json.member("enqueued_on", server)
+        }.text
     }
 
     /// Reads a child. It is not admitted yet.

@@ -18,6 +18,7 @@ private enum StepAction: String, CaseIterable {
             step.described("Records the result of a step.").adding(optional: [
                 "output": .any("Any JSON, at most `limits.output_bytes`."),
                 "took_ms": .integer("How long the step took.", in: 0...Int(JobDocument.delayMax.milliseconds)),
+                "enqueued_on": .enqueuedOn,
             ]).acceptingNull
         case .start:
             step.described("Records the intent of a step that must not be repeated.").adding(optional: [
@@ -33,6 +34,7 @@ private enum StepAction: String, CaseIterable {
                     "kind": .choice(["transient", "permanent", "unsafe"], "The default is `transient`."),
                     "code": .string("It is cut to 200 characters."),
                     "class": .string("The type of the error in your language.", length: 1...500),
+                    "enqueued_on": .enqueuedOn,
                 ]
             ).acceptingNull
         case .sleep:
@@ -105,16 +107,18 @@ extension ContextAPI {
             return Self.response(try await self.call(job, step: name, of: claim, caller, call.caller))
         }
         if action != .forget { try web.unfinished.requireRoom(for: call.caller, toCancel: true) }
-        let answer = try await send(write, step: name, of: claim, caller)
+        let answer = try await send(write, step: name, of: claim, caller, on: body.enqueuedOn())
         web.unfinished.add(written: answer.step.utf8.count, to: claim.identity, for: call.caller)
         return Self.response(answer)
     }
 
     /// - Returns: the state of the step, and the step as JSON.
-    private func send(_ write: StepWrite, step name: String, of claim: ClaimID, _ caller: PullCaller) async throws
+    private func send(
+        _ write: StepWrite, step name: String, of claim: ClaimID, _ caller: PullCaller, on server: String? = nil
+    ) async throws
         -> (state: String, step: String)
     {
-        let (answer, result) = try await steps.send(write, step: name, of: claim, sender: caller.texts)
+        let (answer, result) = try await steps.send(write, step: name, of: claim, sender: caller.texts, on: server)
         switch answer {
         case "stale":
             try await retryingOnce { try await web.store.check(caller) }

@@ -78,9 +78,11 @@ package struct PulledOutcome: Sendable {
     package let outcome: Outcome
     /// For the next session that gets the task.
     package let note: String?
+    /// The server that has stored the jobs that the attempt has enqueued.
+    let enqueuedOn: String?
 
-    package init(_ claim: ClaimID, _ outcome: Outcome, note: String? = nil) {
-        (self.claim, self.outcome, self.note) = (claim, outcome, note)
+    package init(_ claim: ClaimID, _ outcome: Outcome, note: String? = nil, enqueuedOn: String? = nil) {
+        (self.claim, self.outcome, self.note, self.enqueuedOn) = (claim, outcome, note, enqueuedOn)
     }
 }
 
@@ -226,8 +228,11 @@ extension FleetStore {
             receipts[index] = try zip(report.outcomes, own).enumerated().map { number, pair in
                 let (outcome, row) = pair
                 if isLive, let attempt = try PulledAttempt(row, outcome.claim, worker: name) {
-                    let completion = attempt.completion(
+                    var completion = attempt.completion(
                         outcome.outcome, by: report.caller.owner, retryAgeMax: retryAgeMax)
+                    completion.requireJobs(
+                        enqueuedOn: outcome.enqueuedOn, isRepeatable: attempt.isRepeatable,
+                        isUndoing: attempt.ownership.undoReason != nil)
                     owned.append((index, number, attempt, completion))
                 }
                 guard let name = try row.get(1, as: String?.self) else { return .stale }
@@ -235,7 +240,7 @@ extension FleetStore {
                 return .repeated(state, try row.delivery(of: outcome.claim))
             }
         }
-        let noted = owned.filter { $0.completion.settlement.state != .succeeded }.map {
+        let noted = owned.filter { $0.completion.settlement.state != .succeeded || $0.completion.isConditional }.map {
             (reports[$0.report], $0.outcome)
         }
         let values =

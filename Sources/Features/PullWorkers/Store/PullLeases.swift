@@ -144,6 +144,8 @@ package struct PullRefusal: ExitStatusError, Sendable, CustomStringConvertible {
         case invalid
         /// The other kind of worker serves the subsystem.
         case wrongMode = "wrong_mode"
+        /// A failover or a restore may have lost the jobs that the attempt has enqueued.
+        case enqueueAgain = "enqueue_again"
     }
 
     package let code: Code

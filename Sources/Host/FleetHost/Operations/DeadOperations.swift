@@ -326,26 +326,29 @@ extension OperationContext {
     /// - Parameter bytesMax: stops reading a queue after this many bytes, because all messages are in memory at once.
     package func withMessages<Value: Sendable>(
         atMost limit: Int = DeadTarget.itemsMax, bytesMax: Int = 64 << 20,
-        _ body: (DeadLetters, AMQPSession) async throws -> Value
+        _ body: @escaping (DeadLetters, AMQPSession) async throws -> Value
+    ) async throws -> Value {
+        try await inTurnWithOtherReaders { session, renew in
+            let found = try await DeadLetters(session, store, atMost: limit, bytesMax: bytesMax)
+            try await renew()
+            return try await body(found, session)
+        }
+    }
+
+    /// Opens a session for reading messages that stay in their queue. `body` must call `renew` if it takes long.
+    func inTurnWithOtherReaders<Value: Sendable>(
+        _ body: @escaping (AMQPSession, _ renew: () async throws -> Void) async throws -> Value
     ) async throws -> Value {
         let broker = try amqp()
         // A command can have a role that cannot take locks.
-        guard let caller else {
-            return try await AMQPSession.withConnection(broker) { session in
-                try await body(DeadLetters(session, store, atMost: limit, bytesMax: bytesMax), session)
-            }
-        }
+        guard let caller else { return try await AMQPSession.withConnection(broker) { try await body($0, {}) } }
         let portion = try Self.readers.take(for: caller)
         defer { portion.giveBack() }
         // An operator must be able to wait for all readers that have come first.
         let patience: Duration = has(.operate) ? .seconds(30) : .seconds(5)
         do {
             return try await DeadLetters.takeTurn(store, patience: patience) { renew in
-                try await AMQPSession.withConnection(broker) { session in
-                    let found = try await DeadLetters(session, store, atMost: limit, bytesMax: bytesMax)
-                    try await renew()
-                    return try await body(found, session)
-                }
+                try await AMQPSession.withConnection(broker) { try await body($0, renew) }
             }
         } catch let busy as DeadLetters.Busy {
             throw Problem.unavailable(busy.description)

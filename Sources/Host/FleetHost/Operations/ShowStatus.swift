@@ -26,7 +26,9 @@ package struct ShowStatus: FleetOperation {
             { try await Self.sample(context) }, alarms: \.snapshot.suspicions)
         var snapshot = sample.snapshot
         snapshot.evidence = evidence
-        return try await StatusView(sample.ledger, snapshot, in: context, countsJobs: quick != true)
+        return try await context.store.namingTableLock {
+            try await StatusView(sample.ledger, snapshot, in: context, countsJobs: quick != true)
+        }
     }
 
     private static func sample(_ context: OperationContext) async throws -> (
@@ -49,7 +51,7 @@ package struct ShowStatus: FleetOperation {
         }
         if let management = try context.settings.management(fallback: amqp) {
             let stats = await BrokerStats.read(amqp, management)
-            (broker.traits, broker.managementFault) = (stats.queues, stats.managementFault)
+            (broker.traits, broker.wiring, broker.managementFault) = (stats.queues, stats.wiring, stats.managementFault)
         }
         snapshot.ledger.saw(ledger, at: 0)
         snapshot.broker.saw(broker, at: 0)

@@ -5,6 +5,7 @@ import FleetModel
 package struct BrokerStats: Sendable {
     /// All queues of the virtual host. Only the management plugin has them.
     package var queues: [QueueTraits] = []
+    package var wiring: BrokerWiring?
     var alarms: [ResourceAlarm] = []
     /// Why the management plugin did not answer.
     package var managementFault: String?
@@ -21,7 +22,7 @@ package struct BrokerStats: Sendable {
                 let queues = try await client.queues(of: amqp)
                 let nodes: [Node] = try await client.get("nodes?columns=name,mem_alarm,disk_free_alarm")
                 return BrokerStats(
-                    queues: queues,
+                    queues: queues, wiring: try await client.wiring(of: amqp),
                     alarms: nodes.flatMap {
                         ResourceAlarm.all(of: $0.name, memory: $0.memAlarm, disk: $0.diskFreeAlarm)
                     })

@@ -44,15 +44,20 @@ package struct QueueTraits: Sendable, Decodable {
     /// Why the broker confirms no message that reaches this queue; nil if we see no reason.
     var refusal: String? {
         if let members, let online, online.count * 2 <= members.count { return "has no majority" }
+        return isFull ? "is full" : nil
+    }
+
+    /// Whether it refuses messages because of its length limit.
+    var isFull: Bool {
         func isAtLimit(_ count: JSONValue?, _ limit: String, share: Double) -> Bool {
             guard let count = count?.double, let limit = least(limit) else { return false }
             return count >= limit * share
         }
         // A queue refuses a message that no longer fits, so it need not reach its limit in bytes.
-        let isFull =
+        let isAtItsLimit =
             isAtLimit(messagesReady, "max-length", share: 1)
             || isAtLimit(messageBytesReady, "max-length-bytes", share: 0.9)
-        return rejectsWhenFull && isFull ? "is full" : nil
+        return rejectsWhenFull && isAtItsLimit
     }
 }
 

@@ -8,10 +8,12 @@ from concurrent import futures
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from typing import Any, Literal
 
 from . import caught
-from .connection import in_thread, to_json
+from .connection import in_thread, log, to_json
+from .enqueued import EnqueuedJobs
 from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, Stopped, Suspended
 from .options import milliseconds
 
@@ -59,6 +61,7 @@ class Attempt:
         self.error: BaseException | None = None
         self.progress: dict[str, Any] = {}
         self._lock = threading.Lock()
+        self._enqueued: EnqueuedJobs | None = None
         self._lines: deque[dict[str, Any]] = deque(maxlen=LOG_LINES_MAX)
         self._lines_logged = 0
 
@@ -90,6 +93,27 @@ class Attempt:
                 raise StepError(error.code, error.detail) from error
             raise
 
+    def enqueue(self, members: dict[str, Any]) -> None:
+        with self._lock:
+            enqueued = self._enqueued = self._enqueued or EnqueuedJobs(partial(self.send, "enqueue"))
+        enqueued.add(members)
+
+    def end_step(self, members: dict[str, Any]) -> Any:
+        """Records a step's result or error. Later attempts skip its body, so the jobs that it has enqueued must be safe."""
+        send = partial(self.send, "step", has_grace=True)
+        return self._enqueued.rely(send, members) if self._enqueued else send(members)
+
+    @property
+    def enqueued_on(self) -> dict[str, str]:
+        return self._enqueued.server if self._enqueued else {}
+
+    def confirm_enqueued(self) -> None:
+        try:
+            if self._enqueued:
+                self._enqueued.confirm()
+        except (FleetError, StepError, Stopped) as error:  # The fleet checks the server again when it gets the outcome.
+            log.info("cannot confirm the jobs that %s has enqueued: %s", self.claim["id"], error)
+
     def outcome_of(self, error: BaseException) -> Outcome:
         """Decides as a Swift worker does. The server adds the rules for cancelled jobs and for at-most-once steps."""
         reason = self.stopped.result() if self.stopped.done() else None
@@ -108,7 +132,7 @@ class Attempt:
         if reason:
             return Outcome("release", {})
         if isinstance(error, Cancelled):
-            return failed("permanent", error.code, error.reason)
+            return failed("permanent", error.code, error.reason, **self.enqueued_on)
         if isinstance(error, Busy):
             return Outcome("snooze", error.snooze)
         if isinstance(error, Failure):

@@ -103,7 +103,7 @@ class PlainJob(JobFacts):
         for first in range(0, len(jobs), CHILDREN_PER_REQUEST):
             batch = jobs[first : first + CHILDREN_PER_REQUEST]
             with around_send(self._hooks, batch):
-                self._attempt.send("enqueue", order | {"jobs": [job.document for job in batch]})
+                self._attempt.enqueue(order | {"jobs": [job.document for job in batch]})
         return [job.id for job in jobs]
 
     def upstream(self) -> Iterator[Upstream]:

@@ -1,12 +1,15 @@
 """Runs the handler of one attempt inside the hooks, and yields its outcome. Workers and tests share these rules."""
 
+import asyncio
 from collections.abc import Sequence
+from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import replace
 from typing import cast
 
 from . import caught, threads, traces, values
 from .attempt import Attempt, Outcome, current
-from .connection import log
+from .connection import in_thread, log
 from .errors import Cancelled, Failure, Snooze, Suspended
 from .hooks import Hooks, around
 from .job import Job, PlainJob
@@ -61,7 +64,18 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
         raise Failure(
             caught.text(error), kind="permanent" if definition.repeatable else "unsafe", code="output.invalid"
         ) from error
-    return Outcome("complete", {"output": data})
+    if attempt.enqueued_on and isinstance(job, Job):
+        await _despite_cancellation(in_thread(attempt.confirm_enqueued))
+    elif attempt.enqueued_on:
+        attempt.confirm_enqueued()
+    return Outcome("complete", {"output": data} | attempt.enqueued_on)
+
+
+async def _despite_cancellation(work: Future[None]) -> None:
+    """The handler has returned, so its result must count. The work ends by itself when the attempt must stop."""
+    while not work.done():
+        with suppress(asyncio.CancelledError):
+            await asyncio.shield(asyncio.wrap_future(work))
 
 
 def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Outcome:

@@ -195,8 +195,11 @@ class Steps:
 
     def _ask(self, action: str, name: str, **members: Any) -> Step:
         """A handler that must stop asks for no more waits, but it still tells the fleet how its steps have ended."""
-        has_grace = action not in ("sleep", "signal", "call")
-        step = dict(self._attempt.send("step", {"action": action, "name": name, **members}, has_grace=has_grace))
+        request = {"action": action, "name": name, **members}
+        if action in ("record", "fail"):
+            step = dict(self._attempt.end_step(request))
+        else:
+            step = dict(self._attempt.send("step", request, has_grace=action in ("start", "forget")))
         if action != "fail" and step["state"] in ("succeeded", "failed", "timed-out", "cancelled"):
             self.has_progressed = True
         return step

@@ -261,7 +261,7 @@ class _Ledger:
             if verb == "upstream":
                 return {"jobs": values.encode(Any, [asdict(job) for job in self.upstream_jobs(body)], "upstream")}
             if verb == "enqueue":
-                return [self.result.enqueued.add(job) for job in body["jobs"]]
+                return {"jobs": [self.result.enqueued.add(job) for job in body["jobs"]], "enqueued_on": "test"}
             if verb in ("lock", "permit", "spend") and body["name"] in self.refusals:
                 self.refusals.remove(body["name"])
                 raise FleetError(409, "lock_busy" if verb == "lock" else "limit_busy", f"'{body['name']}' is busy")

@@ -1,0 +1,37 @@
+import FleetModel
+
+/// Remembers, for each subsystem, one job that the database keeps turning away, so that an alarm can name it.
+struct HeldUpJobs: Sendable {
+    private struct Entry {
+        let key: String
+        /// Nil if the job is locked.
+        var error: String?
+        let first: ContinuousClock.Instant
+        var last: ContinuousClock.Instant
+    }
+
+    private var entries: [String: Entry] = [:]
+
+    /// A job is reported when it has been held up for this long. It is forgotten when it has not been turned away for as long.
+    private static let patience: Duration = .seconds(10)
+
+    /// - Parameter error: the database's message; nil if another transaction has locked the job.
+    mutating func note(_ job: JobIdentity, error: String?, at now: ContinuousClock.Instant) {
+        guard var entry = entries[job.subsystem], now - entry.last < Self.patience else {
+            entries[job.subsystem] = Entry(key: job.key, error: error, first: now, last: now)
+            return
+        }
+        // A healthy fleet also finds a job locked now and then. So only the same job counts.
+        guard entry.key == job.key else { return }
+        (entry.error, entry.last) = (error, now)
+        entries[job.subsystem] = entry
+    }
+
+    func notice(of subsystem: String, at now: ContinuousClock.Instant) -> String? {
+        guard let entry = entries[subsystem], entry.last - entry.first >= Self.patience,
+            now - entry.last < Self.patience
+        else { return nil }
+        guard let error = entry.error else { return "\(SubsystemNotice.lockedJob) \(entry.key)" }
+        return "\(SubsystemNotice.refusedJob) \(entry.key): \(error.prefix(200))"
+    }
+}
