@@ -99,6 +99,7 @@ problems:
   root_missing: [409, "`gaia web` does not have the root, or cannot open it. Check its `file.roots`."]
   stale_epoch: [409, "The worker's lease has ended. Stop its jobs, and register with the old id as `previous`."]
   enqueue_again: [409, "A failover may have lost the children of this attempt. Enqueue them again, or fail the attempt."]
+  job_held_up: [503, "A job is locked, or a trigger refuses its outcome. Send each outcome again by itself, and go on claiming."]
   stale_token: [409, The worker no longer owns these jobs. Drop them.]
   question_closed: [409, "The question has an answer or was withdrawn, or its task has ended."]
   superseded: [409, The worker has sent another claim or registered again. Use the newer claim.]

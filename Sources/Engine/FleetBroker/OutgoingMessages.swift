@@ -4,6 +4,11 @@ import FleetModel
 /// The content type of results and events.
 let cloudEvent = "application/cloudevents+json"
 
+extension AMQPMessage {
+    /// For a result or a reply: its reply queue, or nil if it goes to `gaia.results`.
+    package var replyQueue: String? { exchange.isEmpty ? routingKey : nil }
+}
+
 extension JobResult {
     /// The result for all subscribers: exchange `gaia.results`, routing key `<type>.<state>`.
     package func message(correlationID: String?) -> AMQPMessage {

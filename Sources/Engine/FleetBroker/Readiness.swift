@@ -21,12 +21,36 @@ extension FleetBroker {
         return !flaws.contains { $0.kind == .topologyMissing }
     }
 
+    private static func vanishedExchanges(_ session: AMQPSession) async throws -> [String] {
+        // Everybody declares this exchange after the others. So if it exists, they have existed too.
+        guard try await session.hasExchange(unroutableExchange) else { return [] }
+        var vanished: [String] = []
+        for name in [resultsExchange, eventsExchange] where try await !session.hasExchange(name) {
+            vanished.append(name)
+        }
+        return vanished
+    }
+
     /// Waits until the broker answers and the topology exists. Declares the topology if the user has permission.
     ///
-    /// - Parameter limit: how long to wait. Errors that a retry cannot fix, such as refused credentials, are thrown at once.
+    /// - Parameters:
+    ///   - limit: how long to wait. Errors that a retry cannot fix, such as refused credentials, are thrown at once.
+    ///   - noteVanished: gets the exchanges for subscribers that have vanished, before they are declared again. Without it they stay
+    ///     missing. Otherwise nobody would learn that the subscribers have lost their bindings.
     package static func awaitReady(
-        _ configuration: AMQPConfiguration, _ topology: AMQPTopology, limit: Duration, logger: Logger
+        _ configuration: AMQPConfiguration, _ topology: AMQPTopology, limit: Duration, logger: Logger,
+        noteVanished: (([String]) async throws -> Void)? = nil
     ) async throws {
+        func provideAll() async throws {
+            var topology = topology
+            let vanished = try await AMQPSession.withConnection(configuration) { try await vanishedExchanges($0) }
+            if let noteVanished, !vanished.isEmpty {
+                try await noteVanished(vanished.map { "the exchange \($0)" })
+            } else {
+                topology.exchanges.removeAll { vanished.contains($0.name) }
+            }
+            try await provide(topology, configuration, logger: logger)
+        }
         do {
             try await RetryLoop(initial: .milliseconds(200), limit: limit)(
                 isHopeless: { ($0 as? AMQPError)?.isPermanent ?? true },
@@ -35,7 +59,7 @@ extension FleetBroker {
                         logger.warning("waiting for the broker, at most \(limit): \(error)")
                     }
                 },
-                { _ = try await provide(topology, configuration, logger: logger) })
+                provideAll)
         } catch let error as AMQPError where error.kind == .topologyMissing {
             throw BrokerNotReady(
                 description: "the broker is not set up: \(error) Run 'gaia topology apply' as a user with configure "

@@ -60,7 +60,13 @@ package struct ProcessFailure: Error, CustomStringConvertible {
         case let error as PostgresError where error.concernsData:
             (status, description) = (.refused, "the database rejected a value: \(error)")
         case let error as PostgresError:
-            let suspect = DatabaseFault.isLock(error) ? "pg_stat_activity" : "database.url (GAIA_DATABASE_URL)"
+            let suspect =
+                switch error {
+                case _ where DatabaseFault.isLock(error): "pg_stat_activity"
+                case _ where DatabaseFault.isDiskFull(error): "the free space on the database's disk"
+                case _ where error.isTransient: "database.url (GAIA_DATABASE_URL), and \(DatabaseFault.whyDown)"
+                default: "database.url (GAIA_DATABASE_URL)"
+                }
             let advice = RequiredRole.text(for: error) ?? "check \(suspect)"
             (status, description) = (.unavailable, "the database: \(error); \(advice)")
         default: (status, description) = (.internalError, "\(error)")

@@ -164,6 +164,10 @@ struct SettingValues: Sendable {
         {
             return setting
         }
+        if let outer = known.keys.filter({ key.hasPrefix("\($0).") }).min() {
+            throw ConfigurationError(
+                "\(place): there is no setting \(key); \(outer) takes a value or a list, not a map")
+        }
         let hint = known.keys.closest(to: key).map { "did you mean \($0)?" } ?? "'gaia settings' lists all settings"
         throw ConfigurationError("\(place): there is no setting \(key); \(hint)")
     }

@@ -96,7 +96,7 @@ package final class Dispatcher: Service {
                     }
                     try await FleetBroker.awaitReady(
                         configuration.amqp, FleetBroker.topology(subsystems: configuration.subsystems),
-                        limit: configuration.startWait, logger: logger)
+                        limit: configuration.startWait, logger: logger, noteVanished: store.note(vanished:))
                 }
                 try await declareRemembered()
                 isReady = true

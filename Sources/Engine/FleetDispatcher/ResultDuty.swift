@@ -33,9 +33,9 @@ extension DutyContext {
                 } else if message.exchange == FleetBroker.eventsExchange {
                     droppedEvents += 1
                 } else {
-                    let queue = message.exchange.isEmpty ? message.routingKey : nil
                     refused.append(
-                        UnpublishedResult(row.identity, replyTo: queue, correlationID: message.properties.correlationID)
+                        UnpublishedResult(
+                            row.identity, replyTo: message.replyQueue, correlationID: message.properties.correlationID)
                     )
                 }
             }

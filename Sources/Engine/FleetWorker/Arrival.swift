@@ -138,6 +138,14 @@ package final class Arrival: Sendable {
         return delivery
     }
 
+    /// A message that repeats this job.
+    var repeated: AMQPMessage? {
+        guard message == nil else { return DeadLetter(whole).original }
+        var job = job
+        job.payload = Array(payload.utf8)
+        return job.message()
+    }
+
     var claim: ClaimRequest {
         ClaimRequest(
             job: job, payload: payload, attemptsMax: job.attemptsMax ?? definition.retry.attemptsMax,

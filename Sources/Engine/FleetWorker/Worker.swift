@@ -204,7 +204,7 @@ public final class Worker: Service {
                         logger: logger)
                     try await FleetBroker.awaitReady(
                         configuration.amqp, FleetBroker.topology(subsystems: subsystems),
-                        limit: configuration.startWait, logger: logger)
+                        limit: configuration.startWait, logger: logger, noteVanished: store.note(vanished:))
                 }
                 try await limits.prepare()
                 let worker = try await register()
@@ -279,7 +279,7 @@ public final class Worker: Service {
         try await runTogether([
             publisher.run, consumer.run, receive, followCancellations, reportProgress,
             keepWritingLogs,
-            reportHandlersThatDoNotStop, compareWithLedger, history.run, followRoots,
+            reportHandlersThatDoNotStop, noteLongJobs, compareWithLedger, history.run, followRoots,
             { await withTaskExecutorPreference(self.upkeepThreads) { await self.followControlMessages() } },
             { await self.roots?.keepSweeping() },
             { await self.liveness?.keep() },

@@ -14,7 +14,9 @@ extension Worker {
             return .answered(answer)
         } catch {
             if DatabaseFault.isData(error) { return .unanswered(request, .invalidData("\(error)")) }
-            let (isLock, refusal) = (DatabaseFault.isLock(error), Self.refusal(in: error, of: request))
+            let isLock = DatabaseFault.isLock(error)
+            // A trigger can fail for some jobs of a batch. Those must then wait like locked ones, so that the others go on.
+            let refusal = request.jobs == nil ? nil : DatabaseFault.refusal(error)
             if isLock { databaseErrors.withLock { $0.lockedAt = .now } }
             if databaseErrors.withLock({ $0.fail("\(error)", isClaim: request.isClaim, at: .now) }) {
                 let what =
@@ -28,20 +30,16 @@ extension Worker {
                 logger.warning("\(what): \((error as? PostgresError)?.message ?? "\(error)")")
             }
             guard isLock || refusal != nil else { return .unanswered(request, .noAnswer) }
-            if let job = request.onlyJob { heldUpJobs.withLock { $0.note(job, error: refusal, at: .now) } }
+            if let job = request.onlyJob { noteHeldUp(job, refusal: refusal) }
             return .unanswered(request, .locked)
         }
     }
 
-    /// A batch has the jobs of several subsystems, and a trigger can fail for some of them. Those jobs must then wait like locked
-    /// ones, so that the others go on.
+    /// Notes that the database has turned a job away. If that goes on, an alarm names the job.
     ///
-    /// - Returns: the database's message; nil if the error is an outage, or concerns every job.
-    private static func refusal(in error: any Error, of request: WorkerCore.Request) -> String? {
-        guard request.jobs != nil, let error = error as? PostgresError, let state = error.sqlState, !error.isTransient
-        else { return nil }
-        // Without its privileges, the worker must return its messages to other workers.
-        return state == "42501" ? nil : error.message
+    /// - Parameter refusal: the database's message; nil if another transaction has locked the job.
+    package func noteHeldUp(_ job: JobIdentity, refusal: String?) {
+        heldUpJobs.withLock { $0.note(job, error: refusal, at: .now) }
     }
 
     /// An application can keep a job's row locked for hours. That job is tried again every second, together with other jobs, and
@@ -65,9 +63,7 @@ extension Worker {
             note(answers, batch)
             return .claims(batch, answers, owner, isRepeat: true)
         case .handOver(let batch, let owner):
-            let answers = try await handOver(batch, by: owner)
-            await leaveNotes(zip(batch, answers).compactMap { if case .parked = $1 { $0 } else { nil } })
-            return .handedOver(batch, answers)
+            return .handedOver(batch, try await handOver(batch, by: owner))
         case .store(let batch, let owner):
             // A worker without the handler does not know how many attempts a type has. With 0, the first claim decides.
             let requests = batch.map {
@@ -168,18 +164,6 @@ extension Worker {
             }
             return answers
         }
-    }
-
-    /// The messages are acknowledged even if this fails. To keep them would fill the broker's disk.
-    private func leaveNotes(_ arrivals: [Arrival]) async {
-        let outcomes = await publisher.publish(arrivals.map { note($0, .running) }, within: Publishing.slowWait)
-        guard let problem = outcomes.first(where: { $0 != .confirmed }) else { return }
-        logger.info(
-            "'gaia job lost' may miss some long jobs, because \(FleetBroker.longJobsQueue) takes no notes: \(problem)")
-    }
-
-    private func note(_ arrival: Arrival, _ state: JobState) -> AMQPMessage {
-        LongJobNote(arrival.identity, type: arrival.job.type.name, state: state, worker: configuration.name).message
     }
 
     private func note(_ answers: [ClaimAnswer], _ batch: [Arrival]) {
@@ -304,8 +288,8 @@ extension Worker {
             var publication = Publication(
                 settled, finishedAt: finishedAt == nil ? nil : moment?.text, attempt: attempt, waiters,
                 worker: configuration.name, slow: configuration.slow)
-            if settled.settlement.state.isFinal, settled.ended - run.startedAt >= configuration.handOver {
-                publication.bestEffort.append(note(run.arrival, settled.settlement.state))
+            if settled.settlement.state.isFinal, settled.ended - run.startedAt >= notedAfter {
+                publication.bestEffort.append(longJobNote(run, settled.settlement.state))
             }
             publication.setTraceparent(trace(run)?.sending ?? run.arrival.job.traceparent)
             return CompletionResult(run, publication)

@@ -31,10 +31,11 @@ final class PullAPI: WebPart {
         // `worker.slow_ms` also applies to the jobs of pull workers.
         let worker = try context.settings.settings(WorkerSettings.self)
         handlers = ContextAPI(context)
-        claims = WaitingClaims(
-            store: store, types: context.settings.features.pullTypes, affinityWait: settings.affinityWait,
-            logger: context.logger)
         intake = PullIntake(context, worker)
+        claims = WaitingClaims(
+            store: store, types: context.settings.features.pullTypes, intake: intake,
+            affinityWait: settings.affinityWait,
+            logger: context.logger)
         outcomes = PullOutcomes(context, worker, intake: intake, affinityWait: claims.affinityWait)
     }
 

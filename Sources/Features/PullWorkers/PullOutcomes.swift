@@ -3,6 +3,7 @@ import FleetModel
 import FleetStore
 import FleetWeb
 import FleetWorker
+import HTTPTypes
 import Logging
 import Synchronization
 
@@ -51,10 +52,21 @@ final class PullOutcomes: Sendable {
     /// - Parameter next: a claim that can share a statement with others.
     /// - Returns: a receipt for each outcome, in the same order. And the answer to `next`; nil if the caller must still send it.
     func end(_ report: PullReport, next: PullRequest?) async throws -> (receipts: [PullReceipt], next: PullAnswer?) {
-        let answer =
-            report.outcomes.count > Self.sharedJobsMax
-            ? try await retryingOnce { try await endAlone((report, next)) }
-            : try await merger.send((report, next), together: endTogether, alone: endAlone)
+        let answer: Answer
+        do {
+            answer =
+                report.outcomes.count > Self.sharedJobsMax
+                ? try await retryingOnce { try await endAlone((report, next)) }
+                : try await merger.send((report, next), together: endTogether, alone: endAlone)
+        } catch  where DatabaseFault.isLock(error) || DatabaseFault.refusal(error) != nil {
+            let cause = DatabaseFault.isLock(error) ? "another transaction has locked" : "the database refuses"
+            var problem = Problem(
+                .serviceUnavailable, code: "job_held_up",
+                "\(cause) one of these jobs, so no job was claimed; send each outcome again by itself, and go on claiming"
+            )
+            problem.headers[.retryAfter] = "1"
+            throw problem
+        }
         do {
             if !answer.unsettled.isEmpty { try await retryingOnce { try await store.settle(pulled: answer.unsettled) } }
         } catch {
@@ -65,8 +77,35 @@ final class PullOutcomes: Sendable {
     }
 
     private func endAlone(_ request: Request) async throws -> Answer {
-        let receipts = try await store.complete(request.report, retryAgeMax: retryAgeMax)
-        return Answer(receipts: receipts, unsettled: await publish([(receipts, request.report)])[0])
+        let report = request.report
+        do {
+            let receipts = try await store.complete(report, retryAgeMax: retryAgeMax)
+            return Answer(receipts: receipts, unsettled: await publish([(receipts, report)])[0])
+        } catch  where DatabaseFault.isLock(error) || DatabaseFault.refusal(error) != nil {
+            guard report.outcomes.count > 1 else {
+                intake.worker?.noteHeldUp(report.outcomes[0].claim.identity, refusal: DatabaseFault.refusal(error))
+                throw error
+            }
+            return try await endSingly(report)
+        }
+    }
+
+    /// Writes the outcomes one by one, because one of them is locked or refused. The request still fails, and its repeat changes
+    /// nothing for the others.
+    private func endSingly(_ report: PullReport) async throws -> Answer {
+        var (receipts, refusal): ([PullReceipt], (any Error)?) = ([], nil)
+        for outcome in report.outcomes {
+            do {
+                let answer = try await endAlone((PullReport(report.verb, [outcome], by: report.caller), nil))
+                try await store.settle(pulled: answer.unsettled)
+                receipts += answer.receipts
+            } catch  where DatabaseFault.refusal(error) != nil {
+                // After a lock we stop, because each further one would cost another wait.
+                refusal = error
+            }
+        }
+        if let refusal { throw refusal }
+        return Answer(receipts: receipts, unsettled: [])
     }
 
     private func endTogether(_ requests: [Request]) async throws -> [Answer?] {

@@ -35,6 +35,7 @@ final class WaitingClaims: Sendable {
 
     private let store: FleetStore
     private let types: [PullType]
+    private let intake: PullIntake
     /// Nil if there is no built-in subsystem.
     let affinityWait: Duration?
     private let merger = RequestMerger<PullRequest, PullAnswer>()
@@ -50,8 +51,8 @@ final class WaitingClaims: Sendable {
     /// The most claims at once for one type.
     private static let claimsMax = 16
 
-    init(store: FleetStore, types: [PullType], affinityWait: Duration, logger: Logger) {
-        (self.store, self.types, self.logger) = (store, types, logger)
+    init(store: FleetStore, types: [PullType], intake: PullIntake, affinityWait: Duration, logger: Logger) {
+        (self.store, self.types, self.intake, self.logger) = (store, types, intake, logger)
         self.affinityWait = types.isEmpty ? nil : affinityWait
     }
 
@@ -63,9 +64,11 @@ final class WaitingClaims: Sendable {
     /// Claims without waiting.
     func claim(_ request: PullRequest) async throws -> PullAnswer {
         let merger = isOnlyBuiltIn(request.caller.credential) ? builtInMerger : self.merger
-        return try await merger.send(
+        let answer = try await merger.send(
             request, together: { try await store.claim(together: $0, affinityWait: affinityWait) },
             alone: { try await store.claim($0, affinityWait: affinityWait) })
+        if let (job, error) = answer.refused { intake.worker?.noteHeldUp(job, refusal: error) }
+        return answer
     }
 
     var count: Int { state.withLock(\.waiters.count) }

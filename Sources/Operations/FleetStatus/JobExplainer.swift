@@ -150,7 +150,7 @@ package struct JobExplainer: Sendable {
             return (
                 "worker-silent",
                 "It is running on \(owner.name), which has lost its connection to the fleet. If it does not reconnect "
-                    + "soon, another worker runs the job."
+                    + "soon, \(job.isRepeatable ? "another worker runs the job" : "the job becomes indeterminate")."
             )
         }
         if let verdict = try await verdictOfFeature(identity, job) { return verdict }

@@ -72,7 +72,8 @@ package final class Rules {
             return [Alarm(.bad, text, "start it, or check \(setting)", link: .checks)]
         }
         let lasting = snapshot.suspicions.filter { snapshot.evidence?.confirms($0) ?? true }
-        return silence(of: "database", snapshot.ledger, "database.url (GAIA_DATABASE_URL)")
+        return silence(
+            of: "database", snapshot.ledger, "database.url (GAIA_DATABASE_URL), and \(DatabaseFault.whyDown)")
             + silence(of: "broker", snapshot.broker, "amqp.url (GAIA_AMQP_URL)") + lasting.merged
     }
 
@@ -128,8 +129,9 @@ package final class Rules {
     private func losses() {
         if let change = ledger?.overview.timelineChange {
             add(
-                .warning, change.text, "jobs that have run since then can run again; enqueue missing jobs again",
-                command: "see gaia job lost",
+                .warning, change.text,
+                "jobs that have run since then can run again; enqueue missing jobs again, from the records of your producers",
+                command: "gaia job lost names only the long ones",
                 link: Alarm.Link("Show jobs", "/jobs"))
         }
         for (kind, advice) in [

@@ -164,18 +164,25 @@ extension JobCommand {
                 """)
 
         @OptionGroup var settings: SettingsOptions
+        @Flag(help: "Also list the jobs that had succeeded before they were lost.")
+        var all = false
         @OptionGroup var format: OutputFormat
 
         func run() async throws {
             let answer = try await settings.load().perform(ListLostJobs())
+            let jobs = answer.jobs.filter { all || $0.state != JobState.succeeded.rawValue }
             let head = ["job", "type", "last known state", "worker", "at"]
-            try format.printTable(head, answer.jobs, empty: "no lost jobs among those that had run for 10 s") {
+            try format.printTable(head, jobs, empty: "no lost jobs among those that had run for 10 s") {
                 [$0.id, $0.type, $0.state, $0.worker, $0.at]
             }
-            if answer.succeeded > 0 {
-                Terminal.error("gaia: not listed: \(Format.jobs(answer.succeeded)) that had succeeded before the loss")
+            if jobs.count < answer.jobs.count {
+                Terminal.error(
+                    "gaia: --all also lists \(Format.jobs(answer.jobs.count - jobs.count)) that had succeeded")
             }
             for gap in answer.gaps { Terminal.error("gaia: \(gap)") }
+            Terminal.error(
+                "gaia: jobs that had not run for 10 s in a Swift worker leave no trace; "
+                    + "let your producers send again what they have sent since the time in 'gaia status'")
         }
     }
 }

@@ -164,7 +164,9 @@ package final class HTTPService: Service {
         let limit = configuration.startWait
         try await store.awaitReady(configuration.database, schemas: configuration.schemas, limit: limit, logger: logger)
         try await store.retryingLocks(for: limit) { try await store.remember(configuration.jobTypes) }
-        try await FleetBroker.awaitReady(configuration.amqp, configuration.topology, limit: limit, logger: logger)
+        try await FleetBroker.awaitReady(
+            configuration.amqp, configuration.topology, limit: limit, logger: logger,
+            noteVanished: store.note(vanished:))
     }
 
     /// Returns when the server has stopped and all parts have finished.

@@ -445,7 +445,7 @@ struct TopologyTests {
         #expect(
             topology.queues.map(\.name).sorted()
                 == [
-                    "gaia.dead", "gaia.enqueue", "gaia.jobs.api", "gaia.jobs.gaia",
+                    "gaia.dead", "gaia.enqueue", "gaia.jobs.api", "gaia.jobs.gaia", "gaia.long-jobs",
                     "gaia.ordered", "gaia.unroutable",
                 ])
         #expect(topology.queues.allSatisfy { $0.durable && !$0.autoDelete && !$0.exclusive })

@@ -161,7 +161,7 @@ struct RightsTests {
                 .declare("gaia.jobs.more"), .declare("other"), .delete("gaia.jobs.gaia"), .deleteExchange("gaia.jobs"),
                 .bind("gaia.jobs.gaia", "gaia.results"), .get("gaia.dead"), .get("gaia.enqueue"), .purge("gaia.dead"),
                 .purge("gaia.enqueue"), .get("gaia.ordered"),
-            ], ["gaia.jobs", "gaia.enqueue", "gaia.unroutable"]
+            ], ["gaia.enqueue", "gaia.unroutable"]
         ),
         .dispatcher: (
             [

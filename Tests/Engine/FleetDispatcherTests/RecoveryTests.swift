@@ -322,13 +322,22 @@ struct RecoveryTests {
         }
     }
 
-    @Test("A long job that a restore has lost runs again if its worker lives, and is listed if it does not", .long)
-    func lostLongJobs() async throws {
+    @Test(
+        "A long job that a restore has lost runs again if its worker lives, and is listed if it does not", .long,
+        arguments: [false, true])
+    func lostLongJobs(isFair: Bool) async throws {
         try await use { database, _, fleet in
             let (recorder, open) = (Recorder(), ObservedValue<Set<String>>([]))
+            if isFair { try await fleet.store.setMode(.fair, of: "test") }
             let dump = try await database.dump(database: fleet.place.name)
             func runWithoutMessage(_ name: String) async throws {
+                let notes = try await fleet.place.ready(in: FleetBroker.longJobsQueue) ?? 0
                 try await fleet.enqueue(Work(name), key: name)
+                try await recorder.awaitRun(of: name)
+                try await eventually("a note") {
+                    try await fleet.place.ready(in: FleetBroker.longJobsQueue) ?? 0 > notes
+                }
+                if isFair { return }
                 let sql = "select from gaia.scheduled_job where key = '\(name)' and reason = 'recheck'"
                 try await eventually("the ledger to take the place of the message") {
                     try await fleet.place.withPool { try await !$0.execute(.init(name: name, sql: sql)).isEmpty }
@@ -346,6 +355,7 @@ struct RecoveryTests {
             // The ledger takes the job back, and the worker forgets it.
             try await fleet.stopMembers()
             try await fleet.place.withBroker { try await $0.purge("gaia.jobs.test") }
+            try await fleet.store.pool.script("delete from gaia.backlog")
             try await addWorker()
             try await runWithoutMessage("known")
 

@@ -34,6 +34,7 @@ from rig import PATIENCE, Process, Rig, private_servers, until
 ALARM_SECONDS = 60
 # More than a worker prefetches, so that they do not finish if their messages are never acknowledged.
 JOBS_BY_AMQP = 300
+AUDIT = "create function audit() returns trigger language plpgsql as $$ begin raise 'the audit is broken'; end $$"
 
 
 class Scene:
@@ -276,6 +277,16 @@ for exchange in "gaia.results", "gaia.events", "gaia.dead", "gaia.unroutable":
     )
 
 
+@case("the exchange gaia.events had vanished")
+def an_exchange_vanishes_before_processes_start(scene: Scene) -> Iterator[None]:
+    """No running process needs it, so those that start must not hide the loss."""
+    with scene.channel() as channel:
+        channel.exchange_delete("gaia.events")
+    scene.rig.gaia("enqueue", "--type", "other.quiet.v1", "--key", "culprit")
+    scene.rig.processes.start([scene.rig.servers.program, "dispatcher"], scene.environment)
+    yield
+
+
 @case(None)
 def a_binding_vanishes(scene: Scene) -> Iterator[None]:
     with scene.channel() as channel:
@@ -332,12 +343,34 @@ def an_open_transaction_has_the_keys(scene: Scene) -> Iterator[None]:
 @case("unruly.*the audit is broken")
 def a_trigger_refuses_a_subsystem(scene: Scene) -> Iterator[None]:
     scene.rig.servers.connection.execute(
-        """create function audit() returns trigger language plpgsql as $$ begin raise 'the audit is broken'; end $$;
-        create trigger audit before insert on gaia.job for each row when (new.subsystem = 'unruly') execute function audit()"""
+        f"""{AUDIT}; create trigger audit before insert on gaia.job
+        for each row when (new.subsystem = 'unruly') execute function audit()""".encode()
     )
     scene.publish("unruly.quiet.v1", [f"culprit-{number}" for number in range(JOBS_BY_AMQP)])
     yield
     scene.rig.servers.connection.execute("drop trigger audit on gaia.job")
+
+
+for state in "running", "succeeded":
+
+    @case("refuses jobs, such as culprit: the audit is broken", name=f"a_trigger_refuses_a_pull_job_to_be_{state}")
+    def _(scene: Scene, state: str = state) -> Iterator[None]:
+        scene.rig.servers.connection.execute(
+            f"""{AUDIT}; create trigger audit before update on gaia.job
+            for each row when (new.key = 'culprit' and new.state = '{state}') execute function audit()""".encode()
+        )
+        scene.rig.send("echo", key="culprit")
+        yield
+        scene.rig.servers.connection.execute("drop trigger audit on gaia.job")
+
+
+@case(r"keeps jobs locked, such as culprit.*\(nightly\)")
+def a_running_pull_job_is_locked(scene: Scene) -> Iterator[None]:
+    scene.rig.send("plan", {"jobs": 0}, key="culprit")
+    scene.rig.wait_for("enqueued")
+    with scene.transaction("select from gaia.job where key = 'culprit' for update"):
+        scene.rig.open()
+        yield
 
 
 @case(None)

@@ -19,10 +19,20 @@ package enum DatabaseFault {
     /// Whether another transaction locked a row for longer than the statement could wait.
     package static func isLock(_ error: any Error) -> Bool { (error as? PostgresError)?.sqlState == "55P03" }
 
+    /// The server's message if it works, but refuses a statement, as when a trigger raises an error for some jobs. Nil for an outage,
+    /// and for a missing privilege, which concerns every job.
+    package static func refusal(_ error: any Error) -> String? {
+        guard let error = error as? PostgresError, let state = error.sqlState, !error.isTransient else { return nil }
+        return state == "42501" ? nil : error.message
+    }
+
     /// Whether a statement relied on commits from before a failover or a restore: see `gaia.require_server`.
     package static func isOtherServer(_ error: any Error) -> Bool { (error as? PostgresError)?.sqlState == "GA009" }
 
     package static func isDiskFull(_ error: any Error) -> Bool { (error as? PostgresError)?.sqlState == "53100" }
+
+    /// What to check if the server does not answer. Without room for its WAL it stops at once, so no client can learn that cause.
+    package static let whyDown = "the server's log: PostgreSQL also stops if the disk of its WAL is full"
 
     /// Sends a batch in one statement. If data is at fault, it sends each half separately, and so on, until only the invalid
     /// elements have failed.

@@ -52,7 +52,7 @@ package struct Completion: Sendable {
             default: return settlement
             }
             let reason =
-                "the database has failed over or was restored, and may have lost jobs that this attempt has enqueued"
+                "the database has restarted or failed over, and may have lost jobs that this attempt has enqueued"
             guard isRepeatable else {
                 let advice = "the attempt has otherwise succeeded; enqueue the missing jobs, then resolve it"
                 return .markIndeterminate(JobFailure(.unsafe, code: "workflow.lost", message: "\(reason); \(advice)"))

@@ -34,15 +34,18 @@ create or replace view gaia.server as
 select pg_postmaster_start_time() as started_at, gaia.wal_timeline() as wal_timeline,
     (select oid from pg_database where datname = current_database()) as database_oid, 'gaia.timeline'::regclass::oid as table_oid;
 
--- Returns a name for the current server. A failover or a restore changes it, and a restart does not. Raises GA009 if `expected` has
--- another name. A transaction calls this if it relies on earlier commits, which another server may not have: see `EnqueuedJobs`.
+-- Returns a name for the current server, and raises GA009 if `expected` has another name. A transaction calls this if it relies on earlier
+-- commits, which another server may not have: see `EnqueuedJobs`.
+-- The name has the start time, so a plain restart changes it too. The rest would not be enough: two standbys can be promoted to the same
+-- timeline, and a copy of the server's files keeps its timeline.
 create or replace function gaia.require_server(expected text[]) returns text
 language plpgsql as $$
 declare
-    here constant pg_catalog.text := (select concat_ws('-', wal_timeline, database_oid, table_oid) from gaia.server);
+    here constant pg_catalog.text := (
+        select concat_ws('-', extract(epoch from started_at), wal_timeline, database_oid, table_oid) from gaia.server);
 begin
     if here <> any (expected) then
-        raise exception 'the database has failed over or was restored, and may have lost the jobs that this attempt has enqueued; %',
+        raise exception 'the database has restarted or failed over, and may have lost the jobs that this attempt has enqueued; %',
             'enqueue them again, and then repeat this request with the new enqueued_on' using errcode = 'GA009';
     end if;
     return here;

@@ -43,8 +43,7 @@ language sql stable as $$
         when 'runtime' then true
         -- A function that runs with the caller's rights cannot write for a reader. Every command that changes something calls
         -- gaia.find_request first. We refuse that one, so that the command names the missing role, whatever else is wrong with it.
-        when 'reader' then not routine.prosecdef and name <> 'gaia.find_request'
-            or name in ('gaia.wal_timeline', 'gaia.may_have_lost', 'gaia.erased_among')
+        when 'reader' then not routine.prosecdef and name <> 'gaia.find_request' or name in ('gaia.wal_timeline', 'gaia.erased_among')
         when 'enqueue' then name in ('gaia.enqueue', 'gaia.enqueue_after', 'gaia.enqueue_json')
         when 'signal' then name = 'gaia.signal'
         when 'step' then name = 'gaia.record_step'

@@ -66,7 +66,7 @@ package final class EnqueuedJobs: JobWorkflows {
     private func enqueueAgain() async throws {
         guard let calls = state.withLock(\.calls) else {
             throw WorkflowError.unavailable(
-                "the database has failed over or was restored, and this attempt has enqueued too many jobs to enqueue them again"
+                "the database has restarted or failed over, and this attempt has enqueued too many jobs to enqueue them again"
             )
         }
         var current: String?

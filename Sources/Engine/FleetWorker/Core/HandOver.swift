@@ -79,10 +79,10 @@ extension WorkerCore {
         handOver.backoff = (pause, now + pause)
     }
 
-    /// Publishes the messages of those runs again that were handed over. If the ledger still has a job, its message is only a repeat.
+    /// Publishes the messages of those long jobs again that only the ledger has. If the ledger still has a job, its message is only a repeat.
     mutating func returnMessages(of runs: [Run]) {
-        for run in runs where running.takeBack(run) {
-            guard let message = DeadLetter(run.arrival.whole).original else { continue }
+        for run in runs where now - run.startedAt >= settings.handOver && running.takeBack(run) {
+            guard let message = run.arrival.repeated else { continue }
             var publication = Publication()
             publication.required = [message]
             publishing.add([publication])

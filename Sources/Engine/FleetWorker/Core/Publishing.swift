@@ -88,8 +88,7 @@ extension [Publication] {
             defer { rest.removeFirst(publication.required.count + publication.bestEffort.count) }
             guard let job = publication.job else { return [] }
             return zip(publication.required, rest).filter { $1.isRefusal(isOpen: isOpen) }.map { message, _ in
-                let queue = message.exchange.isEmpty ? message.routingKey : nil
-                return UnpublishedResult(job, replyTo: queue, correlationID: message.properties.correlationID)
+                UnpublishedResult(job, replyTo: message.replyQueue, correlationID: message.properties.correlationID)
             }
         }
     }

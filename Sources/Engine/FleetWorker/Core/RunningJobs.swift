@@ -37,8 +37,8 @@ package struct RunningJobs: Sendable {
         /// The delivery to acknowledge. It changes if the connection was lost and the broker redelivered the message. Nil if the
         /// message was already returned to the broker, or the ledger has taken its place.
         var tag: DeliveryTag?
-        /// Whether the ledger has taken the place of its message, and so has the only copy of the job.
-        var isHandedOver = false
+        /// Whether the ledger has the only copy of the job: it was picked from the backlog, or its message was acknowledged.
+        var isOnlyInLedger = false
         package var interruption: Interruption?
         var interruptedAt: ContinuousClock.Instant?
         /// Whether its handler has ended. Its outcome waits to be written to the ledger.
@@ -66,7 +66,8 @@ package struct RunningJobs: Sendable {
     ) -> Run {
         lastRun += 1
         let run = Run(lastRun, arrival, ownership, owner, at: now)
-        let previous = entries.updateValue(Entry(run: run, tag: arrival.tag), forKey: arrival.identity)
+        let previous = entries.updateValue(
+            Entry(run: run, tag: arrival.tag, isOnlyInLedger: arrival.tag.backlog != nil), forKey: arrival.identity)
         precondition(previous == nil, "a job was claimed while it ran here: \(arrival.identity)")
         return run
     }
@@ -118,14 +119,14 @@ package struct RunningJobs: Sendable {
     /// Removes the delivery of a job, to acknowledge it while the job runs.
     mutating func handOver(_ identity: JobIdentity) -> AMQPDeliveryTag? {
         guard let tag = takeTag(of: identity) else { return nil }
-        entries[identity]?.isHandedOver = true
+        entries[identity]?.isOnlyInLedger = true
         return tag
     }
 
-    /// Returns true once for a job that was handed over. The caller must then publish its message again.
+    /// Returns true once for a job that only the ledger has. The caller must then publish its message again.
     mutating func takeBack(_ run: Run) -> Bool {
-        guard let entry = entries[run.identity], entry.run === run, entry.isHandedOver else { return false }
-        entries[run.identity]?.isHandedOver = false
+        guard let entry = entries[run.identity], entry.run === run, entry.isOnlyInLedger else { return false }
+        entries[run.identity]?.isOnlyInLedger = false
         return true
     }
 

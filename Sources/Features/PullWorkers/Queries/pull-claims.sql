@@ -8,6 +8,14 @@ select set_config('lock_timeout', '250ms', true);
 -- $1 principals, $2 scopes, $3 workers, $4 epochs, $5 requests, $6 polls, $7 at most; $8 affinity wait in ms
 select * from gaia.claim_pulled($1, $2, $3, $4, $5, $6, $7, $8);
 
+-- name: pullSingly
+-- Makes the claim of this transaction use gaia.claim_singly.
+select set_config('gaia.claims_singly', 'on', true);
+
+-- name: pullRefused
+-- The subsystem, the key and the error of a job that gaia.claim_singly has left out in this transaction. Empty if there is none.
+select coalesce(nullif(current_setting('gaia.refused_claim', true), ''), '{}')::text[];
+
 -- name: pullJobs
 -- The jobs that requests have claimed, as `ClaimedJob` in openapi.json.
 -- A worker that registers again passes no request, and gets all its jobs. But one token must not start a job twice, or an at-most-once

@@ -104,6 +104,24 @@ begin
     group by types, case when has_chooser then worker end;
 end $$;
 
+-- Like gaia.claim_taken, but leaves out the jobs for which a trigger raises an error. A subtransaction for each job is slow, so we use this
+-- only after a claim has failed. The setting gaia.refused_claim tells the caller about one such job.
+create or replace function gaia.claim_singly(the_subsystem text, keys text[], attempts_max integer, repeatable boolean) returns text[]
+language plpgsql as $$
+declare
+    the_key text;
+    claimed text[] := '{}';
+begin
+    foreach the_key in array coalesce(keys, '{}') loop
+        begin
+            claimed := claimed || gaia.claim_taken(the_subsystem, array[the_key], attempts_max, repeatable);
+        exception when others then
+            perform set_config('gaia.refused_claim', array[the_subsystem, the_key, sqlerrm]::text, true);
+        end;
+    end loop;
+    return claimed;
+end $$;
+
 -- Claims the jobs that these requests have picked in this transaction, and settles those that it cannot claim. A response that has reached
 -- 4 MB gets no further job, and none gets one when all together have reached 32 MB. So the first job always fits, however large it is.
 -- Returns whether a job that fitted could not be claimed, so that another pick is worth a try.
@@ -137,13 +155,17 @@ begin
         left join gaia.pull_subsystem on pull_subsystem.name = batch.subsystem
         order by batch.subsystem
     loop
-        claimed := gaia.claim_taken(picked.subsystem, picked.keys, picked.attempts_max, picked.repeatable);
+        if current_setting('gaia.claims_singly', true) = 'on' then
+            claimed := gaia.claim_singly(picked.subsystem, picked.keys, picked.attempts_max, picked.repeatable);
+        else
+            claimed := gaia.claim_taken(picked.subsystem, picked.keys, picked.attempts_max, picked.repeatable);
+        end if;
         if picked.is_built_in then
             perform gaia.own_claims(claimed);
         end if;
         continue when cardinality(claimed) = cardinality(picked.all_keys);
         has_dropped := has_dropped or cardinality(claimed) < cardinality(picked.keys);
-        -- If a job fitted and has not ended, another transaction has locked it. Nobody tries it again for a second.
+        -- If a job fitted and has not ended, it is locked or refused. Nobody tries it again for a second.
         perform gaia.settle(
             picked.subsystem, array_agg(key), array_agg(taken_at), not has_ended,
             case when fits and not has_ended then interval '1 second' end)

@@ -24,6 +24,8 @@ package struct PullAnswer: Sendable {
     package let status: String
     /// The claimed jobs, each as JSON.
     package var jobs: [String]
+    /// A job that was left out, because the database refuses its claim.
+    var refused: (job: JobIdentity, error: String)?
 
     package var claims: [ClaimID] {
         jobs.map(RawJSON.init(unchecked:)).compactMap { job in
@@ -42,7 +44,11 @@ extension FleetStore {
     /// - Parameter affinityWait: for built-in subsystems. With nil, they hand out no jobs.
     /// - Throws: ``PullRefusal`` or `PostgresError`.
     package func claim(_ request: PullRequest, affinityWait: Duration? = nil) async throws -> PullAnswer {
-        if let answer = try await claim([request], affinityWait, isShared: false)[0] { return answer }
+        do {
+            if let answer = try await claim([request], affinityWait, .alone)[0] { return answer }
+        } catch  where DatabaseFault.refusal(error) != nil {
+            if let answer = try await claim([request], affinityWait, .singly)[0] { return answer }
+        }
         // The claim was refused. Find out why.
         let slots = try await refusable([request.caller.check()])[0].single().get(1, as: Int32.self)
         guard request.jobsMax <= Int(slots) else {
@@ -61,11 +67,19 @@ extension FleetStore {
         var workers: Set<Int64> = []
         let isFirst = requests.map { workers.insert($0.caller.owner.worker).inserted }
         let distinct = zip(requests, isFirst).filter(\.1).map(\.0)
-        var answers = try await claim(distinct, affinityWait, isShared: true)[...]
+        var answers = try await claim(distinct, affinityWait, .shared)[...]
         return isFirst.map { $0 ? answers.removeFirst() : nil }
     }
 
-    private func claim(_ requests: [PullRequest], _ affinityWait: Duration?, isShared: Bool) async throws
+    private enum ClaimWay {
+        case alone
+        /// For several requests, so it waits only a moment for a lock.
+        case shared
+        /// See `gaia.claim_singly`.
+        case singly
+    }
+
+    private func claim(_ requests: [PullRequest], _ affinityWait: Duration?, _ way: ClaimWay) async throws
         -> [PullAnswer?]
     {
         let wait: PostgresValue = affinityWait.map { .int64($0.milliseconds) } ?? .null
@@ -73,13 +87,23 @@ extension FleetStore {
             .textArray(requests.map(\.id)), .int64Array(requests.map(\.poll)),
             .int32Array(requests.map { Int32(clamping: $0.jobsMax) }), wait,
         ]
-        let first: [(PostgresStatement, [PostgresValue])] = isShared ? [(SQL.pullShared, [])] : []
-        let rows = try await refusable(first + [(SQL.pullClaim, requests.map(\.caller).values + values)])[first.count]
+        let claim = (SQL.pullClaim, requests.map(\.caller).values + values)
+        let rows: PostgresRows
+        var refused: (job: JobIdentity, error: String)?
+        switch way {
+        case .alone: rows = try await refusable([claim])[0]
+        case .shared: rows = try await refusable([(SQL.pullShared, []), claim])[1]
+        case .singly:
+            let results = try await refusable([(SQL.pullSingly, []), claim, (SQL.pullRefused, [])])
+            let parts: [String] = try results[2].single().get(0)
+            if parts.count == 3 { refused = (JobIdentity(subsystem: parts[0], key: parts[1]), parts[2]) }
+            rows = results[1]
+        }
         var served: Set<Int64> = []
         var answers: [Int64: PullAnswer] = [:]
         for row in rows {
             let worker: Int64 = try row.get(0)
-            answers[worker] = try PullAnswer(poll: row.get(1), status: row.get(2), jobs: [])
+            answers[worker] = try PullAnswer(poll: row.get(1), status: row.get(2), jobs: [], refused: refused)
             if try row.get(3, as: Bool.self) { served.insert(worker) }
         }
         // In a second transaction, so that a process that stops reading a large answer does not keep the backlog locked.

@@ -38,7 +38,8 @@ package struct ExplainJob: FleetOperation {
         }
         if answer.explanations.isEmpty {
             let text =
-                "no job '\(key)' was found: it is not in the ledger, not dead-lettered, and all job queues are empty"
+                "no job '\(key)' was found: it is not in the ledger, not dead-lettered, and all job queues are empty. "
+                + "A transaction that is still open can have it, or a worker that cannot claim it yet; see gaia status"
             throw Problem(.notFound, (answer.notes + [text]).joined(separator: "; "))
         }
         return answer

@@ -14,7 +14,6 @@ package struct ListLostJobs: FleetOperation {
 
     package struct Answer: Codable, Sendable {
         package let jobs: [LostJob]
-        package let succeeded: Int
         package let gaps: [String]
     }
 
@@ -23,7 +22,7 @@ package struct ListLostJobs: FleetOperation {
         "List the jobs that had run for 10 seconds in a Swift worker, and that a failover or a restore has lost.",
         notes: [
             "jobs.state": "The last state that its worker has noted, at the time `at`.",
-            "succeeded": "How many further lost jobs had succeeded.", "gaps": "Why jobs can be missing from the list.",
+            "gaps": "Why jobs can be missing from the list.",
         ], timeout: .seconds(600), share: share)
     private static let share = Share("requests for lost jobs", total: 1, perPrincipal: 1)
     private static let notesPerRound = 1_000
@@ -41,11 +40,11 @@ package struct ListLostJobs: FleetOperation {
         let last = Dictionary(notes.map { ($0.job, $0) }) { $1.time >= $0.time ? $1 : $0 }
         let jobs = Set(lost.map(\.job)).compactMap { last[$0] }.sorted { ($0.time, $0.job) < ($1.time, $1.job) }
         return Answer(
-            jobs: jobs.filter { $0.state != .succeeded }.map {
+            jobs: jobs.map {
                 LostJob(
                     id: $0.job.description, type: $0.type, state: $0.state.rawValue, worker: $0.worker,
                     at: Self.text($0.time))
-            }, succeeded: jobs.count { $0.state == .succeeded }, gaps: gaps)
+            }, gaps: gaps)
     }
 
     /// The notes return to their queue when the session ends.

@@ -153,7 +153,7 @@ class Connection:
                 error = FleetError(response.status, answer["code"], answer["detail"])
                 if error.code == "late_request":
                     self._clock_offset = int(response.headers["X-Gaia-Fleet"]) / 1000 - time.time()
-                if response.status < 500 and response.status not in (408, 429):
+                if (response.status < 500 and response.status not in (408, 429)) or error.code == "job_held_up":
                     raise error
             if not (retry_while() if retry_while else time.monotonic() + pause < started + self.retry_seconds):
                 raise error

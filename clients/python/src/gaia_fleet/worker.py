@@ -4,7 +4,8 @@
                                           └─────▶ report, for outcomes that no claim has taken
 
 It runs no code of the application, so no handler can keep it from renewing the lease.
-Two more threads renew the lease and send progress. The main thread checks all time limits, and sends no request meanwhile.
+Three more threads renew the lease, send progress, and repeat outcomes that the database has turned away.
+The main thread checks all time limits, and sends no request meanwhile.
 A job counts towards the pool's capacity until its handler has ended and its outcome is written. That bounds every queue here.
 """
 
@@ -30,7 +31,7 @@ CLAIM_WAIT_SECONDS = 2  # A worker that drains must wait for its last claim.
 LAST_CLAIM_SECONDS = 4  # After a signal, how long a worker without jobs waits for that answer.
 BATCH_SECONDS = 0.01  # How long an outcome waits for others to share its request.
 BATCH_BYTES = 1_000_000
-PROGRESS_SECONDS = 1
+PROGRESS_SECONDS = HELD_UP_SECONDS = 1
 RENEW_SECONDS = 2  # More often than the lease needs, because a renewal also tells which jobs are cancelled.
 
 ClaimID = tuple[str, int]
@@ -115,6 +116,7 @@ class Epoch:
         self.changed, self.has_reports = self.pool.changed, threading.Condition(self.pool.lock)
         self.slots: dict[ClaimID, Slot] = {}
         self.outbox: list[Report] = []
+        self.held_up: list[Report] = []  # The database has turned them away. They must not hold up the other outcomes.
         self.claims_sent = self.claims_answered = 0
         with self.changed:
             self.pool.on_outcome, self.pool.epoch = self.add_outcome, (self.path, self.number, self.lease_seconds / 20)
@@ -142,7 +144,7 @@ class Epoch:
         return not schedules
 
     def run(self, stops: list[float]) -> None:
-        duties = [self.renew, self.report, self.send_progress, self.claim]  # No job is claimed before all run.
+        duties = [self.renew, self.report, self.repeat_held_up, self.send_progress, self.claim]  # Claims begin when all run.
         while duties and not stops and not self.ended.is_set():
             try:
                 start_thread(self.until_ended, duties[0])
@@ -254,9 +256,11 @@ class Epoch:
             answer = self.post("complete", {"jobs": [report.entry for report in batch], "claim": claim})
         except FleetError as error:
             # A claim is superseded if a request that had timed out reaches the server late.
-            if error.code != "superseded" and not (batch and error.status in (400, 413, 422)):
+            if error.code not in ("superseded", "job_held_up") and not (batch and error.status in (400, 413, 422)):
                 raise
-            if batch:
+            if error.code == "job_held_up":
+                self.hold(batch)
+            elif batch:
                 self.write(batch)
             return {"status": "ready", "jobs": []}
         self.settle(batch, answer["jobs"])
@@ -316,11 +320,25 @@ class Epoch:
         except FleetError as error:
             if error.code == "stale_token":
                 receipts = [{"id": report.entry["id"], "state": "stale"} for report in batch]
+            elif error.code == "job_held_up":
+                return self.hold(batch)
             elif error.status in (400, 403, 413, 422):
                 return self.write_refused(batch, error)
             else:
                 raise
         self.settle(batch, receipts)
+
+    def hold(self, batch: list[Report]) -> None:
+        with self.changed:
+            self.held_up += batch
+
+    def repeat_held_up(self) -> None:
+        """One by one, because only some of them may be locked or refused."""
+        while not self.ended.wait(HELD_UP_SECONDS):
+            with self.changed:
+                reports, self.held_up = self.held_up, []
+            for report in reports:
+                self.write([report])
 
     def mark_suspects(self, slots: list[Slot]) -> None:
         try:
