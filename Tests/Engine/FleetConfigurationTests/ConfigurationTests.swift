@@ -240,7 +240,7 @@ struct ConfigurationTests {
             ("- amqp", "gaia.yaml:1: "), ("[a]: 1", "gaia.yaml:1: a key must be text"),
             (
                 "amqp:\n  url:\n    host: x",
-                "gaia.yaml:3: there is no setting amqp.url.host; 'gaia settings' lists all settings"
+                "gaia.yaml:3: there is no setting amqp.url.host; amqp.url takes a value or a list, not a map"
             ),
         ])
     func errors(_ yaml: String, _ expected: String) { #expect(flaw(yaml).hasPrefix(expected), "\(flaw(yaml))") }
