@@ -142,7 +142,7 @@ extension Rules {
                     .bad, "\(place): \(notice).\(cause)",
                     isLock
                         ? "wait for that transaction, or look it up in pg_stat_activity and end it"
-                        : "repair or drop the trigger on gaia.job that raises this error; the jobs then go on",
+                        : "find its cause in the database's log, such as a trigger of yours; keep the fleet's own triggers",
                     link: .workers)
                 alarm.content = .init(types: [subsystem], textWithout: "\(place): \(kind) (hidden).\(cause)")
                 found.append(alarm)
