@@ -16,7 +16,8 @@ struct EncodedParameters: Sendable {
 
     private init() {}
 
-    /// - Throws: ``PostgresError/Kind/invalidConfiguration`` if there are more parameters or bytes than the protocol allows.
+    /// - Throws: ``PostgresError/Kind/invalidConfiguration`` if there are more parameters or bytes than the protocol allows;
+    ///   `22003` if a number does not fit into an `integer`.
     init(_ values: [PostgresValue]) throws(PostgresError) {
         // The protocol has 16 bits for the number of parameters and a signed 32-bit size.
         guard values.count <= 65_535 else {
@@ -25,7 +26,7 @@ struct EncodedParameters: Sendable {
         slots.reserveCapacity(values.count)
         for value in values {
             let start = bytes.count
-            bytes.put(value)
+            try bytes.put(value)
             guard bytes.count < 1 << 30 else {
                 throw PostgresError(
                     kind: .invalidConfiguration, message: "the parameters have more than 1 GiB; send smaller batches")
@@ -43,14 +44,14 @@ extension PostgresValue {
         switch self {
         case .null: .unspecified
         case .bool: .bool
-        case .int32: .int4
+        case .int32, .integer: .int4
         case .int64: .int8
         case .double: .float8
         case .text: .text
         case .bytes: .bytea
         case .timestamp: .timestamptz
         case .textArray: .textArray
-        case .int32Array: .int4Array
+        case .int32Array, .integerArray: .int4Array
         case .int64Array: .int8Array
         case .boolArray: .boolArray
         case .bytesArray: .byteaArray
@@ -61,11 +62,12 @@ extension PostgresValue {
 }
 
 extension [UInt8] {
-    fileprivate mutating func put(_ value: PostgresValue) {
+    fileprivate mutating func put(_ value: PostgresValue) throws(PostgresError) {
         switch value {
         case .null: break
         case .bool(let value): append(value ? 1 : 0)
         case .int32(let value): putNumber(value)
+        case .integer(let value): putNumber(try Self.narrowed(value))
         case .int64(let value): putNumber(value)
         case .double(let value): putNumber(value.bitPattern)
         case .text(let value): append(contentsOf: value.utf8)
@@ -74,11 +76,21 @@ extension [UInt8] {
         case .textArray(let array): putArray(array, of: .text) { $0.append(contentsOf: $1.utf8) }
         case .bytesArray(let array): putArray(array, of: .bytea) { $0.append(contentsOf: $1) }
         case .int32Array(let array): putArray(array, of: .int4) { $0.putNumber($1) }
+        case .integerArray(let array):
+            try put(.int32Array(array.map { value throws(PostgresError) in try value.map(Self.narrowed) }))
         case .int64Array(let array): putArray(array, of: .int8) { $0.putNumber($1) }
         case .boolArray(let array): putArray(array, of: .bool) { $0.append($1 ? 1 : 0) }
         case .timestampArray(let array): putArray(array, of: .timestamptz) { $0.putNumber($1.wireValue) }
         case .doubleArray(let array): putArray(array, of: .float8) { $0.putNumber($1.bitPattern) }
         }
+    }
+
+    private static func narrowed(_ value: Int) throws(PostgresError) -> Int32 {
+        guard let narrow = Int32(exactly: value) else {
+            // The server would answer with the same code: numeric_value_out_of_range.
+            throw PostgresError(kind: .server(sqlState: "22003"), message: "\(value) is out of range for type integer")
+        }
+        return narrow
     }
 
     private mutating func putNumber(_ number: some FixedWidthInteger) {

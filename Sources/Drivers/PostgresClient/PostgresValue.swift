@@ -18,6 +18,8 @@ package enum PostgresValue: Sendable, Hashable {
     case null
     case bool(Bool)
     case int32(Int32)
+    /// `integer`. A statement with a value that does not fit is not sent.
+    case integer(Int)
     case int64(Int64)
     case double(Double)
     /// `text`. It must not contain U+0000, which PostgreSQL cannot store.
@@ -28,6 +30,7 @@ package enum PostgresValue: Sendable, Hashable {
     case timestamp(PostgresTimestamp)
     case textArray([String?])
     case int32Array([Int32?])
+    case integerArray([Int?])
     case int64Array([Int64?])
     case boolArray([Bool?])
     case bytesArray([[UInt8]?])

@@ -50,19 +50,25 @@ package struct FleetStore: Sendable {
     }
 
     /// After this statement, a transaction waits only a moment for a lock.
-    package static var impatient: PostgresStatement { SQL.impatient }
+    package static var impatient: PostgresStatement { SQL.impatient().units[0].0 }
     /// The last statement of a transaction that has shortened its lock timeout.
-    package static var patientCommit: PostgresStatement { SQL.patientCommit }
+    package static var patientCommit: PostgresStatement { SQL.patientCommit().units[0].0 }
 
     /// Runs statements that lock a batch of jobs, in one transaction.
     package func lockingJobs(_ statements: [(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows] {
         guard isImpatient else { return try await pool.pipeline(statements) }
-        let answers = try await pool.pipeline([(SQL.impatient, [])] + statements + [(SQL.patientCommit, [])])
+        let answers = try await pool.pipeline(SQL.impatient().units + statements + SQL.patientCommit().units)
         return Array(answers.dropFirst().dropLast())
     }
 
     package func lockingJobs(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {
         try await lockingJobs([(statement, values)])[0]
+    }
+
+    /// Runs statements that lock a batch of jobs, in one transaction.
+    @discardableResult
+    package func lockingJobs<Answer>(_ query: PostgresQuery<Answer>) async throws(PostgresError) -> Answer {
+        try await pool.execute(isImpatient ? query.impatient : query)
     }
 
     /// Repeats `write` after each lock timeout, for example because processes that start at the same time write the same rows.
@@ -106,4 +112,12 @@ package struct FleetStore: Sendable {
     package static let leaderLockClass: Int32 = 0x4741_4942
     /// Advisory lock: one migration runs at a time.
     static let migrationLock: Int64 = 0x4741_4941_0000_0001
+}
+
+extension PostgresQuery {
+    /// The same statements, but they wait only a moment for a lock.
+    package var impatient: Self { after(SQL.impatient()).before(SQL.patientCommit()) }
+
+    /// The same statements, but their commit does not wait for the disk.
+    package var committedLazily: Self { after(SQL.commitLazily()) }
 }

@@ -149,7 +149,7 @@ final class PullAPI: WebPart {
         let body = try DocumentFields(
             RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: verb.body.memberNames)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
-        let caller = PullCaller(credential, owner: WorkerEpoch(worker: id, epoch: Int32(epoch)))
+        let caller = PullCaller(credential, owner: WorkerEpoch(worker: id, epoch: epoch))
         switch verb {
         case .renew:
             let busy = try body.duration("busy_for_ms")

@@ -40,7 +40,7 @@ package struct PullClient: Sendable {
             let heartbeat = answer["heartbeat_ms"]?.int
         else { throw CurlError(.badAnswer, "the server is not gaia web; check its address") }
         return Registration(
-            owner: WorkerEpoch(worker: Int64(worker), epoch: Int32(clamping: epoch)), lease: .milliseconds(lease),
+            owner: WorkerEpoch(worker: Int64(worker), epoch: epoch), lease: .milliseconds(lease),
             heartbeat: .milliseconds(heartbeat), jobs: answer["jobs"]?.array ?? [])
     }
 

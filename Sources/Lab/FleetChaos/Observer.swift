@@ -41,7 +41,7 @@ struct Observer: Sendable {
         let token: Int64
         let oldToken: Int64?
         let worker: Int64?
-        let epoch: Int32?
+        let epoch: Int?
         let isStolen: Bool
         let application: String
         /// When the last lease of this epoch ended, if the epoch has ended.

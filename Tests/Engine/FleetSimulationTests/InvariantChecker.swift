@@ -141,7 +141,7 @@ struct InvariantChecker {
     /// When the lease of each epoch ends.
     var leaseEnds: [WorkerEpoch: Int64] = [:]
     /// The last valid epoch of each worker.
-    var lastEpochs: [Int64: Int32] = [:]
+    var lastEpochs: [Int64: Int] = [:]
     /// Since when the liveness lock of each worker has been free.
     var unheldSince: [Int64: Int64] = [:]
 

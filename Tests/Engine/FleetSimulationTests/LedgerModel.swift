@@ -104,7 +104,7 @@ struct JobRow: Sendable, Equatable {
 }
 
 struct WorkerRow: Sendable, Equatable {
-    var epoch: Int32 = 1
+    var epoch = 1
     var isGone = false
     var leaseUntil: Int64
     /// The length of the lease and the time, both of the last renewal.

@@ -102,7 +102,7 @@ extension Ledger {
     package struct ScheduledJobRow: Equatable {
         package var reason: String
         package var worker: Int64?
-        package var epoch: Int32?
+        package var epoch: Int?
         /// Milliseconds from now.
         package var due: Int64
     }

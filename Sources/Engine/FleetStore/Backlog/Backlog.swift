@@ -124,7 +124,8 @@ extension FleetStore {
     package func pick(
         _ pick: Pick, settling deliveries: [BacklogDelivery] = [], isRepeat: Bool = true
     ) async throws -> (jobs: [TakenJob], wait: Duration?) {
-        let statements = [(SQL.commitLazily, [])] + Self.settling(deliveries, isPublished: true) + Self.picking([pick])
+        let statements =
+            [SQL.commitLazily().units[0]] + Self.settling(deliveries, isPublished: true) + Self.picking([pick])
         let row = try await pool.pipeline(statements)[statements.count - 1].single()
         let wait = try row.get(1, as: Int64?.self).map { Duration.milliseconds($0) }
         guard try isRepeat || row.get(0, as: Int32.self) > 0 else { return ([], wait) }
@@ -137,7 +138,7 @@ extension FleetStore {
         guard let first = picks.first else { return [] }
         let values: [PostgresValue] = [
             .text(first.subsystem), first.types.map { .textArray($0) } ?? .null,
-            .int64Array(picks.map { $0.owner.worker }), .int32Array(picks.map { $0.owner.epoch }),
+            .int64Array(picks.map { $0.owner.worker }), .integerArray(picks.map { $0.owner.epoch }),
             .textArray(picks.map { $0.id }), .int32Array(picks.map { Int32($0.wanted) }),
             .int32(Int32(first.priorities.lowerBound)), .int32(Int32(first.priorities.upperBound)),
             .textArray(first.lacks),
@@ -174,7 +175,7 @@ extension FleetStore {
     package func settle(_ deliveries: [BacklogDelivery], isPublished: Bool, pause: Duration? = nil) async throws {
         if deliveries.isEmpty { return }
         _ = try await pool.pipeline(
-            [(SQL.commitLazily, [])] + Self.settling(deliveries, isPublished: isPublished, pause: pause))
+            [SQL.commitLazily().units[0]] + Self.settling(deliveries, isPublished: isPublished, pause: pause))
     }
 
     /// The statements of ``settle(_:isPublished:pause:)``, for a transaction that does more.
@@ -198,7 +199,7 @@ extension FleetStore {
             .timestampArray(jobs.map { $0.delivery.takenAt }),
             .textArray(jobs.map { $0.roots.sorted().joined(separator: ",") }),
         ]
-        _ = try await pool.pipeline([(SQL.commitLazily, []), (SQL.leaveJobs, values)])
+        _ = try await pool.pipeline([SQL.commitLazily().units[0], (SQL.leaveJobs, values)])
     }
 
     package func backlogStates(of subsystems: [String]) async throws -> [String: BacklogState] {

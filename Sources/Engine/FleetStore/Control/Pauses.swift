@@ -45,25 +45,24 @@ extension FleetStore {
     ///
     /// - Returns: false if it was already paused.
     package func pause(_ scope: String, reason: String) async throws -> Bool {
-        try await pool.execute(SQL.pause, [.text(scope), .text(reason)]).single().get(0, as: Int64.self) > 0
+        try await pool.execute(SQL.pause(scope: scope, reason: reason))
     }
 
     /// - Returns: false if it was not paused.
     package func resume(_ scope: String) async throws -> Bool {
-        try await pool.execute(SQL.resume, [.text(scope)]).single().get(0, as: Int64.self) > 0
+        try await pool.execute(SQL.resume(scope: scope))
     }
 
     package func pauses() async throws -> [PauseRecord] {
-        try await pool.execute(SQL.pauseList).records(PauseRecord.self)
+        try await pool.execute(SQL.pauseList())
     }
 
     /// What a worker of these subsystems must follow.
     package func pauses(of subsystems: [String]) async throws -> Pauses {
         let scopes = try await pauses().map(\.scope)
         guard subsystems.contains(where: Pauses(scopes).isPaused(subsystem:)) else { return Pauses(scopes) }
-        let rows = try await pool.execute(
-            SQL.pauseSearched, [.textArray(subsystems), .milliseconds(Pauses.searchTime)])
-        return Pauses(scopes, searched: Set(try rows.map { try $0.get(0, as: String.self) }))
+        let searched = try await pool.execute(SQL.pauseSearched(subsystems: subsystems, searchTime: Pauses.searchTime))
+        return Pauses(scopes, searched: Set(searched))
     }
 
     /// Ends jobs that are paused or not due although they were cancelled.

@@ -19,7 +19,7 @@ extension JobIdentity {
 
 extension WorkerEpoch {
     /// The first two parameters of most statements about a worker.
-    package var values: [PostgresValue] { [.int64(worker), .int32(epoch)] }
+    package var values: [PostgresValue] { [.int64(worker), .integer(epoch)] }
 }
 
 extension [JobIdentity] {

@@ -20,23 +20,18 @@ extension FleetStore {
     /// - Returns: those that another worker has begun to decode and has not finished, each with the number of workers that have
     ///   begun to decode it alone.
     package func beginDecoding(_ names: [DecodingName], by worker: Int64) async throws -> [DecodingName: Int] {
-        try await lazily(SQL.decodingBegin, [.int64(worker), .textArray(names.map(\.text))]).reduce(into: [:]) {
-            $0[DecodingName(text: try $1.get("name"))] = try $1.get("tries_alone", as: Int.self)
-        }
+        // A note must outlast its worker, but not a crash of the database.
+        try await pool.execute(SQL.decodingBegin(names: names.map(\.text), worker: worker).committedLazily)
+            .reduce(into: [:]) { $0[DecodingName(text: $1.name)] = $1.triesAlone }
     }
 
     /// Notes that a worker is about to decode this payload and no other suspect.
     package func decodeAlone(_ name: DecodingName, by worker: Int64) async throws {
-        _ = try await lazily(SQL.decodingAlone, [.int64(worker), .text(name.text)])
+        try await pool.execute(SQL.decodingAlone(name: name.text, worker: worker).committedLazily)
     }
 
     /// Deletes the notes of payloads that were decoded. It waits for the disk, because a note that came back would blame its payload.
     package func endDecoding(_ names: [DecodingName]) async throws {
-        if !names.isEmpty { try await pool.execute(SQL.decodingEnd, [.textArray(names.map(\.text))]) }
-    }
-
-    /// A note must outlast its worker, but not a crash of the database.
-    private func lazily(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {
-        try await pool.pipeline([(SQL.commitLazily, []), (statement, values)])[1]
+        if !names.isEmpty { try await pool.execute(SQL.decodingEnd(names: names.map(\.text))) }
     }
 }

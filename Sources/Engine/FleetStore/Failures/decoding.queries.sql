@@ -1,21 +1,18 @@
 -- How a worker finds the payload whose decoding crashes workers: see gaia.decoding.
 
--- name: decodingBegin
+-- name: decodingBegin :many
 -- Notes these payloads, and returns those that another worker has noted before.
--- $1 worker, $2 names
 with noted as (
-    insert into gaia.decoding (name, worker) select distinct unnest($2::text[]), $1::int8 order by 1 on conflict do nothing
+    insert into gaia.decoding (name, worker) select distinct unnest(@names::text[]), @worker::int8 order by 1 on conflict do nothing
 )
-select name, tries_alone from gaia.decoding where name = any ($2::text[]) and worker <> $1;
+select name, tries_alone from gaia.decoding where name = any (@names) and worker <> @worker;
 
--- name: decodingAlone
+-- name: decodingAlone :count
 -- A worker that repeats this statement counts once.
--- $1 worker, $2 name
-insert into gaia.decoding (name, worker, tries_alone) values ($2, $1, 1)
+insert into gaia.decoding (name, worker, tries_alone) values (@name, @worker, 1)
 on conflict (name) do update
 set worker = excluded.worker, at = now(), tries_alone = greatest(1, decoding.tries_alone + (decoding.worker <> excluded.worker)::integer);
 
--- name: decodingEnd
+-- name: decodingEnd :count
 -- These payloads were decoded without a crash.
--- $1 names
-delete from gaia.decoding where name = any (array(select name from gaia.decoding where name = any ($1::text[]) order by name for update));
+delete from gaia.decoding where name = any (array(select name from gaia.decoding where name = any (@names) order by name for update));

@@ -80,7 +80,7 @@ package struct WorkerRecord: Decodable, Sendable {
     package let subsystems: [String]
     package let slots: Int
     package let busy: Int
-    package let epoch: Int32
+    package let epoch: Int
     /// The time until its lease ends. Negative if it has ended.
     package let leaseMilliseconds: Int64
     /// The full length of its lease.

@@ -4,9 +4,9 @@ import PostgresClient
 /// A worker and one of its epochs: the owner of the jobs that it claims in that epoch.
 package struct WorkerEpoch: Sendable, Hashable, CustomStringConvertible {
     package let worker: Int64
-    package let epoch: Int32
+    package let epoch: Int
 
-    package init(worker: Int64, epoch: Int32) {
+    package init(worker: Int64, epoch: Int) {
         self.worker = worker
         self.epoch = epoch
     }

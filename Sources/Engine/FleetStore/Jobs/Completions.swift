@@ -289,6 +289,6 @@ extension [Completion] {
     fileprivate var claimValues: [PostgresValue] { map { ClaimID($0.identity, token: $0.token) }.values }
     /// Workers and epochs.
     fileprivate var ownerValues: [PostgresValue] {
-        [.int64Array(map { $0.owner.worker }), .int32Array(map { $0.owner.epoch })]
+        [.int64Array(map { $0.owner.worker }), .integerArray(map { $0.owner.epoch })]
     }
 }

@@ -138,7 +138,7 @@ extension FleetStore {
     /// Those of these roots that the caller must sweep now, because no worker has begun to in the last `interval`.
     package func takeSweeps(of roots: [String], interval: Duration) async throws -> [String] {
         let values: [PostgresValue] = [.textArray(roots), .int64(interval.milliseconds)]
-        return try await pool.pipeline([(SQL.commitLazily, []), (SQL.rootsToSweep, values)])[1]
+        return try await pool.pipeline([SQL.commitLazily().units[0], (SQL.rootsToSweep, values)])[1]
             .map { try $0.get(0, as: String.self) }
     }
 }

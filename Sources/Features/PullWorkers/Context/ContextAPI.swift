@@ -63,7 +63,7 @@ final class ContextAPI: Sendable {
     {
         let body = try call.fields(of: "the body of '\(verb.rawValue)'", known: verb.body.memberNames)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
-        let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: Int32(epoch)))
+        let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: epoch))
         let claim = try body.claim()
         let (job, parent) = try await claimed(claim, by: caller)
         let request = Request(call: call, body: body, owner: caller.owner, claim: claim, job: job, parent: parent)

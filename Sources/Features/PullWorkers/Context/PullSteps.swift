@@ -79,7 +79,7 @@ extension ContextAPI {
         let body = try DocumentFields(
             json, of: "the action '\(action)'", known: StepAction.bodies[action]?.memberNames ?? [])
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
-        let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: Int32(epoch)))
+        let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: epoch))
         let (claim, name) = try (body.claim(), body.required("name") { try body.string($0) })
         if let flaw = StepLimit.flaw(inName: name) { throw Self.invalid(flaw) }
         func time(_ member: String) throws -> Duration? {

@@ -291,7 +291,7 @@ extension FleetStore {
     /// Subsystems, keys, tokens, workers, epochs and verbs.
     private static func values(_ claims: [(ClaimID, WorkerEpoch, PullVerb)]) -> [PostgresValue] {
         claims.map(\.0).values + [
-            .int64Array(claims.map(\.1.worker)), .int32Array(claims.map(\.1.epoch)),
+            .int64Array(claims.map(\.1.worker)), .integerArray(claims.map(\.1.epoch)),
             .textArray(claims.map(\.2.rawValue)),
         ]
     }

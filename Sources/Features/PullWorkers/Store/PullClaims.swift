@@ -118,7 +118,7 @@ extension FleetStore {
     func claimedJobs(_ requests: [(caller: PullCaller, id: String?)]) async throws -> [[String]] {
         if requests.isEmpty { return [] }
         let values: [PostgresValue] = [
-            .int64Array(requests.map(\.caller.owner.worker)), .int32Array(requests.map(\.caller.owner.epoch)),
+            .int64Array(requests.map(\.caller.owner.worker)), .integerArray(requests.map(\.caller.owner.epoch)),
             .textArray(requests.map(\.id)),
             .textArray(requests.map { $0.caller.credential.readable.joined(separator: " ") }),
         ]

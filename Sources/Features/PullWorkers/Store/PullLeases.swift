@@ -114,7 +114,7 @@ package struct PullCaller: Sendable {
 
     /// A statement that fails unless the credential can act as the worker and, with `epoch`, the epoch has not ended.
     func check(epoch: Bool = true) -> (PostgresStatement, [PostgresValue]) {
-        (SQL.pullCheck, credential.values + [.int64(owner.worker), epoch ? .int32(owner.epoch) : .null])
+        (SQL.pullCheck, credential.values + [.int64(owner.worker), epoch ? .integer(owner.epoch) : .null])
     }
 }
 
@@ -123,7 +123,7 @@ extension [PullCaller] {
     var values: [PostgresValue] {
         [
             .textArray(map(\.credential.hash)), .textArray(map { $0.credential.scopes.joined(separator: "\n") }),
-            .int64Array(map(\.owner.worker)), .int32Array(map(\.owner.epoch)),
+            .int64Array(map(\.owner.worker)), .integerArray(map(\.owner.epoch)),
         ]
     }
 }

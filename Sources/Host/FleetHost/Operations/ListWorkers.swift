@@ -52,7 +52,7 @@ package struct WorkerView: Codable, Sendable {
     let subsystems: [String]
     let busy, slots: Int
     let rate: Double?
-    let epoch: Int32
+    let epoch: Int
     let leaseMs: Int64
 
     init(_ row: FleetFrame.WorkerRow, _ access: JobAccess) {

@@ -1,0 +1,50 @@
+"""Creates the schemas of the engine and of all features from their SQL files.
+
+`gaia migrate` does the same, but it cannot be built while the generated code is stale.
+"""
+
+import re
+from pathlib import Path
+
+import psycopg
+
+from statements import Mistake, has_statements, read_statements
+
+
+def create_schemas(connection: psycopg.Connection, sources: Path) -> None:
+    migration = next(sources.rglob("migration.queries.sql"))
+    connection.execute(re.split(r"-- name: migrationBegin.*", migration.read_text())[1].split("-- name:")[0].encode())  # TRANSITION
+    scripts = [script for target in sources.glob("*/*") for script in schema_scripts(target)]
+    # A feature can build on another one. So we repeat a script that has failed, as long as others succeed.
+    while scripts:
+        failures = [(script, error) for script in scripts if (error := apply(connection, script))]
+        if len(failures) == len(scripts):
+            raise Mistake(max(failures, key=lambda failure: len(failure[0]))[1])
+        scripts = [script for script, _ in failures]
+    connection.execute((Path(__file__).parent / "stand-ins.sql").read_bytes())
+
+
+def schema_scripts(target: Path) -> list[list[tuple[Path, str]]]:
+    """For each `Schema` of a target, its SQL files in the order in which its Swift file names them."""
+    files = {re.sub(r"[.-]", "_", path.name): path for path in target.rglob("*.sql") if not has_statements(path)}
+    scripts = []
+    for path in target.rglob("*.swift") if files else []:
+        swift = path.read_text()
+        names = [name for name in re.findall(r"Text\.(\w+_sql)\b", swift) if not re.match(r"migration_\d", name)]
+        if names and re.search(r"\bSchema\(", swift):
+            namespaces = [(path, f"create schema if not exists {name}") for name in re.findall(r'namespace: "(\w+)"', swift)]
+            scripts.append(namespaces + [(files[name], files[name].read_text()) for name in names])
+    return scripts
+
+
+def apply(connection: psycopg.Connection, script: list[tuple[Path, str]]) -> str | None:
+    """Runs all parts or none. Returns the error."""
+    with connection.transaction():
+        for path, text in script:
+            try:
+                connection.execute(text.encode())
+            except psycopg.Error as error:
+                failure = f"{path}: error: {error}"
+                raise psycopg.Rollback() from error
+        return None
+    return failure

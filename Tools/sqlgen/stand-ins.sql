@@ -1,0 +1,1 @@
+-- Stand-ins for what some statements use but Debian's PostgreSQL lacks. They only let PostgreSQL describe these statements, and never run.
