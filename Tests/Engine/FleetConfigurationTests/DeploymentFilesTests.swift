@@ -83,7 +83,7 @@ struct DeploymentFilesTests {
     func documented() throws {
         let root = Self.configs.deletingLastPathComponent()
         var texts = [root.appending(path: "gaia"), root.appending(path: "README.md")]
-        for directory in ["docs", "docker", "configs"] {
+        for directory in ["docs", "docker", "configs", "Tests/Runner"] {
             let place = root.appending(path: directory)
             let files = try #require(FileManager.default.enumerator(at: place, includingPropertiesForKeys: nil))
             texts += files.compactMap { $0 as? URL }.filter { !$0.hasDirectoryPath }
