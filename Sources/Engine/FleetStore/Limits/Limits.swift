@@ -2,7 +2,7 @@ import FleetModel
 import PostgresClient
 
 /// A limit for one name, or for each name that matches a pattern.
-package struct LimitRule: Decodable, Sendable, Hashable {
+package struct LimitRule: Sendable, Hashable {
     package let name: String
     /// Units per second. Nil if the rate is not limited.
     package let rate: Double?
@@ -92,21 +92,21 @@ package enum PermitsAnswer: Sendable, Equatable {
 }
 
 /// A name, for `gaia limit list`.
-package struct LimitRecord: Decodable, Sendable, Hashable {
+package struct LimitRecord: Sendable, Hashable {
     package let name: String
     package let rate: Double?
     package let burst: Double?
     package let concurrency: Int?
     /// The permits that workers can use now, and how many more they want. For a subsystem, a type or a subject: its running jobs.
     package let held, short: Int
-    /// The jobs that wait for it in the backlog, counted up to 100,000.
-    package let waiting: Int
-    /// Why the limit may have no effect.
-    package let warning: String?
     /// Recently used units per second. Units used ten seconds ago count a third of those used now.
     package let used: Double
     package let closedUntil: String?
     package let reason: String?
+    /// The jobs that wait for it in the backlog, counted up to 100,000.
+    package let waiting: Int
+    /// Why the limit may have no effect.
+    package let warning: String?
 }
 
 // MARK: Fleet workers
@@ -115,16 +115,16 @@ extension FleetStore {
     /// Notifies workers that limits have changed (empty payload), or that permits may be free (the payload is the name).
     package static let limitChannel = "gaia_limit"
     /// The most rules and closed names that a worker reads. The database refuses requests for the other closed names.
-    static let limitRulesMax: Int32 = 10_000
+    static let limitRulesMax = 10_000
 
     package func limitRules() async throws -> LimitRules {
         var found = LimitRules()
-        let rows = try await pool.execute(SQL.limitRules, [.int32(Self.limitRulesMax)])
-        for (row, rule) in zip(rows, try rows.records(LimitRule.self)) {
-            if let closed = try row.get(4, as: Double?.self) {
-                found.closed.append((rule.name, .seconds(closed / 1_000)))
+        for row in try await pool.execute(SQL.limitRules(limit: Self.limitRulesMax)) {
+            if let pause = row.closed {
+                found.closed.append((row.name, pause))
             } else {
-                found.rules.append(rule)
+                found.rules.append(
+                    LimitRule(name: row.name, rate: row.rate, burst: row.burst, concurrency: row.concurrency))
             }
         }
         return found
@@ -136,21 +136,18 @@ extension FleetStore {
     /// - Returns: an answer for each, in the same order.
     /// - Throws: `PostgresError`. If the answer was lost, the granted units are lost too.
     package func takeUnits(_ requests: [UnitsRequest], by owner: WorkerEpoch) async throws -> [UnitsAnswer] {
-        let columns: [PostgresValue] = [
-            .textArray(requests.map(\.name)), .doubleArray(requests.map(\.first)),
-            .doubleArray(requests.map { $0.wait / .milliseconds(1) }), .doubleArray(requests.map(\.more)),
-            .doubleArray(requests.map(\.unused)),
-        ]
-        return try await pool.execute(SQL.limitTake, owner.values + columns).map { row -> UnitsAnswer in
-            let pause = Duration.seconds(try row.get(4, as: Double.self) / 1_000)
-            return switch try row.get(0, as: String.self) {
-            case "granted":
-                try .granted(units: row.get(1), ahead: row.get(2, as: Double.self) / 1_000, rate: row.get(3))
-            case "busy": .busy(pause: pause)
-            case "closed": .closed(pause: pause)
-            case "unlimited": .unlimited
-            case "fenced": .fenced
-            case let word: throw UnknownState(name: word)
+        let taking = SQL.limitTake(
+            worker: owner.worker, epoch: owner.epoch, names: requests.map(\.name), firsts: requests.map(\.first),
+            waitsMilliseconds: requests.map { $0.wait / .milliseconds(1) }, mores: requests.map(\.more),
+            unused: requests.map(\.unused))
+        return try await pool.execute(taking).map { row -> UnitsAnswer in
+            switch (row.answer, row.units, row.rate) {
+            case ("granted", let units?, let rate?): .granted(units: units, ahead: row.ahead, rate: rate)
+            case ("busy", _, _): .busy(pause: row.pause)
+            case ("closed", _, _): .closed(pause: row.pause)
+            case ("unlimited", _, _): .unlimited
+            case ("fenced", _, _): .fenced
+            default: throw UnknownState(name: row.answer)
             }
         }
     }
@@ -165,18 +162,18 @@ extension FleetStore {
     package func sharePermits(
         _ requests: [PermitsRequest], turn: Int64, by owner: WorkerEpoch
     ) async throws -> [PermitsAnswer] {
-        let report: [PostgresValue] = [
-            .int64(turn), .textArray(requests.map(\.name)), .int32Array(requests.map { Int32($0.used) }),
-            .int32Array(requests.map { Int32($0.wanted) }),
-        ]
-        return try await pool.execute(SQL.limitShare, owner.values + report).map { row -> PermitsAnswer in
-            switch try row.get(0, as: String.self) {
-            case "share": .share(try row.get(1, as: Int.self))
-            case "closed": .closed(pause: .milliseconds(try row.get(2, as: Int64.self)))
-            case "unlimited": .unlimited
-            case "late": .late
-            case "fenced": .fenced
-            case let word: throw UnknownState(name: word)
+        let report = SQL.limitShare(
+            worker: owner.worker, epoch: owner.epoch, turn: turn, names: requests.map(\.name),
+            used: requests.map(\.used),
+            wanted: requests.map(\.wanted))
+        return try await pool.execute(report).map { row -> PermitsAnswer in
+            switch (row.answer, row.permits, row.pause) {
+            case ("share", let permits?, _): .share(permits)
+            case ("closed", _, let pause?): .closed(pause: pause)
+            case ("unlimited", _, _): .unlimited
+            case ("late", _, _): .late
+            case ("fenced", _, _): .fenced
+            default: throw UnknownState(name: row.answer)
             }
         }
     }
@@ -201,40 +198,33 @@ extension FleetStore {
     ///   - concurrency: how many jobs can use the name at the same time. 0 removes this limit, nil leaves it as it is.
     /// - Throws: `PostgresError` with SQLSTATE 22023 for invalid values, and for a limit that can never have an effect.
     package func setLimit(_ name: String, rate: Double?, burst: Double? = nil, concurrency: Int? = nil) async throws {
-        func number(_ value: Double?) -> PostgresValue { value.map { .double($0) } ?? .null }
-        _ = try await call(
-            "gaia.limit_set",
-            [.text(name), number(rate), number(burst), concurrency.map { .int32(Int32(clamping: $0)) } ?? .null])
+        try await pool.execute(SQL.limitSet(name: name, rate: rate, burst: burst, concurrency: concurrency))
     }
 
     /// Why this limit may have no effect. Nil if nothing is known against it.
     package func limitWarning(_ name: String) async throws -> String? {
-        try await pool.execute(SQL.limitWarning, [.text(name)]).first.flatMap { try $0.get(0, as: String?.self) }
+        try await pool.execute(SQL.limitWarning(name: name)) ?? nil
     }
 
     /// - Returns: false if there was none.
     package func removeLimit(_ name: String) async throws -> Bool {
-        try await call("gaia.limit_remove", [.text(name)]).single().get(0)
+        try await pool.execute(SQL.limitRemove(name: name))
     }
 
     /// Closes names for the whole fleet.
     package func closeLimits(_ closings: [(name: String, pause: Duration)], reason: String) async throws {
         if closings.isEmpty { return }
-        _ = try await pool.execute(
-            SQL.limitClose,
-            [
-                .textArray(closings.map { $0.name }),
-                .int64Array(closings.map { max(1, $0.pause.milliseconds) }), .text(reason),
-            ])
+        let pauses = closings.map { max(.milliseconds(1), $0.pause) }
+        try await pool.execute(SQL.limitClose(reason: reason, names: closings.map(\.name), pauses: pauses))
     }
 
     /// - Returns: false if it was not closed.
     package func openLimit(_ name: String) async throws -> Bool {
-        try await call("gaia.limit_open", [.text(name)]).single().get(0)
+        try await pool.execute(SQL.limitOpen(name: name))
     }
 
     /// The limits, then other names that are closed or in use.
     package func limits() async throws -> [LimitRecord] {
-        try await pool.execute(SQL.limitList, [.int32(Int32(Self.limitsListedMax))]).records(LimitRecord.self)
+        try await pool.execute(SQL.limitList(limit: Self.limitsListedMax))
     }
 }

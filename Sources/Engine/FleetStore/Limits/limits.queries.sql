@@ -1,37 +1,52 @@
 -- How workers use limits, and how operators set them.
 
--- name: limitRules
+-- name: limitRules :many
+-- null: rate, burst, concurrency, closed_ms
 -- The limits that each worker keeps in memory: the rules, and the closed names with the remaining time.
--- $1 the most rows of each kind
-(select name, rate, burst, concurrency, null::float8 as closed_ms from gaia.limit_rule order by name limit $1)
+-- At most @limit rows of each kind.
+(select name, rate, burst, concurrency, null::float8 as closed_ms from gaia.limit_rule order by name limit @limit)
 union all
 (select name, null, null, null, (extract(epoch from until - clock_timestamp()) * 1000)::float8
-from gaia.limit_closed where until > clock_timestamp() order by until desc limit $1);
+from gaia.limit_closed where until > clock_timestamp() order by until desc limit @limit);
 
--- name: limitTake
+-- name: limitTake :many
+-- null: units, rate
 -- Requests units of rate limits for the jobs that wait in one worker.
--- $1 worker, $2 epoch; one array per column: $3 name, $4 units that the first waiting job still needs, $5 how long it can wait in ms,
--- $6 extra units that the worker could use, $7 unused units that it gives back
-select answer, units, ahead_ms, rate, pause_ms from gaia.limit_take($1, $2, $3, $4, $5, $6, $7) order by array_position($3, name);
+-- The arrays have the members of `UnitsRequest`.
+select answer, units, ahead_ms / 1000 as ahead, rate, pause_ms
+from gaia.limit_take(@worker, @epoch, @names, @firsts, @waits_milliseconds, @mores, @unused)
+order by array_position(@names, name);
 
--- name: limitShare
+-- name: limitShare :many
+-- null: permits, pause_ms
 -- Reports how many permits of each concurrency limit a worker uses and wants, and returns how many it can use.
--- $1 worker, $2 epoch, $3 the number of this report; one array per column: $4 name, $5 used, $6 wanted
-select answer, permits, pause_ms from gaia.limit_share($1, $2, $3, $4, $5, $6) order by array_position($4, name);
+-- @turn is the number of this report.
+select answer, permits, pause_ms from gaia.limit_share(@worker, @epoch, @turn, @names, @used, @wanted)
+order by array_position(@names, name);
 
--- name: limitWarning
--- $1 name
-select gaia.limit_warning(rule) from gaia.limit_rule rule where name = $1;
+-- name: limitSet :count
+-- null: @rate, @burst, @concurrency
+select gaia.limit_set(@name, @rate, @burst, @concurrency);
 
--- name: limitClose
+-- name: limitRemove :one
+select gaia.limit_remove(@name);
+
+-- name: limitOpen :one
+select gaia.limit_open(@name);
+
+-- name: limitWarning :optional
+-- null: warning
+select gaia.limit_warning(rule) as warning from gaia.limit_rule rule where name = @name;
+
+-- name: limitClose :count
 -- Blocks the use of these limit names for a while. We sort the names, so that two calls cannot deadlock.
--- $1 names, $2 for how many ms, $3 why
-select count(gaia.limit_close(name, gaia.from_ms(pause_ms), $3)::text) as closed
-from (select * from unnest($1::text[], $2::int8[]) as given (name, pause_ms) order by name) sorted;
+select count(gaia.limit_close(name, gaia.from_ms(pause_ms), @reason)::text) as closed
+from (select * from unnest(@names::text[], @pauses_ms::int8[]) as given (name, pause_ms) order by name) sorted;
 
--- name: limitList
+-- name: limitList :many
+-- returns: LimitRecord
+-- null: rate, burst, concurrency, warning, closed_until, reason
 -- Lists, for `gaia limit list`, every name that has a rule, is closed, is in use, or has jobs waiting for it.
--- $1 the most rows
 with permit as (
     select name, sum(held) filter (where gaia.epoch_lives(worker, epoch)) as held,
         sum(greatest(0, wanted - held)) filter (where gaia.epoch_lives(worker, epoch)) as short
@@ -69,7 +84,8 @@ select listed.name, rule.rate, rule.burst, rule.concurrency, coalesce(permit.hel
           and subject = substring(listed.name from '^subject\.[^.]*\.(.+)$')
         limit 100000) entry) as waiting,
     case when rule.name is not null then gaia.limit_warning(rule.*) end as warning
-from (select name from known order by not exists (select from gaia.limit_rule where limit_rule.name = known.name), name limit $1) listed
+from (
+    select name from known order by not exists (select from gaia.limit_rule where limit_rule.name = known.name), name limit @limit) listed
 left join running on running.name = listed.name
 left join gaia.limit_rule rule on rule.name = listed.name
 left join permit on permit.name = listed.name
@@ -77,13 +93,11 @@ left join bucket on bucket.name = listed.name
 left join gaia.limit_closed closed on closed.name = listed.name
 order by rule.name is null, listed.name;
 
--- name: limitOwned
+-- name: limitOwned :many
 -- Lists the names whose permits a worker uses or wants in this epoch, each with the number of the worker's last report on it.
--- $1 worker, $2 epoch
-select name, turn from gaia.limit_permit where worker = $1 and epoch = $2;
+select name, turn from gaia.limit_permit where worker = @worker and epoch = @epoch;
 
--- name: limitReturn
+-- name: limitReturn :count
 -- Frees the permits that limitOwned has found, unless the worker has sent a new report on them since.
--- $1 worker, $2 epoch, $3 names, $4 numbers of the reports
 delete from gaia.limit_permit
-where worker = $1 and epoch = $2 and (name, turn) in (select * from unnest($3::text[], $4::int8[]));
+where worker = @worker and epoch = @epoch and (name, turn) in (select * from unnest(@names::text[], @turns::int8[]));

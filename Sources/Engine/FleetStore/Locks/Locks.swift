@@ -73,7 +73,7 @@ package struct LockRecord: Sendable, Hashable, Codable {
 }
 
 /// A lock that an operator took away.
-package struct RevokedLock: Decodable, Sendable, Hashable {
+package struct RevokedLock: Sendable, Hashable {
     package let token: Int64
     package let holder: String
     package let worker: String?
@@ -96,11 +96,10 @@ extension FleetStore {
     /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again.
     package func requestLocks(_ requests: [LockRequest], by owner: WorkerEpoch) async throws -> [LockAnswer] {
         if requests.isEmpty { return [] }
-        let columns: [PostgresValue] = [
-            .textArray(requests.map(\.name)), .int64Array(requests.map(\.request)), .textArray(requests.map(\.holder)),
-            .int64Array(requests.map(\.wait.milliseconds)),
-        ]
-        let answers = try Self.answers(try await call("gaia.lock_enter", owner.values + columns))
+        let entering = SQL.lockEnter(
+            worker: owner.worker, epoch: owner.epoch, names: requests.map(\.name), requests: requests.map(\.request),
+            holders: requests.map(\.holder), waits: requests.map(\.wait))
+        let answers = try Self.answers(await pool.execute(entering))
         return requests.map { answers[$0.request] ?? .busy }
     }
 
@@ -109,7 +108,9 @@ extension FleetStore {
     /// - Returns: `held`, `waiting` or `gone` for each, in the same order.
     package func pollLocks(_ requests: [LockRequestID], by owner: WorkerEpoch) async throws -> [LockAnswer] {
         if requests.isEmpty { return [] }
-        let answers = try Self.answers(try await call("gaia.lock_look", Self.arguments(requests, owner)))
+        let looking = SQL.lockLook(
+            worker: owner.worker, epoch: owner.epoch, names: requests.map(\.name), requests: requests.map(\.request))
+        let answers = try Self.answers(await pool.execute(looking))
         return requests.map { answers[$0.request] ?? .gone }
     }
 
@@ -119,38 +120,33 @@ extension FleetStore {
     package func releaseLocks(_ requests: [LockRequestID], by owner: WorkerEpoch) async throws -> [LockReleaseAnswer] {
         if requests.isEmpty { return [] }
         var answers: [Int64: LockReleaseAnswer] = [:]
-        for row in try await call("gaia.lock_leave", Self.arguments(requests, owner)) {
-            let answer: LockReleaseAnswer
-            if try row.get(1, as: String.self) == "busy" {
-                answer = .busy
-            } else if let heir = try row.get(2, as: Int64?.self) {
-                answer = .passed(request: heir, token: try row.get(3))
+        let leaving = SQL.lockLeave(
+            worker: owner.worker, epoch: owner.epoch, names: requests.map(\.name), requests: requests.map(\.request))
+        for row in try await pool.execute(leaving) {
+            if row.answer == "busy" {
+                answers[row.request] = .busy
+            } else if let heir = row.heir, let token = row.heirToken {
+                answers[row.request] = .passed(request: heir, token: token)
             } else {
-                answer = .left
+                answers[row.request] = .left
             }
-            answers[try row.get(0)] = answer
         }
         return requests.map { answers[$0.request] ?? .busy }
     }
 
-    private static func arguments(_ requests: [LockRequestID], _ owner: WorkerEpoch) -> [PostgresValue] {
-        owner.values + [.textArray(requests.map(\.name)), .int64Array(requests.map(\.request))]
-    }
-
-    private static func answers(_ rows: PostgresRows) throws -> [Int64: LockAnswer] {
+    private static func answers(_ rows: [SQL.LockEnterRow]) throws -> [Int64: LockAnswer] {
         var answers: [Int64: LockAnswer] = [:]
         for row in rows {
-            let request: Int64 = try row.get(0)
-            answers[request] =
-                switch try row.get(1, as: String.self) {
-                case "held": .held(token: try row.get(2))
-                case "waiting": .waiting
-                case "refused": .refused
-                case "crowded": .crowded
-                case "busy": .busy
-                case "fenced": .fenced
-                case "gone": .gone
-                case let name: throw UnknownState(name: name)
+            answers[row.request] =
+                switch (row.answer, row.token) {
+                case ("held", let token?): .held(token: token)
+                case ("waiting", _): .waiting
+                case ("refused", _): .refused
+                case ("crowded", _): .crowded
+                case ("busy", _): .busy
+                case ("fenced", _): .fenced
+                case ("gone", _): .gone
+                default: throw UnknownState(name: row.answer)
                 }
         }
         return answers
@@ -167,24 +163,21 @@ extension FleetStore {
     ///   - wait: how long the request stays in the queue; 100 ms to a day.
     /// - Returns: a number for ``holdsLock(_:number:)``. When that returns true, the number is the lock's token.
     package func queueForLock(_ name: String, holder: String, lease: Duration, wait: Duration) async throws -> Int64 {
-        let values: [PostgresValue] = [
-            .text(name), .text(holder), .int64(lease.milliseconds), .int64(wait.milliseconds),
-        ]
-        return try await pool.execute(SQL.lockQueue, values).single().get(0)
+        try await pool.execute(SQL.lockQueue(name: name, holder: holder, lease: lease, wait: wait))
     }
 
     /// Whether the request with this number holds the lock now.
     ///
     /// - Throws: `PostgresError` with the state `LK001` if the request no longer waits.
     package func holdsLock(_ name: String, number: Int64) async throws -> Bool {
-        try await call("gaia.lock_poll", [.text(name), .int64(number)]).single().get(0)
+        try await pool.execute(SQL.lockPoll(name: name, number: number))
     }
 
     /// Renews the lease, from now on.
     ///
     /// - Returns: false if the lock is no longer held with this token.
     package func renewLock(_ name: String, token: Int64, lease: Duration) async throws -> Bool {
-        try await pool.execute(SQL.lockRenew, [.text(name), .int64(token), .int64(lease.milliseconds)]).single().get(0)
+        try await pool.execute(SQL.lockRenew(name: name, token: token, lease: lease))
     }
 
     /// Releases a lock, or leaves its queue.
@@ -192,7 +185,7 @@ extension FleetStore {
     /// - Returns: false if there was nothing with this token.
     @discardableResult
     package func unlock(_ name: String, token: Int64) async throws -> Bool {
-        try await call("gaia.lock_release", [.text(name), .int64(token)]).single().get(0)
+        try await pool.execute(SQL.lockRelease(name: name, token: token))
     }
 }
 
@@ -204,8 +197,7 @@ extension FleetStore {
 
     /// The locks that are held, by name. Includes locks of dead holders until they are taken over.
     package func locks(named name: String? = nil) async throws -> [LockRecord] {
-        try await pool.execute(SQL.lockList, [.optional(name), .int64(Int64(Self.locksListedMax))]).records(
-            LockRecord.self)
+        try await pool.execute(SQL.lockList(name: name, limit: Self.locksListedMax))
     }
 
     /// Takes a lock away from its holder. Waits for a guarded write that is running.
@@ -213,6 +205,6 @@ extension FleetStore {
     /// - Parameter token: take it only if it is held with this token; nil for any.
     /// - Returns: the lock that was taken, or nil.
     package func forceLock(_ name: String, token: Int64? = nil) async throws -> RevokedLock? {
-        try await pool.execute(SQL.lockForce, [.text(name), .optional(token)]).records(RevokedLock.self).first
+        try await pool.execute(SQL.lockForce(name: name, token: token))
     }
 }

@@ -1,34 +1,61 @@
 -- How workers, services and operators use locks.
 
--- name: lockQueue
--- Joins the queue for a lock, for a holder that is not a fleet worker. $1 name, $2 holder, $3 lease in ms, $4 wait in ms
-select gaia.lock_queue($1, $2, gaia.from_ms($3), gaia.from_ms($4)) as number;
+-- name: lockEnter :many
+-- null: token
+-- A worker requests locks.
+select request, answer, token from gaia.lock_enter(@worker, @epoch, @names, @requests, @holders, @waits_ms);
 
--- name: lockRenew
--- Renews the lease from now on. $1 name, $2 token, $3 lease in ms
-select gaia.lock_renew($1, $2, gaia.from_ms($3)) as held;
+-- name: lockLook :many
+-- returns: SQL.LockEnterRow
+-- null: token
+-- A worker reads the state of its waiting requests.
+select request, answer, token from gaia.lock_look(@worker, @epoch, @names, @requests);
 
--- name: lockForce
--- An operator takes a lock away. $1 name, $2 token, or null for any
-select forced.token, forced.holder, worker.name as worker, forced.acquired_at, heir_token as new_token, heir_holder as new_holder
-from gaia.lock_force($1, $2) forced
+-- name: lockLeave :many
+-- null: heir, heir_token
+-- A worker releases locks, and withdraws requests.
+select request, answer, heir, heir_token from gaia.lock_leave(@worker, @epoch, @names, @requests);
+
+-- name: lockQueue :one
+-- Joins the queue for a lock, for a holder that is not a fleet worker.
+select gaia.lock_queue(@name, @holder, gaia.from_ms(@lease_ms), gaia.from_ms(@wait_ms)) as number;
+
+-- name: lockPoll :one
+select gaia.lock_poll(@name, @number);
+
+-- name: lockRelease :one
+select gaia.lock_release(@name, @token);
+
+-- name: lockRenew :one
+-- Renews the lease from now on.
+select gaia.lock_renew(@name, @token, gaia.from_ms(@lease_ms)) as held;
+
+-- name: lockForce :optional
+-- returns: RevokedLock
+-- null: @token, worker, new_holder, new_token
+-- An operator takes a lock away.
+-- Without @token, we take it whoever holds it.
+select forced.token, forced.holder, worker.name as worker, forced.acquired_at, heir_holder as new_holder, heir_token as new_token
+from gaia.lock_force(@name, @token) forced
 left join gaia.worker on worker.id = forced.worker;
 
--- name: lockList
+-- name: lockList :many
+-- returns: LockRecord
+-- null: @name, worker, until
 -- Lists the locks. `live` is false if the holder is gone: that lock is free, although its row has not been removed yet.
--- $1 a name, or null for all; $2 the most rows
+-- Without @name, we list all.
 select lock.name, lock.token, lock.holder, worker.name as worker, lock.acquired_at, coalesce(lock.expires_at, worker.lease_until) as until,
     gaia.lock_lives(lock.worker, lock.epoch, lock.expires_at) as live,
     (select count(*) from gaia.lock_waiter waiter where waiter.name = lock.name) as waiters
 from gaia.lock
 left join gaia.worker on worker.id = lock.worker
-where $1::text is null or lock.name = $1
+where @name::text is null or lock.name = @name
 order by lock.name
-limit $2;
+limit @limit;
 
--- name: lockOwned
+-- name: lockOwned :many
+-- not null: request
 -- Lists the locks that a worker holds or waits for in this epoch.
--- $1 worker, $2 epoch
-select name, request, true as is_held from gaia.lock where worker = $1 and epoch = $2
+select name, request, true as is_held from gaia.lock where worker = @worker and epoch = @epoch
 union all
-select name, request, false from gaia.lock_waiter where worker = $1 and epoch = $2;
+select name, request, false from gaia.lock_waiter where worker = @worker and epoch = @epoch;

@@ -48,15 +48,15 @@ package struct CronSchedule: Sendable {
 }
 
 /// A schedule as the ledger has it. Times are ISO 8601 in UTC.
-package struct CronRecord: Decodable, Sendable {
+package struct CronRecord: Sendable {
     package let name, expression, zone, type, payload, catchUp, overlap: String
     package let replyTo, correlationID, subject, backoff: String?
     package let attemptsMax: Int?
     package let deadline, expiresIn: Duration?
     package let priority: Int
-    private let groupName: String?
-    private let groupSkips: Bool
-    private let debounce, debounceMax: Duration?
+    let groupName: String?
+    let groupSkips: Bool
+    let debounce, debounceMax: Duration?
     package let paused: Bool
     /// Why the leader has paused it.
     package let fault: String?
@@ -64,7 +64,7 @@ package struct CronRecord: Decodable, Sendable {
     package let lastAt: String?
     /// The job that its due tick waits for, as `SUBSYSTEM/KEY`.
     package let waitsFor: String?
-    private let lateSeconds: Double
+    let lateSeconds: Double
     /// How many ticks it has skipped since it was added.
     package let skipped: Int
     /// How many runs have failed since the last one that succeeded, among those that ``ScheduledRun`` keeps.
@@ -176,7 +176,7 @@ extension SkippedTick.Reason {
 }
 
 /// A schedule that raises an alarm.
-package struct CronProblem: Decodable, Sendable, Equatable {
+package struct CronProblem: Sendable, Equatable {
     package let name: String
     /// Nil unless it is overdue.
     package let overdueSeconds: Double?
@@ -211,47 +211,41 @@ extension FleetStore {
     @discardableResult
     package func put(_ schedule: CronSchedule) async throws -> CronPutAnswer {
         let (job, cron) = (schedule.job, schedule.cron)
-        let sender = PostgresValue.text(job.producer ?? "sql")
+        let sender = job.producer ?? "sql"
         if let stored = try await self.schedule(named: job.key), schedule.isSame(as: stored) {
             // The application can have a new token, and the grants of a removed one are not known.
-            try await pool.execute(SQL.cronSetSender, [.text(job.key), sender, .text(stored.payload)])
+            try await pool.execute(SQL.cronSetSender(sender: sender, name: job.key, payload: stored.payload))
             return CronPutAnswer(isChanged: false, nextAt: stored.nextAt, isPaused: stored.paused, skipped: 0)
         }
         if job.needsBacklog, try await !knownTypes().fairSubsystems.contains(job.type.subsystem) {
             throw InvalidJobDocument(job.modeRefusal)
         }
-        let clock = try await pool.execute(SQL.zoneNow, [.text(cron.zone)])
-        guard let text = try clock.first?.get(0, as: String.self), let now = CivilMinute(text),
+        guard let text = try await pool.execute(SQL.zoneNow(zone: cron.zone)), let now = CivilMinute(text),
             let first = cron.expression.next(after: now)
         else { throw UnknownZone(zone: cron.zone, closest: try await zone(like: cron.zone)) }
         return try await pool.withTransaction { session in
-            var movesTicks = false
-            if try await !session.execute(SQL.cronLock, [.text(job.key)]).isEmpty {
-                let stored = try await session.execute(SQL.cronShow, [.text(job.key)]).records(CronRecord.self)[0]
-                movesTicks = !schedule.hasTimes(of: stored)
-            }
+            let (locked, stored) = try await session.execute(
+                SQL.cronLock(name: job.key).and(SQL.cronShow(name: job.key)))
+            let movesTicks = locked != nil && stored.map(schedule.hasTimes) == false
             let skipped = movesTicks ? try await skipDueTicks(of: job.key, session) : 0
-            let values: [PostgresValue] = [
-                .text(job.key), .text(cron.expression.description), .text(cron.zone), .text(job.type.name),
-                .text(schedule.payload), .text(cron.catchUp.rawValue), .text(cron.overlap.rawValue),
-                .text(first.description), .bool(cron.expression.isEveryHour), .bool(movesTicks), .optional(job.replyTo),
-                .optional(job.correlationID), .optional(job.subject), .int32(Int32(job.attemptsMax ?? 0)),
-                .milliseconds(job.deadline), .optional(job.backoff?.description),
-            ]
-            let options: [PostgresValue] = [
-                .int32(Int32(clamping: job.priority)), .optional(job.group?.name), .bool(job.group?.onFailure == .skip),
-                .milliseconds(job.group?.debounce?.quietTime), .milliseconds(job.group?.debounce?.delayMax),
-                .milliseconds(job.expiry?.duration), sender,
-            ]
-            let row = try await session.execute(SQL.cronPut, values + options).single()
-            return try CronPutAnswer(
-                isChanged: true, nextAt: row.get("next_at"), isPaused: row.get("paused"), skipped: skipped)
+            let row = try await session.execute(
+                SQL.cronPut(
+                    name: job.key, expression: cron.expression.description, zone: cron.zone, type: job.type.name,
+                    payload: schedule.payload, catchUp: cron.catchUp.rawValue, overlap: cron.overlap.rawValue,
+                    firstTick: first.description, isHourly: cron.expression.isEveryHour, replyTo: job.replyTo,
+                    correlationID: job.correlationID, subject: job.subject, attemptsMax: job.attemptsMax ?? 0,
+                    deadline: job.deadline,
+                    backoff: job.backoff?.description, priority: job.priority, groupName: job.group?.name,
+                    groupSkips: job.group?.onFailure == .skip, debounce: job.group?.debounce?.quietTime,
+                    debounceMax: job.group?.debounce?.delayMax, expiresIn: job.expiry?.duration, sender: sender,
+                    movesTicks: movesTicks))
+            return CronPutAnswer(isChanged: true, nextAt: row.nextAt.iso8601, isPaused: row.paused, skipped: skipped)
         }
     }
 
     /// The zone with the most similar name. Also finds a zone if only its city was given.
     private func zone(like name: String) async throws -> String? {
-        let names: [String] = try await pool.execute(SQL.zoneNames, []).map { try $0.get(0) }
+        let names = try await pool.execute(SQL.zoneNames())
         if let closest = names.closest(to: name) { return closest }
         func city(_ zone: String) -> String { zone.split(separator: "/").last?.lowercased() ?? "" }
         guard let meant = names.map(city).closest(to: city(name)) else { return nil }
@@ -260,44 +254,43 @@ extension FleetStore {
 
     /// Schedules in the order of their names, beginning after `name`.
     package func schedules(after name: String = "", atMost limit: Int = .max) async throws -> [CronRecord] {
-        try await pool.execute(SQL.cronPage, [.text(name), .limit(limit)]).records(CronRecord.self)
+        try await pool.execute(SQL.cronPage(after: name, limit: limit))
     }
 
     package func schedule(named name: String) async throws -> CronRecord? {
-        try await pool.execute(SQL.cronShow, [.text(name)]).records(CronRecord.self).first
+        try await pool.execute(SQL.cronShow(name: name))
     }
 
     /// The latest skipped ticks of a schedule, newest first.
     package func skippedTicks(of name: String, atMost limit: Int = SkippedTick.keptMax) async throws -> [SkippedTick] {
-        try await pool.execute(SQL.cronSkips, [.text(name), .limit(limit)]).map { row in
-            SkippedTick(
-                tick: try row.get(0),
-                reason: try SkippedTick.Reason(stored: row.get(1)),
-                job: try row.get(2, as: String?.self).map(Self.identity(ofScheduled:)))
+        try await pool.execute(SQL.cronSkips(name: name, limit: limit)).map { row in
+            try SkippedTick(
+                tick: row.tick.iso8601, reason: .init(stored: row.reason), job: row.job.map(Self.identity(ofScheduled:))
+            )
         }
     }
 
     /// The latest runs of each of these schedules, newest first.
     package func latestRuns(ofSchedules names: [String]) async throws -> [ExactText: [ScheduledRun]] {
         var runs: [ExactText: [ScheduledRun]] = [:]
-        for row in try await pool.execute(SQL.cronResults, [.textArray(names)]) {
+        for row in try await pool.execute(SQL.cronResults(names: names)) {
             let run = try ScheduledRun(
-                run: row.get("run"), at: row.get("at"), state: .init(stored: row.get("state")),
-                job: row.get("job", as: String?.self).map(Self.identity(ofScheduled:)), code: row.get("code"),
-                hasJobs: row.get("has_jobs"))
-            runs[ExactText(try row.get("name", as: String.self)), default: []].append(run)
+                run: row.run, at: row.at.iso8601, state: .init(stored: row.state),
+                job: row.job.map(Self.identity(ofScheduled:)),
+                code: row.code, hasJobs: row.hasJobs)
+            runs[ExactText(row.name), default: []].append(run)
         }
         return runs
     }
 
     /// Notes how the runs of schedules are doing: see `gaia.judge_cron_runs`.
     package func judgeScheduledRuns(term: Int64) async throws {
-        _ = try await call("gaia.judge_cron_runs", [.int64(term)])
+        try await pool.execute(SQL.cronJudgeRuns(term: term))
     }
 
     package func scheduleProblems() async throws -> [CronProblem] {
-        let values: [PostgresValue] = [.double(CronProblem.overdueAfter / .seconds(1)), .limit(FleetOverview.countMax)]
-        return try await pool.execute(SQL.cronProblems, values).records(CronProblem.self)
+        try await pool.execute(
+            SQL.cronProblems(overdueSeconds: CronProblem.overdueAfter / .seconds(1), limit: FleetOverview.countMax))
     }
 
     /// Creates a job of a schedule now, also if the schedule is paused. Its next tick stays.
@@ -305,20 +298,20 @@ extension FleetStore {
     /// - Parameter id: becomes part of the job's key.
     /// - Returns: nil if there is no schedule with this name.
     package func runSchedule(_ name: String, id: String, ignoresOverlap: Bool = false) async throws -> CronRunAnswer? {
-        try await call("gaia.cron_run", [.text(name), .text(id), .bool(ignoresOverlap)]).first.map { row in
-            try CronRunAnswer(outcome: .init(stored: row.get(0)), job: Self.identity(ofScheduled: row.get(1)))
+        try await pool.execute(SQL.cronRun(name: name, id: id, ignoresOverlap: ignoresOverlap)).map { row in
+            try CronRunAnswer(outcome: .init(stored: row.outcome), job: Self.identity(ofScheduled: row.job))
         }
     }
 
     /// - Returns: false if there is no schedule with this name.
     package func removeSchedule(_ name: String) async throws -> Bool {
-        try await !pool.execute(SQL.cronRemove, [.text(name)]).isEmpty
+        try await pool.execute(SQL.cronRemove(name: name)) > 0
     }
 
     /// - Parameter fault: why the leader pauses it. A changed schedule ends such a pause.
     /// - Returns: false if there is no schedule with this name.
     package func pauseSchedule(_ name: String, _ isPaused: Bool, fault: String? = nil) async throws -> Bool {
-        try await !pool.execute(SQL.cronPause, [.text(name), .bool(isPaused), .optional(fault)]).isEmpty
+        try await pool.execute(SQL.cronPause(paused: isPaused, fault: fault, name: name)) > 0
     }
 
     /// Reads `SUBSYSTEM/KEY`.

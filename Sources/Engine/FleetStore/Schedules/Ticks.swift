@@ -1,16 +1,22 @@
 import FleetModel
 import PostgresClient
 
-/// The oldest due tick of a schedule. The program computes local times from the expression; `gaia.cron_tick` turns them into
-/// moments, and decides.
+/// The oldest due tick of a schedule.
+///
+/// The program computes local times from the expression. The database turns them into moments, so that all dispatchers use the same
+/// rules of time zones. The program then counts the outdated ticks, and `gaia.cron_tick` skips them or creates a job.
 package struct DueTick: Sendable {
     package let name: String
     fileprivate let expression: CronExpression
     fileprivate let zone: String
     fileprivate let at: PostgresTimestamp
     private let tick, now: CivilMinute
+    fileprivate let catchUp: CronCatchUp
+    /// The job of an earlier run that it waits for.
+    fileprivate let waitsFor: String?
+
     /// Whether it creates a job however many ticks are due after it.
-    fileprivate let ignoresLaterTicks: Bool
+    fileprivate var ignoresLaterTicks: Bool { catchUp == .all && waitsFor == nil }
 
     /// With `catch_up: all`, at most this many ticks wait for an earlier run.
     package static let waitingMax = 1_000
@@ -18,34 +24,29 @@ package struct DueTick: Sendable {
     fileprivate static let followingMax = 2 * waitingMax
 
     /// - Throws: ``InvalidSchedule``.
-    fileprivate init(_ row: PostgresRow) throws {
-        let name: String = try row.get("name")
-        func time(_ column: String) throws -> CivilMinute {
+    fileprivate init(_ row: SQL.CronDueRow) throws {
+        func time(_ text: String?) throws -> CivilMinute {
             // Null if the database does not know the zone, or no longer.
-            guard let time = CivilMinute(try row.get(column, as: String?.self) ?? "") else {
-                throw InvalidSchedule(name: name, reason: "its time zone is unknown, or its time is invalid")
+            guard let time = text.flatMap({ CivilMinute($0) }) else {
+                throw InvalidSchedule(name: row.name, reason: "its time zone is unknown, or its time is invalid")
             }
             return time
         }
-        self.name = name
+        (name, zone, at, waitsFor) = (row.name, row.zone, row.nextAt, row.waitsFor)
+        catchUp = try CronCatchUp(stored: row.catchUp)
         do {
-            expression = try CronExpression(row.get("expression"))
-            _ = try JobType(validating: row.get("type"))
-            (zone, at) = try (row.get("zone"), row.get("next_at"))
-            (tick, now) = try (time("local_tick"), time("local_now"))
-            let waitsFor: String? = try row.get("waits_for")
-            ignoresLaterTicks = try row.get("catch_up", as: String.self) == CronCatchUp.all.rawValue && waitsFor == nil
+            expression = try CronExpression(row.expression)
+            _ = try JobType(validating: row.type)
+            (tick, now) = try (time(row.localTick), time(row.localNow))
         } catch let error as InvalidCronExpression {
-            throw InvalidSchedule(name: name, reason: error.description)
+            throw InvalidSchedule(name: row.name, reason: error.description)
         } catch let error as JobTypeError {
-            throw InvalidSchedule(name: name, reason: error.description)
-        } catch  where DatabaseFault.isData(error) {
-            throw InvalidSchedule(name: name, reason: "\(error)")
+            throw InvalidSchedule(name: row.name, reason: error.description)
         }
     }
 
     /// The local times of the ticks after this one, up to the first that is not due.
-    fileprivate func following(atMost limit: Int) throws -> PostgresValue {
+    fileprivate func following(atMost limit: Int) throws -> [String] {
         var times: [CivilMinute] = []
         repeat {
             guard let next = expression.next(after: times.last ?? tick) else {
@@ -53,7 +54,31 @@ package struct DueTick: Sendable {
             }
             times.append(next)
         } while times.count < limit && times[times.count - 1] <= now
-        return .textArray(times.map(\.description))
+        return times.map(\.description)
+    }
+}
+
+extension CronCatchUp {
+    /// With `catch_up: skip`, a tick is missed when it is older than this.
+    private static let missedAfterMicroseconds: Int64 = 60_000_000
+
+    /// How many of the first ticks are too old to create a job.
+    ///
+    /// - Parameters:
+    ///   - ticks: a schedule's next ticks, in their order. The last one is never outdated, because it becomes the next tick.
+    ///   - isWaiting: whether the first tick waits for an earlier run.
+    package func outdated(among ticks: [PostgresTimestamp], at now: PostgresTimestamp, isWaiting: Bool) -> Int {
+        let due = ticks.count { $0 <= now }
+        let missedBefore = now.microsecondsSinceUnixEpoch - Self.missedAfterMicroseconds
+        let outdated =
+            switch (self, isWaiting) {
+            case (.all, false): 0
+            case (.all, true): due - DueTick.waitingMax
+            // A tick that waits for an earlier run was not missed. So we keep the latest due tick, even with `skip`.
+            case (.last, _), (.skip, true): due - 1
+            case (.skip, false): ticks.count { $0.microsecondsSinceUnixEpoch < missedBefore }
+            }
+        return max(0, min(outdated, ticks.count - 1))
     }
 }
 
@@ -86,26 +111,30 @@ package struct InvalidSchedule: Error, CustomStringConvertible {
 extension FleetStore {
     /// - Throws: ``InvalidSchedule`` if one of them is invalid, and `PostgresError`.
     package func dueTicks(atMost limit: Int) async throws -> [DueTick] {
-        try await pool.execute(SQL.cronDue, [.int32(Int32(limit))]).map(DueTick.init)
+        try await pool.execute(SQL.cronDue(limit: limit)).map(DueTick.init)
     }
 
     /// Skips the outdated ticks of a schedule, or else decides about this tick.
     ///
     /// - Returns: nothing if the tick still waits, or another dispatcher has handled it.
     package func handle(_ tick: DueTick, term: Int64) async throws -> [TickOutcome] {
-        let values: [PostgresValue] = [
-            .int64(term), .text(tick.name), .timestamp(tick.at), .text(tick.expression.description), .text(tick.zone),
-            try tick.following(atMost: tick.ignoresLaterTicks ? 1 : DueTick.followingMax),
-            .bool(tick.expression.isEveryHour), .int32(Int32(DueTick.waitingMax)),
-        ]
+        let following = try tick.following(atMost: tick.ignoresLaterTicks ? 1 : DueTick.followingMax)
         do {
-            return try await pool.execute(SQL.cronTick, values).map { row in
+            let moments = try await pool.execute(
+                SQL.cronMoments(
+                    tick: tick.at, zone: tick.zone, following: following, isHourly: tick.expression.isEveryHour))
+            let handling = SQL.cronTick(
+                term: term, name: tick.name, expression: tick.expression.description, zone: tick.zone,
+                catchUp: tick.catchUp.rawValue,
+                waitsFor: tick.waitsFor, ticks: moments.ticks,
+                outdated: tick.catchUp.outdated(among: moments.ticks, at: moments.now, isWaiting: tick.waitsFor != nil))
+            return try await pool.execute(handling).map { row in
                 let kinds: [String: TickOutcome.Kind] = ["created": .created, "waiting": .waiting, "locked": .locked]
-                let word: String = try row.get("outcome")
                 return TickOutcome(
-                    kind: try kinds[word] ?? .skipped(SkippedTick.Reason(stored: word)), count: try row.get("ticks"),
-                    first: try row.get("first_tick"), last: try row.get("last_tick"),
-                    job: try row.get("job", as: String?.self).map(Self.identity(ofScheduled:)))
+                    kind: try kinds[row.outcome] ?? .skipped(SkippedTick.Reason(stored: row.outcome)),
+                    count: Int(row.ticks),
+                    first: row.firstTick.iso8601, last: row.lastTick.iso8601,
+                    job: row.job.map(Self.identity(ofScheduled:)))
             }
         } catch  where DatabaseFault.isData(error) {
             throw InvalidSchedule(name: tick.name, reason: "\(error)")
@@ -118,19 +147,17 @@ extension FleetStore {
     func skipDueTicks(of name: String, _ session: PostgresSession) async throws -> Int {
         var skipped = 0
         for _ in 0..<10 {
-            let row = try await session.execute(SQL.cronLock, [.text(name)]).single()
-            guard try row.get("is_due", as: Bool.self) else { break }
-            let values: [PostgresValue]
+            guard let row = try await session.execute(SQL.cronLock(name: name)), row.isDue else { break }
             do {
                 let tick = try DueTick(row)
-                values = [
-                    .text(name), try tick.following(atMost: DueTick.followingMax), .bool(tick.expression.isEveryHour),
-                ]
+                let following = try tick.following(atMost: DueTick.followingMax)
+                skipped += Int(
+                    try await session.execute(
+                        SQL.cronRetire(following: following, isHourly: tick.expression.isEveryHour, name: name)))
             } catch is InvalidSchedule {
                 // Its ticks cannot be computed, and the caller is about to correct it.
                 break
             }
-            skipped += Int(try await session.execute(SQL.cronRetire, values).single().get(0, as: Int64.self))
         }
         return skipped
     }

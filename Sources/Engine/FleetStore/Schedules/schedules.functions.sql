@@ -43,17 +43,17 @@ $$;
 
 -- Returns a schedule's ticks, from `next_at` up to the first that is not due yet. `following` has the local times of the ticks after
 -- `next_at`. We stop early if a clock change moves a tick, because the caller computed the later times without knowing of that change.
-create or replace function gaia.cron_ticks(schedule gaia.cron, following timestamp[], is_hourly boolean) returns timestamptz[]
+create or replace function gaia.cron_ticks(next_at timestamptz, zone text, following timestamp[], is_hourly boolean) returns timestamptz[]
 language plpgsql stable as $$
 declare
-    tick timestamptz := schedule.next_at;
+    tick timestamptz := next_at;
     ticks timestamptz[] := array[tick];
     local_time timestamp;
 begin
     foreach local_time in array following loop
-        tick := gaia.cron_moment(tick, schedule.zone, local_time, is_hourly);
+        tick := gaia.cron_moment(tick, zone, local_time, is_hourly);
         ticks := ticks || tick;
-        exit when tick > now() or tick at time zone schedule.zone <> local_time;
+        exit when tick > now() or tick at time zone zone <> local_time;
     end loop;
     return ticks;
 end $$;
@@ -209,40 +209,32 @@ begin
     return judged;
 end $$;
 
--- Handles a due schedule. If its oldest ticks are too old to catch up on, we only skip those. Otherwise the oldest tick creates its job,
--- waits or is skipped. We act only if the term and the tick are still current, so a repeated call is harmless. No row means nothing new.
+-- Handles a due schedule. `ticks` comes from gaia.cron_ticks, and its first `outdated` are too old to catch up on. If there are such ticks,
+-- we only skip those. Otherwise the oldest tick creates its job, waits or is skipped. We act only if the term is current, and the schedule
+-- is still as the caller has read it. So a repeated call is harmless. No row means nothing new.
 --
 -- An application's open transaction may have inserted a job with the tick's key, and our insert would wait for it. PostgreSQL has no
 -- `skip locked` for inserts, so we set a lock timeout of 1 ms, and the leader tries again after a second.
 create or replace function gaia.cron_tick(
-    the_term bigint, the_name text, the_tick timestamptz, the_expression text, the_zone text, following timestamp[],
-    is_hourly boolean, waiting_max integer
+    the_term bigint, the_name text, the_expression text, the_zone text, the_catch_up text, the_waits_for text, ticks timestamptz[],
+    outdated integer
 ) returns setof gaia.cron_outcome
 language plpgsql set lock_timeout = '1ms' as $$
 declare
     schedule gaia.cron;
-    ticks timestamptz[];
-    due integer;
-    outdated integer;
+    the_tick constant timestamptz := ticks[1];
     predecessor text;
     the_key text := 'cron/' || the_name || '/' || to_char(the_tick at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI"Z"');
     the_job text;
     is_created boolean;
 begin
     select * into schedule from gaia.cron
-    where name = the_name and next_at = the_tick and expression = the_expression and zone = the_zone and not paused
-      and exists (select from gaia.leader where term = the_term)
+    where name = the_name and next_at = the_tick and expression = the_expression and zone = the_zone and catch_up = the_catch_up
+      and waits_for is not distinct from the_waits_for and not paused and exists (select from gaia.leader where term = the_term)
     for no key update skip locked;
     if not found then
         return;
     end if;
-    ticks := gaia.cron_ticks(schedule, following, is_hourly);
-    due := (select count(*) from unnest(ticks) tick where tick <= now());
-    outdated := least(cardinality(ticks) - 1, case
-        when schedule.catch_up = 'all' then case when schedule.waits_for is null then 0 else due - waiting_max end
-        -- A tick that waits for an earlier job was not missed. So we keep the latest due tick, even with catch_up 'skip'.
-        when schedule.catch_up = 'last' or schedule.waits_for is not null then due - 1
-        else (select count(*) from unnest(ticks) tick where tick < now() - interval '1 minute') end);
     if outdated > 0 then
         return query select * from gaia.cron_skip_ticks(
             schedule, ticks, outdated, case when schedule.waits_for is null then 'missed' else 'overlap' end, schedule.waits_for);

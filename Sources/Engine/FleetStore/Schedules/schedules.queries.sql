@@ -1,10 +1,10 @@
 -- Schedules: the leader's ticks, and what operators do with schedules.
 
--- name: cronDue
+-- name: cronDue :many
+-- null: local_tick, local_now
 -- Locks and returns the due schedules, with their zones' local times. The schedule that has waited longest for the leader comes first, so
 -- that one with many due ticks cannot starve the others.
--- $1 maximum number of schedules
-select name, expression, zone, type, catch_up, next_at, waits_for,
+select name, expression, zone, type, catch_up, next_at, waits_for, next_at <= now() as is_due,
     to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI') as local_tick,
     to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI') as local_now
 from gaia.cron
@@ -12,27 +12,39 @@ where next_at <= now() and not paused
   and (retry_at is null or retry_at <= now()
     or waits_for is not null and not gaia.is_unfinished(split_part(waits_for, '/', 1), substr(waits_for, strpos(waits_for, '/') + 1)))
 order by greatest(next_at, checked_at, retry_at)
-limit $1
+limit @limit
 for no key update skip locked;
 
--- name: cronTick
--- $1 term, $2 name, $3 tick, $4 expression, $5 zone, $6 the following ticks in local time, $7 whether the schedule is hourly,
--- $8 how many ticks can wait for an earlier job before the oldest are skipped
-select * from gaia.cron_tick($1, $2, $3, $4, $5, $6::text[]::timestamp[], $7, $8);
+-- name: cronMoments :one
+-- Converts a schedule's ticks to moments, by the database's rules of time zones. @following has the local times of the ticks after @tick.
+select gaia.cron_ticks(@tick, @zone, @following::text[]::timestamp[], @is_hourly) as ticks, now();
 
--- name: cronPut
--- Adds or changes a schedule. If its times change ($10), we reset its next tick. If the leader had paused the schedule because of a fault,
--- we resume it. A pause by an operator stays.
--- $1 name, $2 expression, $3 zone, $4 type, $5 payload, $6 catch up, $7 overlap, $8 first tick in local time, $9 whether the schedule
--- is hourly, $10 whether its times change, $11 reply-to, $12 correlation id, $13 subject, $14 attempts at most, $15 deadline in ms,
--- $16 backoff, $17 priority, $18 group, $19 whether the group skips a failure, $20 debounce and $21 its longest delay in ms,
--- $22 expiry in ms, $23 sender
+-- name: cronTick :many
+-- null: @waits_for, job
+select outcome, ticks, first_tick, last_tick, job
+from gaia.cron_tick(
+    the_term => @term, the_name => @name, the_expression => @expression, the_zone => @zone, the_catch_up => @catch_up,
+    the_waits_for => @waits_for, ticks => @ticks, outdated => @outdated);
+
+-- name: cronRun :optional
+select outcome, job from gaia.cron_run(@name, @id, @ignores_overlap);
+
+-- name: cronJudgeRuns :count
+select gaia.judge_cron_runs(@term);
+
+-- name: cronPut :one
+-- null: @reply_to, @correlation_id, @subject, @deadline_ms, @backoff, @group_name, @debounce_ms, @debounce_max_ms, @expires_in_ms
+-- Adds or changes a schedule. If its times change (@moves_ticks), we reset its next tick. If the leader had paused the schedule because of
+-- a fault, we resume it. A pause by an operator stays.
+-- @first_tick is a local time.
 insert into gaia.cron (
     name, expression, zone, type, payload, catch_up, overlap, next_at, reply_to, correlation_id, subject, attempts_max, deadline,
     backoff, priority, group_name, group_skips, debounce, debounce_max, expires_in, sender)
 values (
-    $1, $2, $3, $4, $5, $6, $7, gaia.cron_moment(now(), $3, $8::text::timestamp, $9), $11, $12, $13, $14,
-    gaia.from_ms($15::int8), $16, $17::int4, $18, $19, gaia.from_ms($20::int8), gaia.from_ms($21::int8), gaia.from_ms($22::int8), $23)
+    @name, @expression, @zone, @type, @payload, @catch_up, @overlap,
+    gaia.cron_moment(now(), @zone, @first_tick::text::timestamp, @is_hourly), @reply_to, @correlation_id, @subject, @attempts_max,
+    gaia.from_ms(@deadline_ms), @backoff, @priority::int4, @group_name, @group_skips, gaia.from_ms(@debounce_ms),
+    gaia.from_ms(@debounce_max_ms), gaia.from_ms(@expires_in_ms), @sender)
 on conflict (name) do update
 set expression = excluded.expression, zone = excluded.zone, type = excluded.type, payload = excluded.payload,
     catch_up = excluded.catch_up, overlap = excluded.overlap, reply_to = excluded.reply_to,
@@ -40,89 +52,98 @@ set expression = excluded.expression, zone = excluded.zone, type = excluded.type
     deadline = excluded.deadline, backoff = excluded.backoff, priority = excluded.priority,
     group_name = excluded.group_name, group_skips = excluded.group_skips, debounce = excluded.debounce,
     debounce_max = excluded.debounce_max, expires_in = excluded.expires_in, sender = excluded.sender,
-    next_at = case when $10 then excluded.next_at else cron.next_at end,
-    waits_for = case when not $10 and excluded.overlap = 'wait' then cron.waits_for end,
+    next_at = case when @moves_ticks then excluded.next_at else cron.next_at end,
+    waits_for = case when not @moves_ticks and excluded.overlap = 'wait' then cron.waits_for end,
     retry_at = null,
     paused = cron.paused and cron.fault is null,
     last_pause = case when cron.fault is null then cron.last_pause end,
     fault = null
 returning next_at, paused;
 
--- name: cronSetSender
--- $1 name, $2 sender, $3 the payload that the sender has given
-update gaia.cron set sender = $2 where name = $1 and sender <> $2 and payload = $3;
+-- name: cronSetSender :count
+-- Records who has sent a schedule, unless its payload has changed since.
+update gaia.cron set sender = @sender where name = @name and sender <> @sender and payload = @payload;
 
--- name: cronLock
+-- name: cronLock :optional
+-- returns: SQL.CronDueRow
+-- null: local_tick, local_now
 -- Locks a schedule, and returns its settings with the next tick and the current time in its zone.
--- $1 name
 select name, expression, zone, type, catch_up, next_at, waits_for, next_at <= now() as is_due,
     to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI') as local_tick,
     to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI') as local_now
 from gaia.cron
-where name = $1
+where name = @name
 for no key update;
 
--- name: cronRetire
+-- name: cronRetire :one
 -- Skips the due ticks of a schedule whose times are about to change. The caller has locked it.
--- $1 name, $2 the ticks after the next one in local time, $3 whether the schedule is hourly
+-- @following has the local times of the ticks after the next one.
 select coalesce(sum(outcome.ticks), 0)::int8 as skipped
-from gaia.cron, gaia.cron_ticks(cron, $2::text[]::timestamp[], $3) due (ticks),
+from gaia.cron, gaia.cron_ticks(cron.next_at, cron.zone, @following::text[]::timestamp[], @is_hourly) due (ticks),
     gaia.cron_skip_ticks(cron, due.ticks, cardinality(due.ticks) - 1, 'changed', null) outcome
-where cron.name = $1;
+where cron.name = @name;
 
--- name: cronShow
--- $1 name
-select nullif(attempts_max, 0) as attempts_max, * from gaia.cron_status where name = $1;
+-- name: cronShow :optional
+-- returns: CronRecord
+-- null: reply_to, correlation_id, subject, backoff, attempts_max, deadline_ms, expires_in_ms, group_name, debounce_ms, debounce_max_ms
+-- null: fault, last_at, waits_for
+select name, expression, zone, type, payload, catch_up, overlap, reply_to, correlation_id, subject, backoff,
+    nullif(attempts_max, 0) as attempts_max, deadline_ms, expires_in_ms, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
+    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures
+from gaia.cron_status where name = @name;
 
--- name: cronSkips
+-- name: cronSkips :many
 -- The latest skipped ticks of a schedule.
--- $1 name, $2 how many
-select tick, reason, job from gaia.cron_skip where name = $1 order by tick desc limit $2;
+select tick, reason, job from gaia.cron_skip where name = @name order by tick desc limit @limit;
 
--- name: cronResults
+-- name: cronResults :many
+-- null: job
 -- The latest runs of some schedules, the newest first.
--- $1 names
 select name, run, at, state, subsystem || '/' || key as job, code, check_at is not null as has_jobs
-from gaia.cron_result where name = any ($1::text[])
+from gaia.cron_result where name = any (@names::text[])
 order by at desc;
 
--- name: cronProblems
+-- name: cronProblems :many
+-- returns: CronProblem
+-- null: overdue_seconds
 -- Schedules that raise an alarm, the most overdue first.
--- $1 the seconds after which a schedule is overdue, $2 maximum number of schedules
-select name, case when late_seconds >= $1 then late_seconds end as overdue_seconds, is_skipping, fault is not null as is_invalid,
-    is_behind, case when paused then 0 else failures end as failures
+select name, case when late_seconds >= @overdue_seconds then late_seconds end as overdue_seconds, is_skipping,
+    fault is not null as is_invalid, is_behind, case when paused then 0 else failures end as failures
 from gaia.cron_status
-where late_seconds >= $1 or is_skipping or is_behind or fault is not null or failures > 0 and not paused
+where late_seconds >= @overdue_seconds or is_skipping or is_behind or fault is not null or failures > 0 and not paused
 order by late_seconds desc, failures desc, name
-limit $2;
+limit @limit;
 
--- name: cronPage
--- $1 start after this name, $2 page size
-select nullif(attempts_max, 0) as attempts_max, * from gaia.cron_status where name > $1 order by name limit $2;
+-- name: cronPage :many
+-- returns: CronRecord
+-- null: reply_to, correlation_id, subject, backoff, attempts_max, deadline_ms, expires_in_ms, group_name, debounce_ms, debounce_max_ms
+-- null: fault, last_at, waits_for
+select name, expression, zone, type, payload, catch_up, overlap, reply_to, correlation_id, subject, backoff,
+    nullif(attempts_max, 0) as attempts_max, deadline_ms, expires_in_ms, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
+    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures
+from gaia.cron_status where name > @after order by name limit @limit;
 
--- name: cronRemove
--- $1 name
-delete from gaia.cron where name = $1 returning name;
+-- name: cronRemove :count
+delete from gaia.cron where name = @name;
 
--- name: cronPause
--- $1 name, $2 whether it is paused, $3 the fault for which the leader pauses it, or null
+-- name: cronPause :count
+-- null: @fault
+-- @fault is the reason if the leader pauses it.
 update gaia.cron
-set paused = $2, fault = $3::text,
+set paused = @paused, fault = @fault::text,
     last_pause = case
-        when paused = $2 then last_pause
-        when $2 then tstzrange(now(), null)
+        when paused = @paused then last_pause
+        when @paused then tstzrange(now(), null)
         else tstzrange(least(lower(last_pause), now()), now()) end,
-    checked_at = case when paused and not $2 then now() else checked_at end,
-    waits_for = case when not $2 then waits_for end,
-    retry_at = case when not $2 then retry_at end
-where name = $1
-returning name;
+    checked_at = case when paused and not @paused then now() else checked_at end,
+    waits_for = case when not @paused then waits_for end,
+    retry_at = case when not @paused then retry_at end
+where name = @name;
 
--- name: zoneNow
+-- name: zoneNow :optional
 -- The local time of a zone. No row if there is no such zone.
--- $1 zone
-select to_char(now() at time zone name, 'YYYY-MM-DD HH24:MI') as local_now from pg_timezone_names where name = $1 limit 1;
+select to_char(now() at time zone name, 'YYYY-MM-DD HH24:MI') as local_now from pg_timezone_names where name = @zone limit 1;
 
--- name: zoneNames
+-- name: zoneNames :many
 -- The time zones that the database knows.
 select name from pg_timezone_names order by name;

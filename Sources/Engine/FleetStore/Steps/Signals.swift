@@ -11,15 +11,12 @@ extension FleetStore {
     @discardableResult
     package func signal(_ signal: JobSignal) async throws -> SignalAnswer {
         if let flaw = signal.flaw { throw SignalRefusal(.invalid, flaw) }
-        let values = [signal.job.description, signal.name, signal.payload.text, signal.key].map(PostgresValue.text)
+        let sending = SQL.sendSignal(
+            job: signal.job.description, name: signal.name, payload: signal.payload.text, key: signal.key)
         let word: String
-        var store = self
-        store.isImpatient = true
         do {
             // It holds no connection while it waits.
-            word = try await retryingLocks(for: Self.signalPatience) {
-                try await store.lockingJobs(SQL.sendSignal, values).single().get(0)
-            }
+            word = try await retryingLocks(for: Self.signalPatience) { try await pool.execute(sending.impatient) }
         } catch  where DatabaseFault.isLock(error) {
             throw SignalRefusal(
                 .busy,
@@ -36,12 +33,14 @@ extension FleetStore {
 
     /// Whether the job has a signal with this key.
     package func has(_ signal: JobSignal) async throws -> Bool {
-        try await !pool.execute(SQL.hasSignal, signal.job.values + [.text(signal.key)]).isEmpty
+        let job = signal.job
+        return try await pool.execute(SQL.hasSignal(key: job.key, subsystem: job.subsystem, signalKey: signal.key)) > 0
     }
 
     /// The names of the signals that a job waits for. `wait` identifies the first step that waits for each.
-    package func awaitedSignals(of job: JobIdentity, atMost limit: Int32) async throws -> [(name: String, wait: String)]
-    {
-        try await pool.execute(SQL.awaitedSignals, job.values + [.int32(limit)]).map { (try $0.get(0), try $0.get(1)) }
+    package func awaitedSignals(of job: JobIdentity, atMost limit: Int) async throws -> [(name: String, wait: String)] {
+        try await pool.execute(SQL.awaitedSignals(subsystem: job.subsystem, key: job.key, limit: limit)).map {
+            ($0.signal, $0.wait)
+        }
     }
 }

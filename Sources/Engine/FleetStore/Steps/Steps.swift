@@ -1,29 +1,76 @@
 import FleetModel
 import PostgresClient
 
+/// What `gaia.write_step` answers.
+package struct WrittenStep: Sendable {
+    package let answer: String
+    package let result: String?
+
+    package init(answer: String, result: String?) { (self.answer, self.result) = (answer, result) }
+}
+
+/// Writes of steps that share a statement, with one array for each argument of `gaia.write_step`.
+package struct StepWrites: Sendable {
+    package var subsystems: [String] = [], keys: [String] = [], tokens: [Int64] = []
+    package var verbs: [String] = [], names: [String] = [], values: [String?] = [], times: [Duration?] = []
+    /// For each write, the `sender` of ``StepStore/send(_:step:of:sender:on:)``.
+    package var senders: [[String]] = []
+    /// Whether the statement skips locked jobs.
+    package let isShared: Bool
+
+    fileprivate mutating func append(_ write: StepWrite, step name: String, of claim: ClaimID, sender: [String]) {
+        let (verb, value, time): (String, String?, Duration?) =
+            switch write {
+            case .record(let output, let took): ("record", output, took)
+            case .start(let use): ("start", "\(use)", nil)
+            case .forget(let use): ("forget", "\(use)", nil)
+            case .fail(let error): ("fail", error, nil)
+            case .sleep(let time): ("sleep", nil, time)
+            case .signal(let name, let time): ("signal", name, time)
+            case .call(let document): ("call", document, nil)
+            }
+        subsystems.append(claim.identity.subsystem)
+        keys.append(claim.identity.key)
+        tokens.append(claim.token)
+        verbs.append(verb)
+        names.append(name)
+        values.append(value)
+        times.append(time)
+        senders.append(sender)
+    }
+
+    fileprivate var query: PostgresQuery<[WrittenStep]> {
+        SQL.writeSteps(
+            subsystems: subsystems, keys: keys, tokens: tokens, verbs: verbs, names: names, values: values,
+            times: times,
+            isShared: isShared)
+    }
+}
+
 /// Reads and writes the steps of running attempts. The steps of many jobs share a statement.
 package final class StepStore: Sendable {
-    /// The columns of `gaia.write_step`.
-    package typealias Row = (answer: String, result: String?)
+    package typealias Statement = @Sendable (StepWrites) -> PostgresQuery<[WrittenStep]>
     private typealias Request = (claim: ClaimID, name: String, write: StepWrite, sender: [String], server: String?)
 
     private let store: FleetStore
-    private let statement: PostgresStatement
+    private let statement: Statement
     private let outputBytesMax: Int
-    private let merger = RequestMerger<Request, Row>()
+    private let merger = RequestMerger<Request, WrittenStep>()
 
     /// - Parameter statement: replaces `SQL.writeSteps`, to check the sender of each write too.
-    package init(_ store: FleetStore, statement: PostgresStatement? = nil, shared: SharedSettings = SharedSettings()) {
-        (self.store, self.statement, outputBytesMax) = (store, statement ?? SQL.writeSteps, shared.outputBytesMax)
+    package init(_ store: FleetStore, statement: Statement? = nil, shared: SharedSettings = SharedSettings()) {
+        (self.store, self.statement, outputBytesMax) = (store, statement ?? { $0.query }, shared.outputBytesMax)
     }
 
     /// The steps of a job that have ended, by the UTF-8 of their names.
     package func finishedSteps(of job: JobIdentity) async throws -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
-        let rows = try await retryingOnce { try await store.pool.execute(SQL.finishedSteps, job.values) }
+        let rows = try await retryingOnce {
+            try await store.pool.execute(SQL.finishedSteps(key: job.key, subsystem: job.subsystem))
+        }
         return try rows.reduce(into: [:]) { steps, row in
-            let kind = try StepKind(stored: row.get(1))
-            let name: String = try row.get(0)
-            steps[Array(name.utf8)] = try (kind, StepAnswer(row.get(2), row.get(3), step: name, of: job))
+            steps[Array(row.name.utf8)] = try (
+                StepKind(stored: row.kind), StepAnswer(row.state, row.output, step: row.name, of: job)
+            )
         }
     }
 
@@ -40,11 +87,13 @@ package final class StepStore: Sendable {
 
     /// The same for another statement.
     ///
-    /// - Parameter sender: its further arguments. It gets each as an array of texts.
+    /// - Parameter sender: its further arguments.
     package func send(_ write: StepWrite, step name: String, of claim: ClaimID, sender: [String], on server: String?)
-        async throws -> Row
+        async throws -> WrittenStep
     {
-        if let flaw = write.flaw(step: name, outputBytesMax: outputBytesMax) { return ("invalid", flaw) }
+        if let flaw = write.flaw(step: name, outputBytesMax: outputBytesMax) {
+            return WrittenStep(answer: "invalid", result: flaw)
+        }
         let request = (claim, name, write, sender, server)
         return try await Task {
             if write.isSentAlone { return try await retryingOnce { try await self.writeAlone(request) } }
@@ -52,44 +101,23 @@ package final class StepStore: Sendable {
         }.value
     }
 
-    private func writeTogether(_ requests: [Request]) async throws -> [Row?] {
-        try await execute(requests, isShared: true).map { row in
-            let answer: String = try row.get(0)
-            return answer == "busy" ? nil : try (answer, row.get(1))
-        }
+    private func writeTogether(_ requests: [Request]) async throws -> [WrittenStep?] {
+        try await execute(requests, isShared: true).map { $0.answer == "busy" ? nil : $0 }
     }
 
-    private func writeAlone(_ request: Request) async throws -> Row {
-        let row = try await execute([request], isShared: false).single()
-        return try (row.get(0), row.get(1))
+    /// The statement returns one row for each write.
+    private func writeAlone(_ request: Request) async throws -> WrittenStep {
+        try await execute([request], isShared: false)[0]
     }
 
-    private func execute(_ requests: [Request], isShared: Bool) async throws -> PostgresRows {
-        let (values, servers) = (Self.values(requests, isShared: isShared), requests.compactMap(\.server))
-        if servers.isEmpty { return try await store.pool.execute(statement, values) }
-        return try await store.pool.pipeline([FleetStore.requiring(servers: servers), (statement, values)])[1]
-    }
-
-    private static func values(_ requests: [Request], isShared: Bool) -> [PostgresValue] {
-        let parts = requests.map { request -> (verb: String, value: String?, time: Duration?) in
-            switch request.write {
-            case .record(let output, let took): ("record", output, took)
-            case .start(let use): ("start", "\(use)", nil)
-            case .forget(let use): ("forget", "\(use)", nil)
-            case .fail(let error): ("fail", error, nil)
-            case .sleep(let time): ("sleep", nil, time)
-            case .signal(let name, let time): ("signal", name, time)
-            case .call(let document): ("call", document, nil)
-            }
+    private func execute(_ requests: [Request], isShared: Bool) async throws -> [WrittenStep] {
+        var writes = StepWrites(isShared: isShared)
+        for request in requests {
+            writes.append(request.write, step: request.name, of: request.claim, sender: request.sender)
         }
-        let senders = requests[0].sender.indices.map { index in
-            PostgresValue.textArray(requests.map { $0.sender[index] })
-        }
-        let writes: [PostgresValue] = [
-            .textArray(parts.map(\.verb)), .textArray(requests.map(\.name)), .textArray(parts.map(\.value)),
-            .int64Array(parts.map { $0.time?.milliseconds }), .bool(isShared),
-        ]
-        return requests.map(\.claim).values + writes + senders
+        let (query, servers) = (statement(writes), requests.compactMap(\.server))
+        return try await store.pool.execute(
+            servers.isEmpty ? query : query.after(FleetStore.requiring(servers: servers)))
     }
 }
 

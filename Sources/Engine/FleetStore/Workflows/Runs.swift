@@ -100,7 +100,7 @@ package struct RunDetails: Sendable {
     package static let countedMax = 100_000
 }
 
-package struct RunCancelAnswer: Decodable, Sendable, Equatable {
+package struct RunCancelAnswer: Sendable, Equatable {
     /// Whether the ledger has a job of the run. If not, the request is noted, and applies to jobs that arrive.
     package let isKnown: Bool
     /// Jobs that have ended now; running jobs, which their workers cancel; and clean-up jobs that are left to run.
@@ -152,16 +152,15 @@ struct IndexCursor {
 }
 
 extension RunJob {
-    /// A run has thousands of rows, so we read the columns of `SQL.runJobs` by their position, and do not search for their names.
-    fileprivate init(_ row: PostgresRow) throws {
+    fileprivate init(_ row: SQL.RunJobsRow) {
         // Other producers have a space or no slash in their name, such as "cron a/b".
-        let parent = try row.get(6, as: String?.self).flatMap { JobIdentity($0) }
-        try self.init(
-            identity: row.identity(), type: row.get(2), state: row.get(3), isCleanup: row.get(4),
-            steps: row.get(7), errors: row.get(8), created: row.get(9),
-            started: row.get(10), finished: row.get(11), errorCode: row.get(12),
-            errorMessage: row.get(13),
-            parent: parent.flatMap { JobType.isSubsystem($0.subsystem) ? $0 : nil }, isCalled: row.get(5))
+        let parent = row.producer.flatMap { JobIdentity($0) }
+        self.init(
+            identity: JobIdentity(subsystem: row.subsystem, key: row.key), type: row.type, state: row.state,
+            isCleanup: row.isCleanup,
+            steps: row.steps, errors: row.errors, created: row.created, started: row.started, finished: row.finished,
+            errorCode: row.errorCode, errorMessage: row.errorMessage,
+            parent: parent.flatMap { JobType.isSubsystem($0.subsystem) ? $0 : nil }, isCalled: row.isCalled)
     }
 }
 
@@ -182,26 +181,21 @@ extension FleetStore {
         var found: [(name: String, cursor: String)] = []
         var next: String? = cursor ?? ""
         if order == .name {
-            let values: [PostgresValue] = [.text(prefix), .text(try IndexCursor(cursor ?? "").name), .limit(limit + 1)]
-            for row in try await pool.execute(SQL.runsByName, values) {
-                let name: String = try row.get(0)
-                found.append((name, "0/\(name)"))
-            }
+            let page = SQL.runsByName(prefix: prefix, after: try IndexCursor(cursor ?? "").name, limit: limit + 1)
+            found = try await pool.execute(page).map { ($0, "0/\($0)") }
             next = nil
         }
         let end = ContinuousClock.now + time
         while let text = next, found.count <= limit {
             let place = try IndexCursor(text)
-            let values: [PostgresValue] = [
-                .text(prefix), .int64(place.microseconds ?? IndexCursor.microsecondsMax), .text(place.name),
-                .int64(Int64(Self.runJobsPerStep)),
-            ]
+            let page = SQL.runsByStart(
+                jobsMax: Self.runJobsPerStep, cursorMicroseconds: place.microseconds ?? IndexCursor.microsecondsMax,
+                cursorRun: place.name, prefix: prefix)
             next = nil
-            for row in try await pool.execute(SQL.runsByStart, values) {
-                let name: String = try row.get("run")
-                let cursor = "\(try row.get("microseconds", as: Int64.self))/\(name)"
-                if try row.get("matches", as: Bool.self) { found.append((name, cursor)) }
-                if try row.get("has_more", as: Bool.self) { next = cursor }
+            for row in try await pool.execute(page) {
+                let cursor = "\(row.microseconds)/\(row.run)"
+                if row.matches { found.append((row.run, cursor)) }
+                if row.hasMore { next = cursor }
             }
             if ContinuousClock.now >= end { break }
         }
@@ -212,28 +206,23 @@ extension FleetStore {
 
     /// Leaves out the runs that the ledger does not know.
     private func summaries(of names: [String], countedMax: Int) async throws -> [RunSummary] {
-        var rows: [ExactText: [PostgresRow]] = [:]
-        for row in try await pool.execute(SQL.runSummaries, [.textArray(names), .limit(countedMax)]) {
-            rows[ExactText(try row.get("run", as: String.self)), default: []].append(row)
-        }
-        return try names.compactMap { name -> RunSummary? in
+        let all = try await pool.execute(SQL.runSummaries(countedMax: countedMax, runs: names))
+        let rows = Dictionary(grouping: all) { ExactText($0.run) }
+        return names.compactMap { name -> RunSummary? in
             guard let states = rows[ExactText(name)], let first = states.first else { return nil }
-            var (counts, ends): ([String: Int], [String]) = ([:], [])
+            var counts: [String: Int] = [:]
             for row in states {
-                guard let state = try row.get("state", as: String?.self) else { continue }
-                counts[state] = try row.get("jobs", as: Int.self)
-                if let end = try row.get("finished_at", as: PostgresTimestamp?.self) { ends.append(end.iso8601) }
+                if let state = row.state, let jobs = row.jobs { counts[state] = Int(jobs) }
             }
-            let cancellation = try first.get("requested_at", as: PostgresTimestamp?.self).map {
-                try RunCancellation(
-                    requestedAt: $0.iso8601, reason: first.get("reason"), includesCleanup: first.get("includes_cleanup")
-                )
+            let cancellation = first.requestedAt.map {
+                RunCancellation(
+                    requestedAt: $0.iso8601, reason: first.reason ?? "", includesCleanup: first.includesCleanup == true)
             }
             if counts.isEmpty, cancellation == nil { return nil }
-            return try RunSummary(
-                name: name, counts: counts, isCut: first.get("is_cut"),
-                startedAt: first.get("started_at"), lastEndAt: ends.max(), cancellation: cancellation,
-                isOutlived: states.allSatisfy { try $0.get("is_outlived", as: Bool?.self) == true })
+            return RunSummary(
+                name: name, counts: counts, isCut: first.isCut, startedAt: first.startedAt?.iso8601,
+                lastEndAt: states.compactMap(\.finishedAt).max()?.iso8601, cancellation: cancellation,
+                isOutlived: states.allSatisfy { $0.isOutlived == true })
         }
     }
 
@@ -244,20 +233,20 @@ extension FleetStore {
         guard Job.flaw(inRun: name) == nil, let summary = try await summaries(of: [name], countedMax: countedMax).first
         else { return nil }
         func read(oldest: Int, newest: Int, onlyFailures: Bool = false) async throws -> [RunJob] {
-            let values: [PostgresValue] = [
-                .text(name), .limit(oldest), .limit(newest), .limit(onlyFailures ? countedMax : newest),
-                .bool(onlyFailures),
-            ]
-            return try await pool.execute(SQL.runJobs, values).map { try RunJob($0) }
+            let jobs = SQL.runJobs(
+                run: name, oldest: oldest, searched: onlyFailures ? countedMax : newest, onlyFailures: onlyFailures,
+                newest: newest)
+            return try await pool.execute(jobs).map(RunJob.init)
         }
         // A huge fan-out must hide neither the jobs before it nor those after it.
         let newest = summary.jobs > jobsMax ? jobsMax / 2 : 0
         var jobs = try await read(oldest: jobsMax - newest, newest: newest)
-        let limits: [PostgresValue] = [.limit(jobsMax), .limit(RunDetails.dependenciesMax)]
-        let dependencies = try await call("gaia.upstream_jobs", jobs.map(\.identity).values + limits)
+        let dependencies = try await pool.execute(
+            SQL.runUpstreams(
+                subsystems: jobs.map(\.identity.subsystem), keys: jobs.map(\.identity.key), eachMax: Int64(jobsMax),
+                rowsMax: Int64(RunDetails.dependenciesMax)))
         for row in dependencies {
-            let position: Int = try row.get(2)
-            jobs[position].after.append(try row.identity())
+            jobs[Int(row.place)].after.append(JobIdentity(subsystem: row.subsystem, key: row.key))
         }
         var failures: [RunJob] = []
         if summary.counts["discarded"] ?? summary.counts["indeterminate"] != nil {
@@ -271,8 +260,7 @@ extension FleetStore {
     package func cancelRun(_ name: String, reason: String, includesCleanup: Bool = false) async throws
         -> RunCancelAnswer
     {
-        try await call("gaia.cancel_run", [.text(name), .text(reason), .bool(includesCleanup)])
-            .records(RunCancelAnswer.self)[0]
+        try await pool.execute(SQL.runCancel(run: name, reason: reason, includesCleanup: includesCleanup))
     }
 
     /// Cancels some stored jobs of one cancelled run.
@@ -280,20 +268,19 @@ extension FleetStore {
     /// - Returns: false if no run was due for that.
     @discardableResult
     package func sweepCancelledRun(term: Int64) async throws -> Bool {
-        try await !pool.execute(SQL.sweepRun, [.int64(term)]).isEmpty
+        try await pool.execute(SQL.sweepRun(term: term)) > 0
     }
 
     /// A job that must end before the run can be retried.
     package func busyJob(ofRun name: String) async throws -> String? {
-        try await call("gaia.busy_job", [.text(name)]).single().get(0, as: String?.self)
+        try await pool.execute(SQL.runBusyJob(run: name))
     }
 
     /// - Parameter jobs: those that have ended and run again, as `SUBSYSTEM/KEY`.
     package func retryRun(_ name: String, repeating jobs: [String] = []) async throws -> RunRetryAnswer {
-        let row = try await call("gaia.retry_run", [.text(name), .textArray(jobs)]).single()
-        let outcome = try RunRetryAnswer.Outcome(stored: row.get("outcome"))
+        let row = try await pool.execute(SQL.runRetry(run: name, repeatedJobs: jobs))
         return try RunRetryAnswer(
-            outcome: outcome, retried: row.get("retried"), wasCancelled: row.get("was_cancelled"),
-            busyJob: row.get("busy_job", as: String?.self).flatMap { JobIdentity($0) })
+            outcome: .init(stored: row.outcome), retried: row.retried, wasCancelled: row.wasCancelled,
+            busyJob: row.busyJob.flatMap { JobIdentity($0) })
     }
 }

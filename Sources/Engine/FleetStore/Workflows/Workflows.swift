@@ -37,10 +37,8 @@ extension FleetStore {
     package func followWakes(
         atMost limit: Int, term: Int64
     ) async throws -> (followed: Int, hasMore: Bool, failure: String?) {
-        guard let row = try await pool.execute(SQL.followWakes, [.int64(term), .limit(limit)]).first else {
-            return (0, false, nil)
-        }
-        return try (row.get(0, as: Int.self), row.get(1, as: Bool.self), row.get(2, as: String?.self))
+        let round = try await pool.execute(SQL.followWakes(limit: limit, term: term))
+        return round.map { ($0.followed, $0.hasMore, $0.failure) } ?? (0, false, nil)
     }
 
     /// Compares a page of open dependencies with the ledger, and releases, blocks or cancels their jobs. Each statement stands
@@ -48,29 +46,39 @@ extension FleetStore {
     package func reviewDependencies(
         after previous: Dependency?, atMost limit: Int, term: Int64
     ) async throws -> DependencyReview {
-        let position = [previous?.job, previous?.upstream].flatMap { [$0?.subsystem ?? "", $0?.key ?? ""] }
+        let start = JobIdentity(subsystem: "", key: "")
+        let (job, upstream) = (previous?.job ?? start, previous?.upstream ?? start)
+        let page = SQL.dependencyReview(
+            limit: limit, subsystem: job.subsystem, key: job.key, upstreamSubsystem: upstream.subsystem,
+            upstreamKey: upstream.key)
         var last: Dependency?
         var (changed, unchecked): ([Dependency], [Dependency]) = ([], [])
-        for row in try await pool.execute(SQL.dependencyReview, position.map { .text($0) } + [.limit(limit)]) {
-            let dependency = try Dependency(
-                job: JobIdentity(subsystem: row.get("subsystem"), key: row.get("key")),
-                upstream: JobIdentity(subsystem: row.get("upstream_subsystem"), key: row.get("upstream_key")))
-            if try row.get("is_last", as: Bool.self) { last = dependency }
-            guard let verdict = try row.get("verdict", as: String?.self) else { continue }
-            if verdict == "unchecked" {
+        for row in try await pool.execute(page) {
+            let dependency = Dependency(
+                job: JobIdentity(subsystem: row.subsystem, key: row.key),
+                upstream: JobIdentity(subsystem: row.upstreamSubsystem, key: row.upstreamKey))
+            if row.isLast { last = dependency }
+            if row.verdict == "unchecked" {
                 unchecked.append(dependency)
-            } else {
+            } else if row.verdict != nil {
                 changed.append(dependency)
             }
         }
-        func arguments(_ list: [Dependency]) -> [PostgresValue] {
-            [PostgresValue.int64(term)] + list.map(\.job).values + list.map(\.upstream).values
-        }
         var jobs: Int64 = 0
         if !changed.isEmpty {
-            jobs = try await pool.execute(SQL.dependencySettle, arguments(changed)).single().get(0)
+            jobs = try await pool.execute(
+                SQL.dependencySettle(
+                    subsystems: changed.map(\.job.subsystem), keys: changed.map(\.job.key),
+                    upstreamSubsystems: changed.map(\.upstream.subsystem), upstreamKeys: changed.map(\.upstream.key),
+                    term: term))
         }
-        if !unchecked.isEmpty { try await pool.execute(SQL.dependencyCycles, arguments(unchecked)) }
+        if !unchecked.isEmpty {
+            try await pool.execute(
+                SQL.dependencyCycles(
+                    subsystems: unchecked.map(\.job.subsystem), keys: unchecked.map(\.job.key),
+                    upstreamSubsystems: unchecked.map(\.upstream.subsystem),
+                    upstreamKeys: unchecked.map(\.upstream.key), term: term))
+        }
         return DependencyReview(last: last, hasChanged: jobs > 0)
     }
 
@@ -78,16 +86,14 @@ extension FleetStore {
     ///
     /// - Returns: at most 20 groups with at most 5 examples each, and the number of jobs in all groups.
     package func related(to job: JobIdentity, upstream: Bool) async throws -> (groups: [RelatedJobs], total: Int) {
-        let rows = try await pool.execute(SQL.relatedJobs, job.values + [.bool(upstream), .int32(5), .limit(20)])
-        let groups = try rows.map { row in
-            let subsystem: String = try row.get("subsystem")
-            let keys = try RawJSON(row.get("examples", as: String.self)).elements?.compactMap(\.string) ?? []
-            return try RelatedJobs(
-                type: row.get("type"), state: row.get("state"), always: row.get("always"),
-                onFailure: row.get("on_failure"), count: row.get("jobs"),
-                examples: keys.map { JobIdentity(subsystem: subsystem, key: $0) }.sorted())
+        let rows = try await pool.execute(
+            SQL.relatedJobs(isUpstream: upstream, subsystem: job.subsystem, key: job.key, examplesMax: 5, limit: 20))
+        let groups = rows.map { row in
+            RelatedJobs(
+                type: row.type, state: row.state, always: row.always, onFailure: row.onFailure, count: Int(row.jobs),
+                examples: row.examples.map { JobIdentity(subsystem: row.subsystem, key: $0) }.sorted())
         }
-        return (groups, try rows.first?.get("total", as: Int.self) ?? 0)
+        return (groups, Int(rows.first?.total ?? 0))
     }
 
     /// Follows the dependencies that block a job, or else those that keep it waiting, as far up as they go.
@@ -96,19 +102,18 @@ extension FleetStore {
     package func holdingUpstream(
         of job: JobIdentity, isBlocking: Bool
     ) async throws -> (cause: JobIdentity, next: JobIdentity)? {
-        try await pool.execute(SQL.holdingUpstream, job.values + [.bool(isBlocking)]).first.map {
-            try ($0.identity(), JobIdentity(subsystem: $0.get(2), key: $0.get(3)))
+        try await pool.execute(SQL.holdingUpstream(subsystem: job.subsystem, key: job.key, isBlocking: isBlocking)).map
+        {
+            (
+                JobIdentity(subsystem: $0.subsystem, key: $0.key),
+                JobIdentity(subsystem: $0.nextSubsystem, key: $0.nextKey)
+            )
         }
     }
 
     /// The number of jobs that wait for one of these jobs to succeed.
     package func countDependents(of jobs: [JobIdentity]) async throws -> Int {
-        try await call("gaia.count_downstream", [.textArray(jobs.map(\.description)), .null]).single().get(0)
-    }
-
-    /// Subsystems, keys and upstream jobs, for `SQL.makeWait` and `SQL.hasDependencies`.
-    static func dependencyArguments(_ requests: [JobDocument]) -> [PostgresValue] {
-        requests.map(\.job.identity).values + [.textArray(requests.map(\.after.document))]
+        Int(try await pool.execute(SQL.countDependents(jobs: jobs.map(\.description))))
     }
 }
 
@@ -116,7 +121,7 @@ extension FleetStore {
 package struct EnqueueCall: Sendable {
     fileprivate let attempt: ClaimID
     fileprivate let next: JobIdentity?
-    fileprivate let arguments: [PostgresValue]
+    fileprivate let query: PostgresQuery<String>
     /// About how much memory it needs.
     let bytes: Int
 
@@ -128,11 +133,10 @@ package struct EnqueueCall: Sendable {
         let upstream = after.document
         (self.attempt, self.next) = (ClaimID(attempt.identity, token: attempt.token), next)
         bytes = documents.utf8.count + upstream.utf8.count + 500
-        arguments = [
-            .text(attempt.type.subsystem), .text(attempt.key), .int64(attempt.token), .optional(attempt.traceparent),
-            .text(documents), .text(upstream), .optional(next?.subsystem), .optional(next?.key), .bool(always),
-            .bool(onFailure),
-        ]
+        query = SQL.fanOut(
+            subsystem: attempt.type.subsystem, key: attempt.key, token: attempt.token, traceparent: attempt.traceparent,
+            jobs: documents, after: upstream, nextSubsystem: next?.subsystem, nextKey: next?.key, always: always,
+            onFailure: onFailure)
     }
 }
 
@@ -166,14 +170,11 @@ package final class LedgerWorkflows: Sendable {
     /// - Returns: the server that has stored this one.
     /// - Throws: ``WorkflowError``, ``ClaimLost``, or an error for which `DatabaseFault.isOtherServer` is true.
     package func enqueue(_ call: EnqueueCall, on server: String?) async throws -> String {
-        let answers = try await repeating {
-            try await store.pool.pipeline([
-                FleetStore.requiring(servers: server.map { [$0] } ?? []), (SQL.fanOut, call.arguments),
-            ])
-        }
+        let (usedServer, answer) = try await execute(
+            FleetStore.requiring(servers: server.map { [$0] } ?? []).and(call.query))
         let (parent, name) = (call.attempt.identity, call.next?.description ?? "")
-        switch try answers[1].single().get(0, as: String.self) {
-        case "enqueued": return try answers[0].single().get(0)
+        switch answer {
+        case "enqueued": return usedServer
         case "fenced":
             throw ClaimLost(
                 "this attempt (token \(call.attempt.token)) no longer owns \(parent), so it cannot enqueue jobs")
@@ -183,7 +184,7 @@ package final class LedgerWorkflows: Sendable {
             throw WorkflowError.invalid(
                 "\(name) does not wait for \(parent), or it no longer waits; see: \(shell: "gaia job explain \(name)")"
             )
-        case let answer: throw UnknownState(name: answer)
+        default: throw UnknownState(name: answer)
         }
     }
 
@@ -195,28 +196,28 @@ package final class LedgerWorkflows: Sendable {
     package func upstreams(
         of job: JobIdentity, from first: JobIdentity?, atMost count: Int
     ) async throws -> [UpstreamResult] {
-        let names = [job.subsystem, job.key, first?.subsystem ?? "", first?.key ?? ""]
-        return try await execute(SQL.upstreamResults, names.map { .text($0) } + [.limit(count)]).map(Self.result)
+        let page = SQL.upstreamResults(
+            subsystem: job.subsystem, key: job.key, firstSubsystem: first?.subsystem ?? "", firstKey: first?.key ?? "",
+            limit: count)
+        return try await execute(page).map(Self.result)
     }
 
     package func failures(before job: JobIdentity, atMost count: Int) async throws -> [UpstreamResult] {
-        try await execute(SQL.upstreamFailures, job.values + [.limit(count)]).map(Self.result)
+        try await execute(SQL.upstreamFailures(subsystem: job.subsystem, key: job.key, limit: count)).map(Self.result)
     }
 
-    private static func result(_ row: PostgresRow) throws -> UpstreamResult {
-        let job = try row.identity()
-        let isMessage = try row.get(6, as: Bool.self)
-        return try UpstreamResult(
-            job: job, state: row.get(2, as: String?.self).flatMap(JobState.init(rawValue:)),
-            output: row.get(3, as: String?.self).map(RawJSON.init(unchecked:)),
-            code: isMessage ? "dead-lettered" : row.get(4, as: String?.self),
-            message: isMessage
-                ? "its message was dead-lettered; see: \(shell: "gaia dead show \(job)")" : row.get(5, as: String?.self)
-        )
+    private static func result(_ row: SQL.UpstreamResultsRow) -> UpstreamResult {
+        let job = JobIdentity(subsystem: row.subsystem, key: row.key)
+        return UpstreamResult(
+            job: job, state: row.state.flatMap(JobState.init(rawValue:)),
+            output: row.output.map(RawJSON.init(unchecked:)),
+            code: row.isMessage ? "dead-lettered" : row.code,
+            message: row.isMessage
+                ? "its message was dead-lettered; see: \(shell: "gaia dead show \(job)")" : row.message)
     }
 
-    private func execute(_ statement: PostgresStatement, _ arguments: [PostgresValue]) async throws -> PostgresRows {
-        try await repeating { try await store.pool.execute(statement, arguments) }
+    private func execute<Answer>(_ query: PostgresQuery<Answer>) async throws -> Answer {
+        try await repeating { try await store.pool.execute(query) }
     }
 
     /// The statements are harmless to repeat, also if it is unknown whether they were committed.

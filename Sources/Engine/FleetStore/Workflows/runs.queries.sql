@@ -1,45 +1,46 @@
 -- Lists, shows, cancels and retries runs. The functions are in runs.functions.sql.
 
--- name: runsByName
+-- name: runsByName :many
+-- not null: run
 -- Lists the names of runs in order. We jump from one name to the next in the index, so we need not read all jobs of each run.
--- $1 prefix, $2 the last name of the previous page, $3 at most
+-- @after is the last name of the previous page.
 with recursive name (run) as (
-    (select run from gaia.job where run ~>=~ $1::text and run ~>~ $2::text order by run using ~<~ limit 1)
+    (select run from gaia.job where run ~>=~ @prefix::text and run ~>~ @after::text order by run using ~<~ limit 1)
     union all
     select next.run from name, lateral (select run from gaia.job where run ~>~ name.run order by run using ~<~ limit 1) next
-    where starts_with(next.run, $1)
+    where starts_with(next.run, @prefix)
 )
-select run from name where starts_with(run, $1) limit $3::int8;
+select run from name where starts_with(run, @prefix) limit @limit::int8;
 
--- name: runsByStart
+-- name: runsByStart :many
+-- not null: run
 -- Lists runs, newest first. We read a page of jobs. A run `matches` if it has the prefix and its first job is on that page. We also return
 -- the page's oldest run if it does not match, because the caller needs it as the cursor for the next page.
--- $1 prefix; $2 microseconds and $3 run of the cursor; $4 how many jobs to read
 with recent as (
-    select run, min(created_at) as started_at, sum(count(*)) over () = $4::int8 as has_more,
+    select run, min(created_at) as started_at, sum(count(*)) over () = @jobs_max::int8 as has_more,
         row_number() over (order by min(created_at), run) = 1 as is_last
     from (
         select created_at, run from gaia.job
-        where run <> '' and (created_at, run) < (gaia.moment($2), $3::text)
+        where run <> '' and (created_at, run) < (gaia.moment(@cursor_microseconds), @cursor_run::text)
         order by created_at desc, run desc
-        limit $4
+        limit @jobs_max
     ) job
     group by run
 ), judged as materialized (
-    select *, starts_with(run, $1::text)
+    select *, starts_with(run, @prefix::text)
         and not exists (select from gaia.job where job.run = recent.run and job.created_at < recent.started_at) as matches
     from recent
 )
 select run, gaia.microseconds(started_at) as microseconds, matches, has_more from judged where matches or is_last
 order by started_at desc, run desc;
 
--- name: runSummaries
+-- name: runSummaries :many
+-- null: state, jobs, finished_at, is_outlived, requested_at, reason, includes_cleanup, started_at
 -- Counts the jobs of each run by state. A run without jobs gets one row with a null state.
--- $1 the names of the runs, $2 the most jobs to count for each run
 with named as materialized (
-    select run, exists (select from gaia.jobs_of_run(given.run) offset $2::int8) as is_cut,
+    select run, exists (select from gaia.jobs_of_run(given.run) offset @counted_max) as is_cut,
         (select request from gaia.run_cancellation request where hash = gaia.text_hash(given.run)) as request
-    from unnest($1::text[]) as given (run)
+    from unnest(@runs::text[]) as given (run)
 )
 select run, state, jobs, finished_at, is_outlived, (request).requested_at, (request).reason, (request).includes_cleanup,
     (select created_at from gaia.job where run = named.run order by created_at limit 1) as started_at, is_cut
@@ -48,34 +49,50 @@ left join lateral (
     select state, count(*) as jobs, max(finished_at) as finished_at, bool_and(outlived is true) as is_outlived
     from (
         select gaia.state_in_run(job) as state, finished_at, outlived from gaia.job
-        where run = named.run order by created_at desc, subsystem desc, key desc limit $2
+        where run = named.run order by created_at desc, subsystem desc, key desc limit @counted_max
     ) counted
     group by state
 ) summary on true;
 
--- name: runJobs
--- Lists up to $2 of the oldest jobs of a run, and then up to $3 of its newest $4. Times are seconds since 1970.
--- $1 run; $5 true to take only discarded and indeterminate jobs from the newest, those that ended first
+-- name: runJobs :many
+-- null: producer, started, finished, error_code, error_message
+-- Lists up to @oldest of the oldest jobs of a run, and then up to @newest of its @searched newest. Times are seconds since 1970.
+-- With @only_failures, we take only discarded and indeterminate jobs from the newest, those that ended first.
 select subsystem, key, type, gaia.state_in_run(job) as state, is_cleanup, is_called, producer, steps,
     jsonb_array_length(errors) as errors, date_part('epoch', created_at) as created,
     date_part('epoch', case when gaia.has_begun(job) then started_at end) as started, date_part('epoch', finished_at) as finished,
     error ->> 'code' as error_code, left(error ->> 'message', 500) as error_message
 from (
-    (select * from gaia.job where run = $1 order by created_at, subsystem, key limit $2::int8)
+    (select * from gaia.job where run = @run order by created_at, subsystem, key limit @oldest::int8)
     union all
-    (select * from (select * from gaia.job where run = $1 order by created_at desc, subsystem desc, key desc limit $4::int8) newest
-        where not $5::bool or state in ('discarded', 'indeterminate') and gaia.state_in_run(newest) = state
-        order by case when $5 then finished_at else created_at end, subsystem, key limit $3::int8)
+    (select * from (select * from gaia.job where run = @run order by created_at desc, subsystem desc, key desc limit @searched) newest
+        where not @only_failures::bool or state in ('discarded', 'indeterminate') and gaia.state_in_run(newest) = state
+        order by case when @only_failures then finished_at else created_at end, subsystem, key limit @newest::int8)
 ) job, lateral (select case when job.state <> 'succeeded' and errors -> -1 ->> 'kind' <> 'retried' then errors -> -1 end as error) latest;
 
--- name: sweepRun
+-- name: sweepRun :count
 -- Takes the cancelled run that has waited longest for the leader, and cancels the next page of its jobs. Returns no row if none is due.
--- $1 term
 with due as materialized (
     select request from gaia.run_cancellation request
-    where run is not null and sweep_at <= now() and exists (select from gaia.leader where term = $1)
+    where run is not null and sweep_at <= now() and exists (select from gaia.leader where term = @term)
     order by sweep_at
     limit 1
     for update skip locked
 )
 select cancelled from due, gaia.sweep_run(request, false);
+
+-- name: runUpstreams :many
+-- What the given jobs wait for. `place` is the position of the waiting job, counted from 0.
+select subsystem, key, place from gaia.upstream_jobs(@subsystems, @keys, @each_max, @rows_max);
+
+-- name: runCancel :one
+-- returns: RunCancelAnswer
+select is_known, cancelled, requested, spared, is_complete from gaia.cancel_run(@run, @reason, @includes_cleanup);
+
+-- name: runBusyJob :one
+-- null: job
+select gaia.busy_job(@run) as job;
+
+-- name: runRetry :one
+-- null: busy_job
+select outcome, retried, was_cancelled, busy_job from gaia.retry_run(@run, @repeated_jobs);
