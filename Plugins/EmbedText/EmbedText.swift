@@ -1,7 +1,7 @@
 import Foundation
 import PackagePlugin
 
-/// Makes the text files of a target available to its code, as constants such as `EmbeddedText.tables_sql` and `SQL.claim`.
+/// Makes the text files of a target available to its code, as constants such as `EmbeddedText.tables_sql`.
 ///
 /// SwiftPM's `.embedInCode` does the same with an array literal of bytes. For the SQL of FleetStore the compiler needs 18 seconds for
 /// that, and less than one for string literals.
@@ -19,7 +19,7 @@ struct EmbedText: BuildToolPlugin {
         return [
             .buildCommand(
                 displayName: "Embedding the text files of \(target.name)", executable: URL(filePath: "/bin/sh"),
-                arguments: [script.path, output.path, target.directoryURL.lastPathComponent] + files.map(\.path),
+                arguments: [script.path, output.path, target.directoryURL.path] + files.map(\.path),
                 inputFiles: files + [script], outputFiles: [output])
         ]
     }

@@ -8,7 +8,7 @@ from psycopg.pq.abc import PGresult
 
 from statements import Mistake, Statement
 
-# The types in which the driver sends and receives values. It sends any other type as text, so the statement must cast it: `@a::jsonb`.
+# The types that the driver sends and receives. It sends JSON and all others as text, so a statement must cast: `@a::jsonb`.
 DRIVER_TYPES = {
     **{name: name for name in ("bool", "int4", "int8", "float8", "text", "bytea", "timestamptz", "jsonb", "void")},
     **dict.fromkeys(("varchar", "bpchar", "name", "char"), "text"),

@@ -12,8 +12,8 @@ from statements import Mistake, has_statements, read_statements
 
 
 def create_schemas(connection: psycopg.Connection, sources: Path) -> None:
-    migration = next(sources.rglob("migration.queries.sql"))
-    connection.execute(re.split(r"-- name: migrationBegin.*", migration.read_text())[1].split("-- name:")[0].encode())  # TRANSITION
+    migration = read_statements(next(sources.rglob("migration.queries.sql")))
+    connection.execute(next(statement.text for statement in migration if statement.name == "migrationBegin").encode())
     scripts = [script for target in sources.glob("*/*") for script in schema_scripts(target)]
     # A feature can build on another one. So we repeat a script that has failed, as long as others succeed.
     while scripts:

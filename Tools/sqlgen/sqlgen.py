@@ -2,8 +2,7 @@
 
     Sources/GROUP/TARGET/…/claims.queries.sql ──describe, on PostgreSQL──▶ Sources/GROUP/TARGET/Generated/claims.queries.sql.swift
 
-With --check it changes nothing, and fails if a generated file is stale. It needs an empty database, which it finds through libpq's
-environment variables. The script `generate` provides one.
+It needs an empty database, which it finds through libpq's environment variables. The script `generate` provides one.
 """
 
 import subprocess
@@ -71,18 +70,15 @@ def stale_files(files: dict[Path, str], sources: Path) -> list[Path]:
 
 
 def main() -> None:
-    if sys.argv[1:] not in ([], ["--check"]):
-        sys.exit("The only option is --check.")
+    if sys.argv[1:]:
+        sys.exit("./gaia sql takes no arguments.")
     sources = Path("Sources")
     try:
         with psycopg.connect(autocommit=True) as connection:
             files = generate(connection, sources)
     except Mistake as mistake:
         sys.exit(str(mistake))
-    stale = stale_files(files, sources)
-    if stale and "--check" in sys.argv:
-        sys.exit("These files do not match the SQL any more. Run ./gaia sql.\n" + "\n".join(map(str, stale)))
-    for path in stale:
+    for path in stale_files(files, sources):
         if path in files:
             path.parent.mkdir(exist_ok=True)
             path.write_text(files[path])

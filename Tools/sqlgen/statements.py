@@ -46,8 +46,7 @@ def read_statements(path: Path) -> list[Statement]:
     statements = []
     line = introduction.count("\n") + 1
     for part in parts:
-        if not re.match(r"-- name: \w+\n", part):  # TRANSITION
-            statements.append(parse(part, f"{path}:{line}"))
+        statements.append(parse(part, f"{path}:{line}"))
         line += part.count("\n")
     return statements
 
@@ -59,10 +58,14 @@ def parse(source: str, place: str) -> Statement:
         raise Mistake(f"{place}: error: write '-- name: NAME :KIND', with a name in lowerCamelCase and one of {kinds}")
     statement = Statement(head[1], head[2], place)
     for word, value in re.findall(r"^-- (null|not null|returns): (.*)$", source, re.MULTILINE):
-        if word == "returns":
-            statement.returns = value
-        else:
+        if word != "returns":
             (statement.null if word == "null" else statement.not_null).update(value.split(", "))
+        elif statement.kind in ("count", "script"):
+            raise Mistake(f"{place}: error: a statement of the kind :{statement.kind} reads no rows; remove '-- returns:'")
+        elif statement.returns:
+            raise Mistake(f"{place}: error: a statement can have only one line '-- returns:'")
+        else:
+            statement.returns = value
 
     def replace(token: re.Match[str]) -> str:
         if token["position"]:

@@ -1,5 +1,7 @@
 """Writes a Swift function for a statement, and a type for its rows."""
 
+import re
+
 from describing import Description, Value
 from statements import Statement
 
@@ -15,10 +17,10 @@ TYPES = {
     "timestamptz": ("PostgresTimestamp", "timestamp", "time"),
 }
 INITIALISMS = {"id": "ID", "ids": "IDs", "url": "URL", "urls": "URLs", "json": "JSON"}
-KEYWORDS = frozenset(
-    """as break case catch class continue default defer do else enum extension false for func guard if import in init internal
-    is let nil operator private protocol public repeat return self static struct subscript super switch throw true try var
-    where while""".split()
+KEYWORD = re.compile(
+    "as|break|case|catch|class|continue|default|defer|do|else|enum|extension|false|for|func|guard|if|import|in|init|internal|is"
+    "|let|nil|operator|private|protocol|public|repeat|return|self|static|struct|subscript|super|switch|throw|true|try|var"
+    "|where|while"
 )
 WIDTH = 120
 
@@ -33,7 +35,7 @@ def label(value: Value) -> str:
 
 
 def identifier(name: str) -> str:
-    return f"`{name}`" if name in KEYWORDS else name
+    return f"`{name}`" if KEYWORD.fullmatch(name) else name
 
 
 def swift_type(value: Value, is_row_count: bool = False) -> str:
