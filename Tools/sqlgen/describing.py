@@ -21,7 +21,7 @@ class Value:
     """A parameter or a column."""
 
     name: str
-    # One of the values of DRIVER_TYPES.
+    # One of the values of DRIVER_TYPES, or "real[]" for a column.
     type: str
     is_array: bool
     is_nullable: bool
@@ -72,7 +72,9 @@ class Describer:
                 raise Mistake(f"{statement.place}: error: the driver cannot read the {type_name} in '{name}'; cast it")
             is_nullable = name in statement.null or (result.ftable(at), result.ftablecol(at)) in self.nullable
             is_nullable = is_nullable and name not in statement.not_null
-            columns[at] = Value(name, DRIVER_TYPES[type_name], is_array, is_nullable, f"{name}[]" in statement.null)
+            # Such arrays are embeddings. As [Double], they would be slow to read and twice as large.
+            read_as, is_array = ("real[]", False) if is_array and type_name == "float4" else (DRIVER_TYPES[type_name], is_array)
+            columns[at] = Value(name, read_as, is_array, is_nullable, f"{name}[]" in statement.null)
         description = Description(parameters, columns)
         check_names(statement, description)
         return description

@@ -13,6 +13,7 @@ TYPES = {
     "jsonb": ("String", "text", "json"),
     "bytea": ("[UInt8]", "bytes", "bytes"),
     "timestamptz": ("PostgresTimestamp", "timestamp", "time"),
+    "real[]": ("[Float]", "", "floats"),
 }
 INITIALISMS = {"id": "ID", "ids": "IDs", "url": "URL", "urls": "URLs", "json": "JSON"}
 KEYWORDS = frozenset(

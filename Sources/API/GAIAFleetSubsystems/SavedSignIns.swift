@@ -14,19 +14,18 @@ struct SavedSignIns: SignInStore, Subsystem {
     private static let cleaningInterval = Duration.seconds(300)
 
     func content(of name: String) async throws -> [UInt8]? {
-        try await execute(SQL.signInContent, [.text(name)]).first?.get(0, as: [UInt8].self)
+        try await execute(SQL.signInContent(name: name))
     }
 
     func save(_ content: [UInt8], as name: String, origins: [String], seconds: Int) async throws -> String? {
-        _ = try await execute(SQL.signInsRemoveExpired, [])
-        let values: [PostgresValue] = [
-            .text(name), .textArray(origins), .int64(Int64(seconds)), .bytes(content), .int64(Self.countMax),
-        ]
-        return try await execute(SQL.signInSave, values).first?.get(0, as: String.self)
+        _ = try await execute(SQL.signInsRemoveExpired())
+        return try await execute(
+            SQL.signInSave(
+                name: name, origins: origins, seconds: Int64(seconds), content: content, countMax: Self.countMax))
     }
 
-    private func execute(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {
-        do { return try await pool().execute(statement, values) } catch {
+    private func execute<Answer>(_ query: PostgresQuery<Answer>) async throws -> Answer {
+        do { return try await pool().execute(query) } catch {
             try Task.checkCancellation()
             throw JobFailure(
                 .transient, code: "browser.sign-in-store",
@@ -42,7 +41,7 @@ struct SavedSignIns: SignInStore, Subsystem {
         while true {
             await never.wait(atMost: Self.cleaningInterval)
             if Task.isCancelled { return }
-            do { _ = try await execute(SQL.signInsRemoveExpired, []) } catch {
+            do { _ = try await execute(SQL.signInsRemoveExpired()) } catch {
                 if !Task.isCancelled { logger.warning("expired sign-ins were not removed: \(error)") }
             }
         }

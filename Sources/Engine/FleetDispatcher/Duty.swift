@@ -21,11 +21,11 @@ package struct Duty: Sendable {
 
     /// A duty whose rules are in SQL.
     ///
-    /// - Parameter statement: gets the term as `$1`. It returns the milliseconds until it is due again, or no row if the term is over.
-    package init(_ name: String, _ statement: PostgresStatement, store: FleetStore) {
-        self.init(name) { term in
-            .milliseconds(try await store.pool.execute(statement, [.int64(term)]).first?.get(0, as: Int.self) ?? 1_000)
-        }
+    /// - Parameter tick: returns the time until it is due again, or no row if the term is over.
+    package init(
+        _ name: String, _ tick: @escaping @Sendable (_ term: Int64) -> PostgresQuery<Duration?>, store: FleetStore
+    ) {
+        self.init(name) { term in try await store.pool.execute(tick(term)) ?? .seconds(1) }
     }
 }
 

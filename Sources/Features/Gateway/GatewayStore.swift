@@ -89,33 +89,31 @@ extension FleetStore {
     package static let gatewayChannel = "gaia_gateway"
 
     /// Changes whenever ``gatewayChannel`` is notified. Read it before the state.
-    package func gatewayVersion() async throws -> Int64 { try await pool.execute(SQL.gatewayVersion).single().get(0) }
+    package func gatewayVersion() async throws -> Int64 { try await pool.execute(SQL.gatewayVersion()) }
 
     /// - Parameter withAccess: whether to read tokens and revoked users too.
     package func gatewayState(withAccess: Bool = false) async throws -> GatewayState {
-        let document: String = try await pool.execute(SQL.gatewayState, [.bool(withAccess)]).single().get(0)
+        let document = try await pool.execute(SQL.gatewayState(withAccess: withAccess))
         return try JSONDecoder().decode(GatewayState.self, from: Data(document.utf8))
     }
 
     /// Adds a route, or replaces the one with the same host and prefix.
     package func putRoute(_ route: GatewayRoute) async throws {
-        let values: [PostgresValue] = [
-            .text(route.host ?? ""), .text(route.prefix), route.service.map { .text($0) } ?? .null,
-            route.web.map { .text($0) } ?? .null, .bool(route.isPublic), .bool(route.stripsPrefix),
-            route.healthPath.map { .text($0) } ?? .null,
-        ]
-        _ = try await constrained(SQL.routePut, values)
+        _ = try await constrained(
+            SQL.routePut(
+                host: route.host ?? "", prefix: route.prefix, service: route.service, web: route.web,
+                isPublic: route.isPublic, stripsPrefix: route.stripsPrefix, healthPath: route.healthPath))
     }
 
     /// - Returns: false if there is no such route.
     @discardableResult
     package func removeRoute(host: String? = nil, prefix: String) async throws -> Bool {
-        try await pool.execute(SQL.routeRemove, [.text(host ?? ""), .text(prefix)]).affectedRows > 0
+        try await pool.execute(SQL.routeRemove(host: host ?? "", prefix: prefix)) > 0
     }
 
     /// - Throws: a `Problem` that says what is allowed, if the statement violates a constraint.
-    func constrained(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {
-        do { return try await pool.execute(statement, values) } catch {
+    func constrained<Answer>(_ query: PostgresQuery<Answer>) async throws -> Answer {
+        do { return try await pool.execute(query) } catch {
             guard let rule = Self.rules[error.constraint] else { throw error }
             throw Problem(.unprocessableContent, rule)
         }

@@ -56,9 +56,7 @@ package struct MemoryFeature: Feature {
 
     package func forget(_ person: String, in store: FleetStore) async throws -> [Erasure] {
         var total = 0
-        while let count = try await store.pool.execute(SQL.forget, [.text(person)]).first?.get(0, as: Int?.self) {
-            total += count
-        }
+        while let count = try await store.pool.execute(SQL.forget(person: person)) { total += count }
         return [
             Erasure(name, .removed, "memories of all principals, with their vectors", count: total),
             Erasure(name, .expires, "vectors in the RAM of processes, within 11 minutes; no search uses them"),

@@ -34,7 +34,7 @@ struct RemoveMemoryModel: ChangingOperation {
 
     func run(in context: OperationContext) async throws -> ChangeSummary {
         try await context.withMemories { [model, dimensions, force] in
-            try await $0.dropModel(model, dimensions: dimensions, isForced: force == true)
+            try await $0.dropModel(model, dimensions: Int(dimensions), isForced: force == true)
         }
         return ChangeSummary("Its vectors were deleted.")
     }

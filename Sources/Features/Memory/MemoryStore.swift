@@ -51,48 +51,41 @@ final class MemoryStore: Sendable {
     func store(_ new: StoreParameters, as principal: String, job: String? = nil) async throws -> StoreOutput {
         try new.validate()
         try await addModels()
-        let row = try await execute(
-            SQL.add,
-            [
-                .text(principal), .text(new.user), .text(new.type ?? "fact"), .text(new.content),
-                .text(new.language ?? settings.language), .textArray(new.tags ?? []), .text(new.metadata?.text ?? "{}"),
-                .text(new.session ?? ""), .text(new.source ?? ""), new.replaces.map { .int64($0) } ?? .null,
-                .int32(Int32(settings.memoriesMax)), .optional(job),
-            ] + quota(of: principal) + [.time(new.happenedAt)], as: principal
-        ).single()
-        return try StoreOutput(memory: Memory(row), created: row.get(1))
+        let add = SQL.add(
+            principal: principal, user: new.user, type: new.type ?? "fact", content: new.content,
+            language: new.language ?? settings.language, tags: new.tags ?? [], metadata: new.metadata?.text ?? "{}",
+            session: new.session ?? "", source: new.source ?? "", replaces: new.replaces,
+            memoriesMax: settings.memoriesMax, jobKey: job, quotaMemories: Int64(settings.principalMemoriesMax),
+            quotaBytes: quotaBytes(of: principal), happenedAt: new.happenedAt?.timestamp)
+        let row = try await execute(add, as: principal)
+        return try StoreOutput(memory: Memory(document: row.document), created: row.isNew)
     }
 
     func change(_ id: Int64, _ change: MemoryChange, as principal: String) async throws -> Memory {
         try change.validate()
-        let row = try await execute(
-            SQL.change,
-            [
-                .text(principal), .int64(id), .optional(change.type), .optional(change.content),
-                change.tags.map { .textArray($0) } ?? .null, .optional(change.metadata?.text),
-                .optional(change.session),
-                .optional(change.source),
-            ] + quota(of: principal) + [.time(change.happenedAt)], as: principal
-        ).single()
-        guard try row.get(0, as: String?.self) != nil else { throw Self.missing(id) }
-        return try Memory(row)
+        let update = SQL.change(
+            principal: principal, id: id, type: change.type, content: change.content, tags: change.tags,
+            metadata: change.metadata?.text, session: change.session, source: change.source,
+            quotaMemories: Int64(settings.principalMemoriesMax), quotaBytes: quotaBytes(of: principal),
+            happenedAt: change.happenedAt?.timestamp)
+        guard let document = try await execute(update, as: principal) else { throw Self.missing(id) }
+        return try Memory(document: document)
     }
 
     /// - Returns: 1, or 0 if there is no such memory.
     func delete(_ id: Int64, as principal: String) async throws -> Int {
-        try await execute(SQL.delete, [.text(principal), .null, .int64(id)], as: principal).single().get(0)
+        try await execute(SQL.delete(principal: principal, user: nil, id: id), as: principal)
     }
 
     /// - Returns: the number of deleted memories.
     func delete(user: String, as principal: String) async throws -> Int {
         try Field.check(["user": user])
-        return try await execute(SQL.delete, [.text(principal), .text(user), .null], as: principal).single().get(0)
+        return try await execute(SQL.delete(principal: principal, user: user, id: nil), as: principal)
     }
 
-    /// The most memories and bytes. Anybody can be a user of your application, so users get less.
-    private func quota(of principal: String) -> [PostgresValue] {
-        let bytes = principal.hasPrefix("user:") ? settings.userBytesMax : settings.principalBytesMax
-        return [.int64(Int64(settings.principalMemoriesMax)), .int64(Int64(bytes))]
+    /// Anybody can be a user of your application, so users get less.
+    private func quotaBytes(of principal: String) -> Int64 {
+        Int64(principal.hasPrefix("user:") ? settings.userBytesMax : settings.principalBytesMax)
     }
 
     // MARK: Reading
@@ -111,30 +104,29 @@ final class MemoryStore: Sendable {
     func list(_ filter: SearchParameters, after: Int64? = nil, as principal: String) async throws -> MemoryPage {
         try filter.validateFilters()
         let limit = filter.limit ?? SearchParameters.limitRange.upperBound
-        let values: [PostgresValue] = [
-            .text(principal), .text(filter.user), .int64(after ?? .max), .int32(Int32(limit + 1)),
-        ]
-        let memories = try await execute(SQL.list, filter.filterValues + values, as: principal).map(Memory.init)
+        let page = SQL.list(
+            principal: principal, user: filter.user, belowID: after ?? .max, type: filter.type, tags: filter.tags,
+            session: filter.session, since: filter.since?.timestamp, until: filter.until?.timestamp,
+            replaced: filter.replaced ?? false, limit: limit + 1)
+        let memories = try await execute(page, as: principal).map(Memory.init(document:))
         return MemoryPage(
             memories: Array(memories.prefix(limit)), next: memories.count > limit ? memories[limit - 1].id : nil)
     }
 
     func read(_ ids: [Int64], withReplacements: Bool = false, as principal: String) async throws -> [Int64: Memory] {
         let rows = try await execute(
-            SQL.read, [.text(principal), .int64Array(ids), .bool(withReplacements)], as: principal)
-        return Dictionary(uniqueKeysWithValues: try rows.map(Memory.init).map { ($0.id, $0) })
+            SQL.read(ids: ids, withReplacements: withReplacements, principal: principal), as: principal)
+        return Dictionary(uniqueKeysWithValues: try rows.map(Memory.init(document:)).map { ($0.id, $0) })
     }
 
     /// The pool serves principals in turn, and gives none of them all connections.
-    func execute(_ statement: PostgresStatement, _ values: [PostgresValue], as principal: String) async throws
-        -> PostgresRows
-    {
-        try await PostgresPool.$client.withValue(principal) { try await execute(statement, values) }
+    func execute<Answer>(_ query: PostgresQuery<Answer>, as principal: String) async throws -> Answer {
+        try await PostgresPool.$client.withValue(principal) { try await execute(query) }
     }
 
     /// Turns the errors of our SQL functions into problems. None contains the text of a memory.
-    func execute(_ statement: PostgresStatement, _ values: [PostgresValue] = []) async throws -> PostgresRows {
-        do { return try await pool().execute(statement, values) } catch {
+    func execute<Answer>(_ query: PostgresQuery<Answer>) async throws -> Answer {
+        do { return try await pool().execute(query) } catch {
             guard let state = error.sqlState, state.hasPrefix("GM"), let status = Int(state.dropFirst(2)) else {
                 throw error
             }
@@ -151,26 +143,21 @@ final class MemoryStore: Sendable {
     func addModels(again: Bool = false) async throws {
         if !again && areModelsAdded.load(ordering: .acquiring) { return }
         for model in models {
-            _ = try await execute(SQL.modelAdd, [.text(model.name), .int32(Int32(model.dimensions))])
+            _ = try await execute(SQL.modelAdd(name: model.name, dimensions: model.dimensions))
         }
         areModelsAdded.store(true, ordering: .releasing)
     }
 
-    func modelProgress() async throws -> [ModelProgress] {
-        try await execute(SQL.modelProgress).map {
-            try ModelProgress(
-                name: $0.get(0), dimensions: $0.get(1), ready: $0.get(2), vectors: $0.get(3), waiting: $0.get(4))
-        }
-    }
+    func modelProgress() async throws -> [ModelProgress] { try await execute(SQL.modelProgress()) }
 
     /// - Parameter isForced: also if it is the newest model, which searches usually use.
-    func dropModel(_ name: String, dimensions: Int32, isForced: Bool = false) async throws {
-        if !isForced, let newest = try await execute(SQL.modelList).last, try newest.get(1) == name,
-            try newest.get(2) == dimensions
+    func dropModel(_ name: String, dimensions: Int, isForced: Bool = false) async throws {
+        if !isForced, let newest = try await execute(SQL.modelList()).last, newest.name == name,
+            newest.dimensions == dimensions
         {
             throw Problem(.conflict, "this is the newest model, and searches may use it; if you are sure, add --force")
         }
-        guard try await execute(SQL.modelDrop, [.text(name), .int32(dimensions)]).affectedRows > 0 else {
+        guard try await execute(SQL.modelDrop(name: name, dimensions: dimensions)) > 0 else {
             throw Problem(.notFound, "there is no such model; to see all: gaia memory model list")
         }
     }
@@ -195,12 +182,10 @@ final class MemoryStore: Sendable {
 
     private func write(_ counts: Accesses) async {
         if counts.isEmpty { return }
-        let values: [PostgresValue] = [
-            .int64Array(counts.map(\.key)), .int64Array(counts.map(\.value.count)),
-            .timestampArray(counts.map { PostgresTimestamp($0.value.at) }),
-        ]
+        let add = SQL.accessed(
+            ids: counts.map(\.key), counts: counts.map(\.value.count), times: counts.map(\.value.at.timestamp))
         do {
-            let locked = Set(try await execute(SQL.accessed, values).map { try $0.get(0, as: Int64.self) })
+            let locked = Set(try await execute(add))
             postpone(counts.filter { locked.contains($0.key) })
         } catch {
             logger.warning("the access counts of \(counts.count) memories were not written yet: \(error)")
@@ -254,28 +239,15 @@ struct ModelProgress: Sendable, Codable {
 }
 
 extension Memory {
-    /// - Parameter row: its first column is a `gaia.memory_document`.
-    fileprivate init(_ row: PostgresRow) throws { self = try PayloadCoding.decode(Memory.self, from: row.get(0)) }
-}
-
-extension SearchParameters {
-    /// The parameters of `gaia.memory_passes`.
-    var filterValues: [PostgresValue] {
-        [.optional(type), tags.map { .textArray($0) } ?? .null, .optional(session)]
-            + [.time(since), .time(until), .bool(replaced ?? false)]
+    /// - Parameter document: from `gaia.memory_document`.
+    fileprivate init(document: String) throws {
+        self = try PayloadCoding.decode(Memory.self, from: Array(document.utf8))
     }
 }
 
-extension PostgresValue {
-    fileprivate static func time(_ date: Date?) -> PostgresValue {
-        date.map { .timestamp(PostgresTimestamp($0)) } ?? .null
-    }
-    fileprivate static func optional(_ text: String?) -> PostgresValue { text.map { .text($0) } ?? .null }
-}
-
-extension PostgresTimestamp {
-    fileprivate init(_ date: Date) {
-        self.init(microsecondsSinceUnixEpoch: Int64((date.timeIntervalSince1970 * 1e6).rounded()))
+extension Date {
+    var timestamp: PostgresTimestamp {
+        PostgresTimestamp(microsecondsSinceUnixEpoch: Int64((timeIntervalSince1970 * 1e6).rounded()))
     }
 }
 

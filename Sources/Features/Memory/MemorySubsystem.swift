@@ -52,7 +52,7 @@ struct MemorySubsystem: Subsystem {
 
     /// Embeds the memories that the leader has given to this job.
     private func embed(_ wanted: EmbedParameters, _ context: JobContext) async throws -> [String: Int] {
-        let rows = try await store.execute(SQL.batch, [.text(context.key)])
+        let rows = try await store.execute(SQL.batch(jobKey: context.key))
         var vectors: [[Double]?] = []
         if !rows.isEmpty {
             guard let api = store.embeddingAPI,
@@ -64,13 +64,12 @@ struct MemorySubsystem: Subsystem {
                         + "add it to the settings, or remove it with: gaia memory model remove")
             }
             let embedder = Embedder(api: api, model: model, timeout: store.settings.batchTimeout, context: context)
-            vectors = try await embedder.embed(batch: rows.map { try $0.get(1) })
+            vectors = try await embedder.embed(batch: rows.map(\.content))
         }
-        let ids: [Int64] = try zip(rows, vectors).filter { $1 != nil }.map { try $0.0.get(0) }
+        let ids = zip(rows, vectors).filter { $1 != nil }.map { $0.0.id }
         let numbers = vectors.flatMap { $0 ?? [] }
-        let saved = try await store.execute(
-            SQL.vectorsSave, [.text(context.key), .int64Array(ids), .doubleArray(numbers)])
-        let counts: [String: Int] = ["embedded": try saved.single().get(0), "refused": rows.count - ids.count]
+        let saved = try await store.execute(SQL.vectorsSave(jobKey: context.key, ids: ids, numbers: numbers))
+        let counts = ["embedded": saved, "refused": rows.count - ids.count]
         for (outcome, count) in counts { store.metrics.embeddings(outcome).increment(by: count) }
         return counts
     }

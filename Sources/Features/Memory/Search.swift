@@ -99,8 +99,8 @@ extension MemoryStore {
             output.memories.append(memory)
         }
         if let job, let owner {
-            let values: [PostgresValue] = [.text(job.key), .int64(owner), .int64Array(output.memories.map(\.id))]
-            let left = try await execute(SQL.noteJob, values, as: principal).single().get(0, as: [Int64].self)
+            let note = SQL.noteJob(jobKey: job.key, owner: owner, ids: output.memories.map(\.id))
+            let left = try await execute(note, as: principal)
             output.memories.removeAll { !left.contains($0.id) }
         }
         output.memories = await counting(output.memories, as: principal)
@@ -116,10 +116,11 @@ extension MemoryStore {
         let hits: [SearchHit]
         var notice: String?
         if search.query == nil {
-            let values: [PostgresValue] = [.text(principal), .text(search.user), .int32(Int32(limit))]
-            hits = try await execute(SQL.latest, search.filterValues + values, as: principal).map {
-                try SearchHit(id: $0.get(0))
-            }
+            let latest = SQL.latest(
+                principal: principal, user: search.user, type: search.type, tags: search.tags, session: search.session,
+                since: search.since?.timestamp, until: search.until?.timestamp, replaced: search.replaced ?? false,
+                limit: limit)
+            hits = try await execute(latest, as: principal)
         } else {
             // A question can match the old fact better than the new one.
             search.replaced = true
@@ -197,9 +198,9 @@ extension MemoryStore {
         async throws
     {
         var best: [Int64: Double] = [:]
-        for row in try await execute(SQL.neighbours, [.int64Array(Array(hits.keys))], as: principal) {
-            let (id, neighbour): (Int64, Int64) = try (row.get(0), row.get(1))
-            if try row.get(2, as: Bool.self) { hits[id]?.answer = neighbour }
+        for row in try await execute(SQL.neighbours(ids: Array(hits.keys)), as: principal) {
+            let (id, neighbour) = (row.id, row.neighbour)
+            if row.isAnswer { hits[id]?.answer = neighbour }
             if scope.passes(neighbour) { best[neighbour] = max(best[neighbour] ?? 0, hits[id]?.score ?? 0) }
         }
         for (id, score) in best { hits[id, default: SearchHit(id: id)].score += score / 2 }
@@ -212,8 +213,8 @@ extension MemoryStore {
         let ids = hits.filter { $0.similarity == nil }.map(\.id)
         if ids.isEmpty { return }
         var found: [Int64: Double] = [:]
-        for row in try await execute(SQL.vectorsOf, [.int64Array(ids), .int64(model)], as: principal) {
-            found[try row.get(0)] = Self.rounded(VectorCache.dot(try row.get(1, as: RealArray.self).numbers, query))
+        for row in try await execute(SQL.vectorsOf(ids: ids, model: model), as: principal) {
+            found[row.memory] = Self.rounded(VectorCache.dot(row.embedding, query))
         }
         for index in hits.indices { hits[index].similarity = hits[index].similarity ?? found[hits[index].id] }
     }
@@ -270,31 +271,35 @@ extension MemoryStore {
     }
 
     private func readModels() async throws -> [(id: Int64, model: EmbeddingModel, isReady: Bool)] {
-        let rows = try await execute(SQL.modelList)
-        return try models.compactMap { model in
-            try rows.first { try $0.get(1) == model.name && $0.get(2) == model.dimensions }
-                .map { try ($0.get(0), model, $0.get(3)) }
+        let rows = try await execute(SQL.modelList())
+        return models.compactMap { model in
+            rows.first { $0.name == model.name && $0.dimensions == model.dimensions }.map { ($0.id, model, $0.isReady) }
         }
     }
 
     private func scope(_ search: SearchParameters, as principal: String, readsIDs: Bool) async throws -> SearchScope? {
-        let filters = search.filterValues
-        let isFiltered = filters.dropLast().contains { $0 != .null }
-        let values = filters + [.text(principal), .text(search.user), .bool(isFiltered), .bool(readsIDs)]
-        return try await execute(SQL.scope, values, as: principal).first.map {
-            try SearchScope(
-                owner: $0.get(0), version: $0.get(1), removals: $0.get(2), ids: Set($0.get(3, as: [Int64].self)),
-                isFiltered: isFiltered, hasPgvector: $0.get(4), hasSessions: $0.get(5))
+        let isFiltered =
+            search.type != nil || search.tags != nil || search.session != nil || search.since != nil
+            || search.until != nil
+        let scope = SQL.scope(
+            readsIDs: readsIDs, isFiltered: isFiltered, type: search.type, tags: search.tags, session: search.session,
+            since: search.since?.timestamp, until: search.until?.timestamp, replaced: search.replaced ?? false,
+            principal: principal, user: search.user)
+        return try await execute(scope, as: principal).map {
+            SearchScope(
+                owner: $0.id, version: $0.vectorVersion, removals: $0.vectorRemovals, ids: Set($0.ids),
+                isFiltered: isFiltered, hasPgvector: $0.hasPgvector, hasSessions: $0.hasSessions)
         }
     }
 
     private func byText(_ search: SearchParameters, _ scope: SearchScope, _ count: Int, as principal: String)
         async throws -> [SearchHit]
     {
-        let values: [PostgresValue] = [.int64(scope.owner), .text(search.query ?? ""), .int32(Int32(count))]
-        return try await execute(SQL.searchText, search.filterValues + values, as: principal).map {
-            try SearchHit(id: $0.get(0), score: $0.get(1), coverage: $0.get(2))
-        }
+        let hits = SQL.searchText(
+            query: search.query ?? "", owner: scope.owner, type: search.type, tags: search.tags,
+            session: search.session, since: search.since?.timestamp, until: search.until?.timestamp,
+            replaced: search.replaced ?? false, limit: count)
+        return try await execute(hits, as: principal)
     }
 
     private func byVector(_ vector: [Double], _ model: Int64, _ scope: SearchScope, _ count: Int) async throws
@@ -303,10 +308,9 @@ extension MemoryStore {
         guard scope.hasPgvector else {
             return try await cache.nearest(to: vector, model: model, in: scope, count: count, pool())
         }
-        let values: [PostgresValue] = [
-            .int64(scope.owner), .int64(model), .doubleArray(vector), .int64Array(Array(scope.ids)),
-            .bool(scope.isFiltered), .int32(Int32(count)),
-        ]
-        return try await execute(SQL.searchPgvector, values).map { try (Float($0.get(1, as: Double.self)), $0.get(0)) }
+        let nearest = SQL.searchPgvector(
+            vector: vector, model: model, owner: scope.owner, ids: Array(scope.ids), isFiltered: scope.isFiltered,
+            limit: count)
+        return try await execute(nearest).map { (Float($0.similarity), $0.memory) }
     }
 }

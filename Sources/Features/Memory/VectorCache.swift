@@ -56,21 +56,17 @@ final class VectorCache: Sendable {
         }
         // Holding a connection bounds the number of users that are read at once.
         return try await pool.withConnection { session in
-            let user: [PostgresValue] = [.int64(scope.owner), .int64(model)]
             var entry = self.entry(key) ?? Entry(removals: scope.removals)
             if entry.removals < scope.removals {
-                let left = Set(try await session.execute(SQL.vectorsList, user).single().get(0, as: [Int64].self))
+                let left = Set(try await session.execute(SQL.vectorsList(owner: scope.owner, model: model)))
                 (entry.vectors, entry.removals) = (entry.vectors.filter { left.contains($0.key) }, scope.removals)
             }
             // Set if the user does not fit into the cache. Then only the best of each part are kept.
             var earlier: [Match]?
             while entry.version < scope.version {
                 let rows = try await session.execute(
-                    SQL.vectorsRead, user + [.int64(entry.version), .int32(Int32(Self.pageSize))])
-                for row in rows {
-                    entry.vectors[try row.get(0)] = try row.get(2, as: RealArray.self).numbers
-                    entry.version = try row.get(1)
-                }
+                    SQL.vectorsRead(owner: scope.owner, model: model, version: entry.version, limit: Self.pageSize))
+                for row in rows { (entry.vectors[row.memory], entry.version) = (row.embedding, row.version) }
                 if rows.count < Self.pageSize { entry.version = max(entry.version, scope.version) }
                 if entry.bytes > bytesMax { (earlier, entry.vectors) = (best(of: entry, and: earlier ?? []), [:]) }
             }
@@ -136,20 +132,5 @@ final class VectorCache: Sendable {
             }
         }
         return (whole..<left.count).reduce(sums.sum()) { $0 + left[$1] * right[$1] }
-    }
-}
-
-/// A `real[]` without nulls. Its binary format is a header of 20 bytes, and then 4 bytes of length before each number.
-struct RealArray: PostgresDecodable {
-    let numbers: [Float]
-
-    static func decode(_ cell: PostgresCell) throws(PostgresError) -> RealArray {
-        try cell.withBytes { (bytes) throws(PostgresError) in
-            guard let bytes, bytes.count % 8 == 4 else { throw cell.mismatch("a vector") }
-            return RealArray(
-                numbers: (0..<max(0, bytes.count - 20) / 8).map {
-                    Float(bitPattern: bytes.loadUnaligned(fromByteOffset: 24 + 8 * $0, as: UInt32.self).bigEndian)
-                })
-        }
     }
 }

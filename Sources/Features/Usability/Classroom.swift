@@ -21,11 +21,12 @@ struct Classroom: Sendable {
         let card: Card?
         let score: Double
 
-        init(_ row: PostgresRow) throws {
-            (id, name, question) = try (row.get(0), row.get(1), row.get(2))
-            state = LearnerState(rawValue: try row.get(3)) ?? .working
-            card = try row.get(4, as: String?.self).flatMap { Card(rawValue: $0) }
-            (score, reason) = try (row.get(5), row.get(6))
+        init(id: String, name: String, question: String?, state: String, card: String?, score: Double, reason: String?)
+        {
+            (self.id, self.name, self.question) = (id, name, question)
+            self.state = LearnerState(rawValue: state) ?? .working
+            self.card = card.flatMap { Card(rawValue: $0) }
+            (self.score, self.reason) = (score, reason)
         }
     }
 
@@ -35,6 +36,11 @@ struct Classroom: Sendable {
         let kind: String
         let question, answer, target: String?
         let durationMs: Int?
+
+        private enum CodingKeys: String, CodingKey {
+            case at, kind, question, answer, target
+            case durationMs = "duration_ms"
+        }
     }
 
     struct Reason: Sendable, Decodable {
@@ -45,35 +51,38 @@ struct Classroom: Sendable {
     /// A row of `usability.alert`.
     struct Alert: Sendable {
         let id: Int64
-        let learner, state: String
+        let learner: String
         fileprivate(set) var name: String
-        let question, teacher, intervention, outcome: String?
+        let question: String?
+        let state: String
         let score: Double
-        let hasAsked, isStuck: Bool
         let createdAt: PostgresTimestamp
         /// When the learner last got help.
         let helpedAt: PostgresTimestamp?
+        let teacher, intervention, outcome: String?
         let reasons: [String]
         /// The reasons with their events. Empty in long lists.
         let evidence: [Reason]
-
-        init(_ row: PostgresRow) throws {
-            (id, learner, name, question) = try (row.get(0), row.get(1), row.get(2), row.get(3))
-            (state, score, createdAt, helpedAt) = try (row.get(4), row.get(5), row.get(6), row.get(7))
-            (teacher, intervention, outcome, reasons) = try (row.get(8), row.get(9), row.get(10), row.get(11))
-            evidence = try row.list(12)
-            (hasAsked, isStuck) = try (row.get(13), row.get(14))
-        }
+        let hasAsked, isStuck: Bool
     }
 
     /// A row of `usability.heat`.
     struct Heat: Sendable {
         let lesson, question: String
         let learners, struggled: Int
+    }
 
-        init(_ row: PostgresRow) throws {
-            (lesson, question, learners, struggled) = try (row.get(0), row.get(1), row.get(2), row.get(3))
-        }
+    /// How the learners have rated a lesson.
+    struct Rating: Sendable {
+        let lesson: String
+        let count: Int
+        let mean: Double
+        let comments: [String]
+    }
+
+    struct OtherClass: Sendable {
+        let id, title: String
+        let waiting: Int
     }
 
     let id, title: String
@@ -90,16 +99,9 @@ struct Classroom: Sendable {
     var alerts: [Alert] = []
     var events: [Event] = []
     var heat: [Heat] = []
-    var ratings: [(lesson: String, count: Int, mean: Double, comments: [String])] = []
+    var ratings: [Rating] = []
     /// The teacher's other classes with open alerts.
-    var elsewhere: [(id: String, title: String, waiting: Int)] = []
-
-    init(_ id: String, _ row: PostgresRow) throws {
-        self.id = id
-        (title, teacher, isFleetSlow) = try (row.get(0), row.get(1), row.get(2))
-        (learnerCount, presentCount, delayedCount) = try (row.get(3), row.get(4), row.get(5))
-        (activeCount, queuedCount, at) = try (row.get(6), row.get(7), row.get(8))
-    }
+    var elsewhere: [OtherClass] = []
 
     /// Adds the id to a name that two learners have. A learner can choose her name, and must not pass for another.
     fileprivate mutating func tellNamesakesApart() {
@@ -120,90 +122,74 @@ struct Classrooms: Sendable {
         let id, title: String
         let teacher: String?
         let waiting, escalated, present, struggling: Int
+        /// How many classes match, including those that are not listed.
+        let total: Int
     }
 
     private let pool: PostgresPool
-    private let classes: PostgresValue
+    private let classes: [String]?
 
     /// - Parameter classes: nil for all.
     init(pool: PostgresPool, classes: [String]?) {
         self.pool = pool
-        self.classes = classes.map { .textArray($0) } ?? .null
+        self.classes = classes
     }
 
     func list(matching text: String, atMost limit: Int) async throws -> (entries: [Entry], total: Int) {
-        let rows = try await pool.execute(SQL.pageClasses, [classes, .text(text), .int32(Int32(limit))])
-        let entries = try rows.map {
-            try Entry(
-                id: $0.get(0), title: $0.get(1), teacher: $0.get(2), waiting: $0.get(3), escalated: $0.get(4),
-                present: $0.get(5), struggling: $0.get(6))
-        }
-        return (entries, try rows.first?.get(7, as: Int.self) ?? 0)
+        let entries = try await pool.execute(SQL.pageClasses(classes: classes, text: text, limit: limit))
+        return (entries, entries.first?.total ?? 0)
     }
 
     /// It takes one round trip, and a second one for a snapshot.
     func read(_ id: String, _ view: Classroom.View) async throws -> Classroom? {
-        let key = PostgresValue.text(id)
-        let all = try await pool.pipeline(
-            [(SQL.pageBegin, []), (SQL.pageClass, [key, classes])] + statements(key, view))
-        guard let row = all[1].first else { return nil }
-        var room = try Classroom(id, row)
-        let rows = Array(all.dropFirst(2))
+        let head = SQL.pageClass(classID: id, classes: classes).after(SQL.pageBegin())
+        var room: Classroom?
         switch view {
         case .now:
-            room.alerts = try rows[0].map(Classroom.Alert.init)
-            room.learners = try rows[1].map(Classroom.Learner.init)
-            room.heat = try rows[2].map(Classroom.Heat.init)
-            room.elsewhere = try rows[3].map { try (id: $0.get(0), title: $0.get(1), waiting: $0.get(2)) }
-        case .history:
-            room.alerts = try rows[0].map(Classroom.Alert.init)
-            room.ratings = try rows[1].map {
-                try (lesson: $0.get(0), count: $0.get(1), mean: $0.get(2), comments: $0.get(3))
-            }
-        case .learner:
-            room.alerts = try rows[0].map(Classroom.Alert.init)
-            room.learners = try rows[1].map(Classroom.Learner.init)
-            room.events = try rows[2].single().list(0)
-        case .snapshot:
-            guard let at = try rows[0].single().get(0, as: PostgresTimestamp?.self) else { break }
-            (room.at, room.nextSnapshot) = (at, try rows[0].single().get(1, as: PostgresTimestamp?.self))
-            let values = [key, .timestamp(at)]
-            let parts = try await pool.pipeline([(SQL.pageSnapshotLearners, values), (SQL.pageSnapshotHeat, values)])
-            room.learners = try parts[0].map(Classroom.Learner.init)
-            room.heat = try parts[1].map(Classroom.Heat.init)
-        }
-        room.tellNamesakesApart()
-        return room
-    }
-
-    private func statements(_ key: PostgresValue, _ view: Classroom.View) -> [(PostgresStatement, [PostgresValue])] {
-        switch view {
-        case .now:
-            [
-                (SQL.pageFeed, [key]), (SQL.pageLearners, [key, .null]), (SQL.pageHeat, [key]),
-                (SQL.pageElsewhere, [key, classes]),
-            ]
+            let (found, (alerts, learners, heat), elsewhere) = try await pool.execute(
+                head.and(
+                    SQL.pageFeed(classID: id).and(
+                        SQL.pageLearners(classID: id, learner: nil), SQL.pageHeat(classID: id)),
+                    SQL.pageElsewhere(classID: id, classes: classes)))
+            room = found
+            room?.alerts = alerts
+            room?.learners = learners
+            room?.heat = heat
+            room?.elsewhere = elsewhere
         case .history(let before, let limit):
-            [(SQL.pageHistory, [key, .int64(before), .int32(Int32(limit))]), (SQL.pageRatings, [key])]
+            let (found, alerts, ratings) = try await pool.execute(
+                head.and(SQL.pageHistory(classID: id, belowID: before, limit: limit), SQL.pageRatings(classID: id)))
+            room = found
+            room?.alerts = alerts
+            room?.ratings = ratings
         case .learner(let learner):
-            [SQL.pageLearnerAlerts, SQL.pageLearners, SQL.pageEvents].map { ($0, [key, .text(learner)]) }
-        case .snapshot(let at): [(SQL.pageSnapshot, [key, .timestamp(at)])]
+            let lists = SQL.pageLearnerAlerts(classID: id, learner: learner).and(
+                SQL.pageLearners(classID: id, learner: learner), SQL.pageEvents(classID: id, learner: learner))
+            let (found, (alerts, learners, events)) = try await pool.execute(head.and(lists))
+            room = found
+            room?.alerts = alerts
+            room?.learners = learners
+            room?.events = try PayloadCoding.decode([Classroom.Event].self, from: Array(events.utf8))
+        case .snapshot(let wanted):
+            let (found, snapshot) = try await pool.execute(head.and(SQL.pageSnapshot(classID: id, at: wanted)))
+            room = found
+            guard found != nil, let at = snapshot.at else { break }
+            let (learners, heat) = try await pool.execute(
+                SQL.pageSnapshotLearners(classID: id, at: at).and(SQL.pageSnapshotHeat(classID: id, at: at)))
+            room?.at = at
+            room?.nextSnapshot = snapshot.next
+            room?.learners = learners
+            room?.heat = heat
         }
+        room?.tellNamesakesApart()
+        return room
     }
 
     /// Calls `usability.answer_alert`. Nil if there is no such alert.
     func answer(_ alert: Int64, _ answer: String, by actor: String, note: String) async throws
         -> (classID: String, isChanged: Bool)?
     {
-        try await pool.execute(SQL.pageAnswer, [.int64(alert), classes, .text(answer), .text(actor), .text(note)]).first
-            .map { try (classID: $0.get(0), isChanged: $0.get(1)) }
-    }
-}
-
-extension PostgresRow {
-    /// A column with a JSON array; empty for null.
-    fileprivate func list<Element: Decodable>(_ column: Int) throws -> [Element] {
-        guard let json = try get(column, as: String?.self) else { return [] }
-        return try PayloadCoding.decode([Element].self, from: Array(json.utf8), snakeCase: true)
+        try await pool.execute(SQL.pageAnswer(answer: answer, actor: actor, note: note, alert: alert, classes: classes))
+            .map { ($0.classID, $0.isChanged) }
     }
 }

@@ -67,13 +67,12 @@ struct ClassroomDemo: Demo {
                 due = Self.lesson(lessons, start: Date())[...]
             }
             try await sendDue()
-            for row in try await fleet.store.pool.execute(SQL.demoAlerts, [.int64(printed)]) {
-                printed = try row.get(0)
-                let (name, question, reasons): (String, String, String) = try (row.get(1), row.get(2), row.get(4))
+            for row in try await fleet.store.pool.execute(SQL.demoAlerts(lastPrintedID: printed)) {
+                printed = row.id
                 let time = String(format: "%4.0f s", Date().timeIntervalSince(begin))
-                let certainty = Detector.certainty(of: try row.get(3))
-                let verdict = try row.get(5, as: Bool.self) ? "needs help" : "is \(certainty) struggling"
-                Terminal.print("\(time)  \(name) \(verdict) with \"\(question)\": \(reasons)")
+                let certainty = Detector.certainty(of: row.score)
+                let verdict = row.hasAsked ? "needs help" : "is \(certainty) struggling"
+                Terminal.print("\(time)  \(row.name) \(verdict) with \"\(row.question)\": \(row.reasons)")
             }
         }
     }

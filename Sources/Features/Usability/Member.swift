@@ -21,18 +21,17 @@ struct Member: Equatable {
     /// Whether a new event is a request for help. An alert must show that, even if its score does not rise.
     private var asks = false
 
-    /// Reads a row of `SQL.membersLock`.
-    init(_ row: PostgresRow) throws {
-        func time(_ column: Int) throws -> Milliseconds { try row.get(column, as: PostgresTimestamp.self).milliseconds }
-        id = try ID(classID: row.get(0), learner: row.get(1))
-        (name, lesson, item) = try (row.get(2), row.get(3), row.get(4))
-        detector.history = LearnerHistory(bytes: try row.get(5))
-        (detector.state, detector.since) = try (LearnerState(rawValue: row.get(6)) ?? .working, time(7))
-        (score, reason) = try (row.get(8), row.get(9))
-        (detector.hasAlert, detector.endedAt, detector.clearedAt) = try (row.get(10), time(11), time(12))
-        (threshold, raise) = try (row.get(13), row.get(15))
-        demand = try Detector.Demand(score: row.get(16), stuck: row.get(17))
-        workingSince = try row.get(14, as: PostgresTimestamp?.self)?.milliseconds
+    init(_ row: SQL.MembersLockRow) {
+        id = ID(classID: row.classID, learner: row.learner)
+        (name, lesson, item) = (row.name, row.lesson, row.item)
+        detector.history = LearnerHistory(bytes: row.history)
+        (detector.state, detector.since) = (LearnerState(rawValue: row.state) ?? .working, row.since.milliseconds)
+        (score, reason) = (row.score, row.reason)
+        detector.hasAlert = row.hasAlert
+        (detector.endedAt, detector.clearedAt) = (row.endedAt.milliseconds, row.clearedAt.milliseconds)
+        (threshold, raise) = (row.threshold, row.thresholdRaise)
+        demand = Detector.Demand(score: row.scoreNeeded, stuck: row.stuckNeeded)
+        workingSince = row.workingSince?.milliseconds
     }
 
     mutating func add(_ event: LearnerEvent, cohort: AnswerTimes?, difficulty: Double?) {
@@ -56,33 +55,38 @@ struct Member: Equatable {
         if asks, assessment.signals.contains(where: { $0.kind == .helpRequest }) { decision = assessment }
     }
 
-    /// The parameters of `SQL.membersAdd` and `SQL.membersLock`. All transactions lock in this order, so they cannot deadlock.
-    static func parameters(_ ids: some Sequence<ID>, assumesConsent: Bool) -> [PostgresValue] {
+    /// Locks and reads the members who have given consent. All transactions lock in the same order, so they cannot deadlock.
+    ///
+    /// - Parameter addsNew: whether to add those that do not exist yet.
+    static func lock(_ ids: some Sequence<ID>, assumesConsent: Bool, addsNew: Bool) -> PostgresQuery<[Member]> {
         let sorted = Set(ids).sorted()
-        return [.textArray(sorted.map(\.classID)), .textArray(sorted.map(\.learner)), .bool(assumesConsent)]
+        let (classes, learners) = (sorted.map(\.classID), sorted.map(\.learner))
+        let lock = SQL.membersLock(classes: classes, learners: learners, assumesConsent: assumesConsent)
+            .map { rows in rows.map(Member.init) }
+        guard addsNew else { return lock }
+        return lock.after(SQL.membersAdd(classes: classes, learners: learners, assumesConsent: assumesConsent))
     }
 
     /// Writes members and their alerts.
     static func save(_ members: [Member], on session: PostgresSession) async throws {
         if members.isEmpty { return }
-        func times(_ time: (Detector) -> Milliseconds) -> PostgresValue {
-            .timestampArray(members.map { PostgresTimestamp(milliseconds: time($0.detector)) })
+        func times(_ time: (Detector) -> Milliseconds) -> [PostgresTimestamp] {
+            members.map { PostgresTimestamp(milliseconds: time($0.detector)) }
         }
-        func texts(_ text: (Member) -> String?) -> PostgresValue { .textArray(members.map(text)) }
-        let columns: [PostgresValue] = [
-            texts(\.id.classID), texts(\.id.learner), texts(\.name), texts(\.lesson), texts(\.item),
-            times(\.history.activeAt), .bytesArray(members.map(\.detector.history.bytes)),
-            texts(\.detector.state.rawValue), times(\.since), .doubleArray(members.map(\.score)), texts(\.reason),
-            .boolArray(members.map(\.detector.hasAlert)), times(\.endedAt),
-            .boolArray(members.map(\.strugglesWithItem)),
-        ]
+        let save = SQL.membersSave(
+            classes: members.map(\.id.classID), learners: members.map(\.id.learner), names: members.map(\.name),
+            lessons: members.map(\.lesson), items: members.map(\.item), activeAt: times(\.history.activeAt),
+            histories: members.map(\.detector.history.bytes), states: members.map(\.detector.state.rawValue),
+            since: times(\.since), scores: members.map(\.score), reasons: members.map(\.reason),
+            hasAlert: members.map(\.detector.hasAlert), endedAt: times(\.endedAt),
+            struggles: members.map(\.strugglesWithItem))
         // The highest scores get what is left of a budget.
         let decided = members.filter { $0.decision != nil }.sorted { $0.score > $1.score }
-        var statements = [(SQL.membersSave, columns)] + decided.compactMap(\.alertStatement)
+        var statements = [save] + decided.compactMap(\.alertStatement)
         let opening = members.filter { $0.decision?.change != nil || $0.decision?.isStuck == true || $0.asks }
         let classes = opening.map(\.id.classID)
-        if !classes.isEmpty { statements.append((SQL.alertsOpen, [.textArray(classes)])) }
-        try await session.pipeline(statements)
+        if !classes.isEmpty { statements.append(SQL.alertsOpen(classes: classes)) }
+        try await session.execute(PostgresQuery<[Int]>.all(statements))
     }
 
     private var strugglesWithItem: Bool {
@@ -90,11 +94,11 @@ struct Member: Equatable {
         return detector.history.hasTrouble(lesson: lesson, item: item)
     }
 
-    private var alertStatement: (PostgresStatement, [PostgresValue])? {
+    private var alertStatement: PostgresQuery<Int>? {
         guard let decision else { return nil }
-        let key: [PostgresValue] = [.text(id.classID), .text(id.learner)]
         if decision.change == .endAlert {
-            return (SQL.alertEnd, key + [.text(detector.state == .away ? "left" : "recovered")])
+            let outcome = detector.state == .away ? "left" : "recovered"
+            return SQL.alertEnd(classID: id.classID, learner: id.learner, outcome: outcome)
         }
         let reasons = decision.signals.map { signal in
             JSONValue.object([
@@ -104,8 +108,9 @@ struct Member: Equatable {
                     signal.events.map { .object(["at": .number(Double($0.at)), "kind": .string($0.kind.name)]) }),
             ])
         }
-        return (
-            decision.change == nil ? SQL.alertUpdate : SQL.alertRaise, key + [.text(JSONValue.array(reasons).text())]
-        )
+        let text = JSONValue.array(reasons).text()
+        return decision.change == nil
+            ? SQL.alertUpdate(classID: id.classID, learner: id.learner, reasons: text)
+            : SQL.alertRaise(classID: id.classID, learner: id.learner, reasons: text)
     }
 }

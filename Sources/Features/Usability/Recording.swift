@@ -8,6 +8,9 @@ private struct EventKey: Hashable {
     let id: ExactText
 }
 
+/// `usability.event` has no partition for the day of an event.
+private struct MissingPartition: Error { let cause: PostgresError }
+
 extension UsabilityStore {
     static let ageMax: Milliseconds = 7 * 86_400_000
     /// How far the clock of an app can be ahead.
@@ -23,10 +26,14 @@ extension UsabilityStore {
         var times: [PostgresTimestamp] = []
         do {
             return try await pool.withTransaction { try await record(batch, times: &times, on: $0) }
-        } catch let error as PostgresError where error.sqlState == "23514" && error.statement == SQL.eventsAdd.name {
+        } catch is MissingPartition {
             // The first event of a day has no partition yet.
-            try await pool.execute(SQL.partitionsAdd, [.timestampArray(times)])
-            return try await pool.withTransaction { try await record(batch, times: &times, on: $0) }
+            try await pool.execute(SQL.partitionsAdd(times: times))
+            do {
+                return try await pool.withTransaction { try await record(batch, times: &times, on: $0) }
+            } catch let missing as MissingPartition {
+                throw missing.cause
+            }
         }
     }
 
@@ -34,18 +41,15 @@ extension UsabilityStore {
     private func record(_ batch: RecordParameters, times: inout [PostgresTimestamp], on session: PostgresSession)
         async throws -> RecordOutput
     {
-        let now = try await session.execute(SQL.begin).single().get(0, as: PostgresTimestamp.self).milliseconds
+        let now = try await session.execute(SQL.begin()).milliseconds
         var output = RecordOutput()
         let valid = Self.validEvents(of: batch, at: now, &output)
-        times = valid.map { PostgresTimestamp(milliseconds: $0.at.milliseconds) }
+        times = valid.map(\.timestamp)
 
-        let ids = Member.parameters(valid.map(\.member), assumesConsent: !settings.requiresConsent)
-        func lockMembers() async throws -> [Member] {
-            try await session.pipeline([(SQL.membersAdd, ids), (SQL.membersLock, ids)])[1].map(Member.init)
-        }
-        var members = try await lockMembers()
+        let lock = Member.lock(valid.map(\.member), assumesConsent: !settings.requiresConsent, addsNew: true)
+        var members = try await session.execute(lock)
         // A missing member has given no consent, or retention has deleted it between the two statements.
-        if members.count < Set(valid.map(\.member)).count { members = try await lockMembers() }
+        if members.count < Set(valid.map(\.member)).count { members = try await session.execute(lock) }
         let consenting = Set(members.map(\.id))
         let allowed = valid.filter { consenting.contains($0.member) }
         let new = try await store(allowed, app: batch.app, on: session)
@@ -91,39 +95,38 @@ extension UsabilityStore {
     private func store(_ events: [LearnerEvent], app: String, on session: PostgresSession) async throws
         -> [(event: LearnerEvent, cohort: AnswerTimes?, difficulty: Double?)]
     {
-        func texts(_ text: (LearnerEvent) -> String?) -> PostgresValue { .textArray(events.map(text)) }
-        func numbers(_ number: (LearnerEvent) -> Int?) -> PostgresValue {
-            .int32Array(events.map { number($0).map(Int32.init(clamping:)) })
+        func durations(_ number: (LearnerEvent) -> Int?) -> [Duration?] {
+            events.map { number($0).map { .milliseconds(Int32(clamping: $0)) } }
         }
-        let rows = try await session.execute(
-            SQL.eventsAdd,
-            [
-                texts(\.learner), .timestampArray(events.map { PostgresTimestamp(milliseconds: $0.at.milliseconds) }),
-                texts(\.id), texts(\.classID), texts(\.lesson), texts(\.item), texts(\.kind.name), texts(\.answer),
-                texts(\.target), texts(\.session), numbers(\.durationMs), numbers(\.waitMs), .text(app),
-                .int32(Int32(LearnerHistory.slowWaitMs)), texts(\.skill), .bool(settings.keepsMetrics),
-            ])
-        var stored: [EventKey: PostgresRow] = [:]
-        for row in rows {
-            let at: PostgresTimestamp = try row.get(1)
-            stored[try EventKey(learner: row.get(0), at: at.milliseconds, id: ExactText(row.get(2, as: String.self)))] =
-                row
+        let add = SQL.eventsAdd(
+            learners: events.map(\.learner), times: events.map(\.timestamp), ids: events.map(\.id),
+            classes: events.map(\.classID), lessons: events.map(\.lesson), items: events.map(\.item),
+            kinds: events.map(\.kind.name), answers: events.map(\.answer), targets: events.map(\.target),
+            sessions: events.map(\.session), durations: durations(\.durationMs), waits: durations(\.waitMs),
+            skills: events.map(\.skill), app: app, keepsEvents: settings.keepsMetrics,
+            slowWait: .milliseconds(LearnerHistory.slowWaitMs))
+        let rows: [SQL.EventsAddRow]
+        do { rows = try await session.execute(add) } catch {
+            guard error.sqlState == "23514" else { throw error }
+            throw MissingPartition(cause: error)
         }
-        return try events.compactMap { event in
+        var stored: [EventKey: SQL.EventsAddRow] = [:]
+        for row in rows { stored[EventKey(learner: row.learner, at: row.at.milliseconds, id: ExactText(row.id))] = row }
+        return events.compactMap { event in
             let key = EventKey(learner: event.learner, at: event.at.milliseconds, id: ExactText(event.id))
             guard let row = stored.removeValue(forKey: key) else { return nil }
-            let cohort = try row.get(3, as: Double?.self).map { AnswerTimes(median: $0, deviation: try row.get(4)) }
-            return (event, cohort, try row.get(5, as: Double?.self))
+            guard let median = row.median, let deviation = row.deviation else { return (event, nil, row.difficulty) }
+            return (event, AnswerTimes(median: median, deviation: deviation), row.difficulty)
         }
     }
 
     private func storeTitles(of events: [LearnerEvent], on session: PostgresSession) async throws {
         let titled = events.filter { $0.title != nil && $0.item != nil }
         if titled.isEmpty { return }
-        func texts(_ text: (LearnerEvent) -> String?) -> PostgresValue { .textArray(titled.map(text)) }
-        let times = PostgresValue.timestampArray(titled.map { PostgresTimestamp(milliseconds: $0.at.milliseconds) })
-        _ = try await session.execute(
-            SQL.titlesAdd, [texts(\.classID), texts(\.lesson), texts(\.item), texts(\.learner), texts(\.title), times])
+        try await session.execute(
+            SQL.titlesAdd(
+                classes: titled.map(\.classID), lessons: titled.map(\.lesson), items: titled.compactMap(\.item),
+                learners: titled.map(\.learner), titles: titled.compactMap(\.title), times: titled.map(\.timestamp)))
     }
 
     /// Assesses the learners who send nothing, updates the cohorts, and deletes old data.
@@ -131,15 +134,13 @@ extension UsabilityStore {
     /// - Parameter enqueuedAt: the job has waited in the same queue as the events. If it is late, their silence is the fleet's fault.
     ///   Nil for a retry, which is late for another reason.
     package func review(enqueuedAt: Milliseconds?) async throws {
-        let upkeep = try await pool.execute(SQL.reviewBegin).single()
-        let now = try upkeep.get(0, as: PostgresTimestamp.self).milliseconds
-        let silent = try await pool.execute(SQL.membersSilent).map {
-            try Member.ID(classID: $0.get(0), learner: $0.get(1))
-        }
+        let upkeep = try await pool.execute(SQL.reviewBegin())
+        let now = upkeep.now.milliseconds
+        let silent = try await pool.execute(SQL.membersSilent())
         for start in stride(from: 0, to: silent.count, by: Self.reviewedMax) {
-            let ids = Member.parameters(silent[start...].prefix(Self.reviewedMax), assumesConsent: true)
+            let lock = Member.lock(silent[start...].prefix(Self.reviewedMax), assumesConsent: true, addsNew: false)
             try await pool.withTransaction { session in
-                let members = try await session.pipeline([(SQL.begin, []), (SQL.membersLock, ids)])[1].map(Member.init)
+                let members = try await session.execute(lock.after(SQL.begin()))
                 let changed: [Member] = members.compactMap { before in
                     var member = before
                     if let enqueuedAt, now - enqueuedAt > Self.delayMax {
@@ -152,21 +153,22 @@ extension UsabilityStore {
             }
         }
         try await pool.execute(
-            SQL.cohortsUpdate, [.int32(Int32(AnswerTimes.answersMin)), .int32(Int32(AnswerTimes.cohortMax))])
-        if try upkeep.get(1) { try await prune() }
+            SQL.cohortsUpdate(answersMin: AnswerTimes.answersMin, answersMax: AnswerTimes.cohortMax))
+        if upkeep.isPruningDue { try await prune() }
     }
 
     /// If it does not get through, the next review continues.
     private func prune() async throws {
-        let days = PostgresValue.int32(Int32(settings.retentionDays))
-        if try await pool.execute(SQL.prune, [days, .int32(Int32(settings.snapshotDays))]).single().get(0),
-            try await pool.execute(SQL.eventsDrop, [days]).single().get(0)
+        let days = settings.retentionDays
+        if try await pool.execute(SQL.prune(days: days, snapshotDays: settings.snapshotDays)),
+            try await pool.execute(SQL.eventsDrop(days: days))
         {
-            try await pool.execute(SQL.pruned)
+            try await pool.execute(SQL.pruned())
         }
     }
 }
 
 extension LearnerEvent {
     fileprivate var member: Member.ID { Member.ID(classID: classID, learner: learner) }
+    fileprivate var timestamp: PostgresTimestamp { PostgresTimestamp(milliseconds: at.milliseconds) }
 }

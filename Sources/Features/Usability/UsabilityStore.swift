@@ -12,13 +12,10 @@ package struct UsabilityStore: Sendable {
 
     /// - Returns: false if the learner has not given consent.
     package func rate(_ rating: RateParameters, id: String) async throws -> Bool {
-        let values: [PostgresValue] = [
-            .text(rating.learner), .text(id), .text(rating.classID), .text(rating.lesson), .text(rating.app),
-            .int32(Int32(rating.rating)), rating.comment.map { .text($0) } ?? .null, .bool(!settings.requiresConsent),
-        ]
-        return try await pool.pipeline([
-            (SQL.begin, []), (SQL.classesAdd, [.textArray([rating.classID])]), (SQL.rate, values),
-        ])[2].single().get(0)
+        let rate = SQL.rate(
+            learner: rating.learner, assumesConsent: !settings.requiresConsent, id: id, classID: rating.classID,
+            lesson: rating.lesson, app: rating.app, rating: rating.rating, comment: rating.comment)
+        return try await pool.execute(rate.after(SQL.begin().and(SQL.classesAdd(classes: [rating.classID]))))
     }
 
     /// Creates or changes a class. Nil keeps a value; an empty title or teacher removes it.
@@ -26,11 +23,10 @@ package struct UsabilityStore: Sendable {
         _ id: String, title: String? = nil, teacher: String? = nil, threshold: Double? = nil, alertsMax: Int32? = nil,
         escalateAfterSeconds: Int32? = nil, budget: Double? = nil
     ) async throws {
-        let values: [PostgresValue?] = [
-            .text(id), title.map { .text($0) }, teacher.map { .text($0) }, threshold.map { .double($0) },
-            alertsMax.map { .int32($0) }, escalateAfterSeconds.map { .int32($0) }, budget.map { .double($0) },
-        ]
-        try await pool.pipeline([(SQL.classesAdd, [.textArray([id])]), (SQL.classSet, values.map { $0 ?? .null })])
+        let set = SQL.classSet(
+            title: title, teacher: teacher, threshold: threshold, alertsMax: alertsMax.map { Int($0) },
+            escalateAfterSeconds: escalateAfterSeconds.map { Int($0) }, budget: budget, classID: id)
+        try await pool.execute(set.after(SQL.classesAdd(classes: [id])))
     }
 
     /// A class with its settings.
@@ -43,20 +39,25 @@ package struct UsabilityStore: Sendable {
         let budget: Double
         /// Nil while the budget is used up.
         let alertThreshold: Double?
+
+        init(
+            id: String, title: String?, teacher: String?, present: Int, struggling: Int, threshold: Double,
+            alertsMax: Int, escalateAfter: Duration, budget: Double, alertThreshold: Double?
+        ) {
+            (self.id, self.title, self.teacher) = (id, title, teacher)
+            (self.present, self.struggling, self.threshold) = (present, struggling, threshold)
+            (self.alertsMax, escalateAfterMs) = (alertsMax, Int(escalateAfter.milliseconds))
+            (self.budget, self.alertThreshold) = (budget, alertThreshold.map(Detector.rounded))
+        }
     }
 
     /// One class or all.
     func classes(_ id: String? = nil) async throws -> [ClassRecord] {
-        try await pool.execute(SQL.classList, [id.map { .text($0) } ?? .null]).map {
-            try ClassRecord(
-                id: $0.get(0), title: $0.get(1), teacher: $0.get(2), present: $0.get(3), struggling: $0.get(4),
-                threshold: $0.get(5), alertsMax: $0.get(6), escalateAfterMs: $0.get(7), budget: $0.get(8),
-                alertThreshold: $0.get(9, as: Double?.self).map(Detector.rounded))
-        }
+        try await pool.execute(SQL.classList(classID: id))
     }
 
     package func grantConsent(_ learner: String) async throws {
-        try await pool.execute(SQL.consentSet, [.text(learner), .bool(true)])
+        try await pool.execute(SQL.consentSet(learner: learner, isGranted: true))
     }
 
     /// Withdraws a learner's consent and deletes all their data. It is safe to repeat.
@@ -64,12 +65,12 @@ package struct UsabilityStore: Sendable {
     /// - Returns: how many rows of each kind were deleted.
     package func forget(_ learner: String) async throws -> [String: Int] {
         // A transaction of its own, because it blocks all batches. The deletion can take long, and blocks none.
-        try await pool.execute(SQL.consentSet, [.text(learner), .bool(false)])
+        try await pool.execute(SQL.consentSet(learner: learner, isGranted: false))
         var counts = ["events": 0]
         while true {
-            let rows = try await pool.execute(SQL.forget, [.text(learner)])
+            let rows = try await pool.execute(SQL.forget(learner: learner))
             if rows.isEmpty { return counts }
-            for row in rows { counts[try row.get(0), default: 0] += try row.get(1, as: Int.self) }
+            for row in rows { counts[row.what, default: 0] += Int(row.deleted) }
         }
     }
 }

@@ -53,7 +53,7 @@ struct DatabaseProbe: Sendable {
             target: configuration.target, server: try await readServer(pool, &notChecked), schema: schema)
         state.standbys = try await readStandbys(pool, &notChecked)
         if schema == .empty { return state }
-        state.roles = try await readRoles(pool)
+        state.roles = try await pool.execute(SQL.roles())
         if schema.needsMigration { return state }
         if state.server.isStandby {
             notChecked.append("workers and dispatchers: a standby cannot tell which of them run")
@@ -70,45 +70,32 @@ struct DatabaseProbe: Sendable {
         _ pool: PostgresPool, _ notChecked: inout [String]
     ) async throws -> DatabaseState.Server {
         let asked = Date()
-        let row = try await pool.execute(SQL.server).single()
+        let row = try await pool.execute(SQL.server())
         let answered = Date()
-        func count(_ column: String) throws -> Int { Int(try row.get(column, as: Int64.self)) }
-        if try !row.get("sees_transactions", as: Bool.self) {
+        if !row.seesTransactions {
             notChecked.append(
                 "transactions of other roles: to check them, grant pg_read_all_stats or use the role gaia_monitor")
         }
-        let microseconds = try row.get("clock", as: PostgresTimestamp.self).microsecondsSinceUnixEpoch
+        let microseconds = row.clock.microsecondsSinceUnixEpoch
         let clock = Date(timeIntervalSince1970: Double(microseconds) / 1e6)
         return DatabaseState.Server(
-            version: try count("version"), isStandby: try row.get("standby"), encoding: try row.get("encoding"),
-            fsync: try row.get("fsync"), fullPageWrites: try row.get("full_page_writes"),
-            synchronousCommit: try row.get("synchronous_commit"), autovacuum: try row.get("autovacuum"),
-            connections: (try count("used"), try count("usable"), "max_connections"),
-            ownConnections: (try count("own_used"), try count("own_limit"), "the database's connection limit"),
-            oldestTransaction: try row.get("oldest_s", as: Double?.self).map { .seconds($0) },
-            vanishedAfter: try row.get("vanished_s", as: Double?.self).map { .seconds($0) },
-            isRemote: try row.get("remote"), isEncrypted: try row.get("encrypted"),
+            version: row.version, isStandby: row.standby, encoding: row.encoding, fsync: row.fsync,
+            fullPageWrites: row.fullPageWrites, synchronousCommit: row.synchronousCommit, autovacuum: row.autovacuum,
+            connections: (row.used, row.usable, "max_connections"),
+            ownConnections: (row.ownUsed, row.ownLimit, "the database's connection limit"),
+            oldestTransaction: row.oldestS.map { .seconds($0) }, vanishedAfter: row.vanishedS.map { .seconds($0) },
+            isRemote: row.remote, isEncrypted: row.encrypted,
             clockAhead: ClockReading(shown: clock...clock, asked: asked, answered: answered).ahead)
     }
 
     private func readStandbys(_ pool: PostgresPool, _ notChecked: inout [String]) async throws -> [DatabaseState
         .Standby]
     {
-        let standbys = try await pool.execute(SQL.standbys).map {
-            DatabaseState.Standby(name: try $0.get("name"), isSynchronous: try $0.get("synchronous"))
-        }
+        let standbys = try await pool.execute(SQL.standbys())
         if standbys.contains(where: { $0.isSynchronous == nil }) {
             notChecked.append(
                 "which standbys are synchronous: to check it, grant pg_read_all_stats or use the role gaia_monitor")
         }
         return standbys
-    }
-
-    private func readRoles(_ pool: PostgresPool) async throws -> [DatabaseState.Role] {
-        try await pool.execute(SQL.roles).map { row in
-            DatabaseState.Role(
-                name: try row.get("name"), part: try row.get("part"), wide: try row.get("wide"),
-                missing: try row.get("missing"), commitsAsynchronously: try row.get("commits_loosely"))
-        }
     }
 }

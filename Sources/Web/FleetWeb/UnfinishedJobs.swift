@@ -37,7 +37,7 @@ package final class UnfinishedJobs: Sendable {
     /// The count runs after this time or this many notes, and when a principal has half of its bound.
     private static let period: Duration = .seconds(60)
     private static let unstoredMax = 1_000
-    private static let rowsPerStatement: Int64 = 20_000
+    private static let rowsPerStatement = 20_000
 
     init(store: FleetStore, perToken: Int, logger: Logger) {
         (self.store, self.perToken, self.logger) = (store, perToken, logger)
@@ -112,25 +112,19 @@ package final class UnfinishedJobs: Sendable {
     private func count() async throws {
         let notes = state.withLock { $0.unstored }
         if !notes.isEmpty {
-            let values: [PostgresValue] = [
-                .textArray(notes.map(\.owner)), .textArray(notes.map(\.job.subsystem)),
-                .textArray(notes.map(\.job.key)),
-                .int64Array(notes.map { Int64($0.isEstimate ? 0 : $0.weight) }),
-            ]
-            try await store.pool.execute(SQL.unfinishedAdd, values)
+            try await store.pool.execute(
+                SQL.unfinishedAdd(
+                    owners: notes.map(\.owner), subsystems: notes.map(\.job.subsystem), keys: notes.map(\.job.key),
+                    weights: notes.map { Int64($0.isEstimate ? 0 : $0.weight) }))
             state.withLock { $0.unstored.removeFirst(notes.count) }
         }
         var after: Int64 = 0
-        while let row = try await store.pool.execute(
-            SQL.unfinishedSweep, [.int64(after), .int64(Self.rowsPerStatement)]
-        )
-        .first {
-            after = try row.get(0)
+        while let last = try await store.pool.execute(SQL.unfinishedSweep(afterID: after, limit: Self.rowsPerStatement))
+        {
+            after = last
         }
         var weights: [String: Int] = [:]
-        for row in try await store.pool.execute(SQL.unfinishedWeights) {
-            weights[try row.get("owner")] = Int(try row.get("weight", as: Int64.self))
-        }
+        for row in try await store.pool.execute(SQL.unfinishedWeights()) { weights[row.owner] = Int(row.weight) }
         state.withLock { [weights] state in
             state.weights = state.unstored.reduce(into: weights) { $0[$1.owner, default: 0] += $1.weight }
         }

@@ -1,27 +1,29 @@
 -- The service registry, and the routes of the gateway.
 
--- name: instancePut
+-- name: instancePut :count
+-- null: @owner
 -- Registers an instance or renews its lease. No row: the service, the token or the registry has too many. Requests at the same
 -- moment do not see each other, so each can exceed a limit by one.
--- $1 service, $2 name, $3 address, $4 port, $5 weight, $6 state, $7 metadata, $8 ttl in ms, $9 limit of a service or token,
--- $10 limit of all, $11 the token's principal
+-- @owner: the token's principal. @per_service_max also limits the instances of one token.
 insert into gaia.instance as i (service, name, address, port, weight, state, metadata, ttl, owner)
-select $1, $2, $3::text::inet, $4, $5, $6, $7::text::jsonb, $8 * interval '1 millisecond', $11::text
-where $1 like 'gaia-%'
-   or exists (select from gaia.instance where service = $1 and name = $2)
-   or (select count(*) filter (where service = $1) < $9 and count(*) filter (where owner = $11::text) < $9 and count(*) < $10
+select @service, @name, @address::text::inet, @port, @weight, @state, @metadata::text::jsonb,
+    @ttl_ms::int8 * interval '1 millisecond', @owner::text
+where @service like 'gaia-%'
+   or exists (select from gaia.instance where service = @service and name = @name)
+   or (select count(*) filter (where service = @service) < @per_service_max
+           and count(*) filter (where owner = @owner::text) < @per_service_max and count(*) < @total_max
        from gaia.instance where service not like 'gaia-%')
 on conflict (service, name) do update
 set address = excluded.address, port = excluded.port, weight = excluded.weight, state = excluded.state,
     metadata = excluded.metadata, ttl = excluded.ttl, owner = excluded.owner, renewed_at = now(),
-    since = case when i.renewed_at + i.ttl < now() then now() else i.since end
-returning true;
+    since = case when i.renewed_at + i.ttl < now() then now() else i.since end;
 
--- name: instanceRemove
--- $1 service, $2 name, or null for all
-delete from gaia.instance where service = $1 and name = coalesce($2::text, name);
+-- name: instanceRemove :count
+-- null: @name
+-- Without @name, it removes all instances of the service.
+delete from gaia.instance where service = @service and name = coalesce(@name::text, name);
 
--- name: instanceList
+-- name: instanceList :many
 -- All instances. One is failing only if all gateways say so: a single gateway can have a fault of its own.
 select json_build_object(
         'service', service, 'name', name, 'address', host(address), 'port', port, 'weight', weight, 'metadata', metadata,
@@ -30,12 +32,12 @@ from gaia.instance,
   lateral (select bool_and(service || '/' || name = any (failing)) as is_failing from gaia.gateway_check where expires_at > now()) checks
 order by service, name;
 
--- name: servicesFailing
+-- name: servicesFailing :many
 -- Services with instances that are failing or doubtful, and those with a route but no instance. The worst first.
 with checks as materialized (select failing from gaia.gateway_check where expires_at > now()), failing as materialized (
     select id from checks, unnest(failing) id group by id having count(*) = (select count(*) from checks)
 )
-select service, instances, unhealthy from (
+select service, instances::int4, unhealthy::int4 from (
     select service, count(*) as instances,
         count(*) filter (where service || '/' || name in (table failing) or state = 'doubtful' and service not like 'gaia-%') as unhealthy
     from gaia.instance where state <> 'draining' group by service
@@ -46,16 +48,18 @@ select service, instances, unhealthy from (
 where unhealthy > 0 or instances = 0
 order by instances > unhealthy, unhealthy desc, service limit 20;
 
--- name: instanceExpire
+-- name: instanceExpire :one
+-- null: next_ms
 -- Removes instances whose lease has ended or whose token can no longer register them, or marks them doubtful. docs/how-to/registry.md
 -- explains the rules. Returns both lists, and the milliseconds until the next lease ends.
--- $1 term, $2 how long a doubtful instance is kept, in ms
+-- @kept_ms: how long a doubtful instance is kept.
 with disowned as materialized (
     select i.service, i.name, i.owner from gaia.instance i join gaia.token t on t.principal = i.owner
     where t.expires_at <= now() or not t.grants && array['*', 'service:*', 'service:' || i.service collate "default"]
 ), expired as materialized (
     select *, (service, name, owner) in (table disowned) as is_disowned from gaia.instance
-    where (renewed_at + ttl < now() or (service, name, owner) in (table disowned)) and exists (select from gaia.leader where term = $1)
+    where (renewed_at + ttl < now() or (service, name, owner) in (table disowned))
+      and exists (select from gaia.leader where term = @term)
 ), judged as materialized (
     select service, name, renewed_at,
         case
@@ -64,7 +68,7 @@ with disowned as materialized (
             when service not like 'gaia-%' and not exists (
                 select from gaia.instance w
                 where w.service = 'gaia-web' and w.renewed_at + w.ttl > now() and w.since <= now() - e.ttl) then true
-            when state = 'doubtful' then since > now() - $2 * interval '1 millisecond'
+            when state = 'doubtful' then since > now() - @kept_ms::int8 * interval '1 millisecond'
             -- Instances that vanish together expire one by one. When the first does, the others are already late.
             else (
                 select 3 * count(*) filter (where p.renewed_at < now() - e.ttl / 2) >= count(*)
@@ -85,20 +89,21 @@ with disowned as materialized (
 ), forgotten as (
     delete from gaia.gateway_check where expires_at < now()
 )
-select array(table doubted), array(table removed),
-    (select ceil(extract(epoch from min(renewed_at + ttl) - now()) * 1000)::int8 from gaia.instance where renewed_at + ttl >= now());
+select array(table doubted) as doubtful, array(table removed) as removed,
+    (select ceil(extract(epoch from min(renewed_at + ttl) - now()) * 1000)::int8 from gaia.instance where renewed_at + ttl >= now())
+        as next_ms;
 
--- name: gatewayChecks
--- $1 gateway, $2 failing instances, $3 how long the report is valid, in ms
-insert into gaia.gateway_check (gateway, failing, expires_at) values ($1, $2, now() + $3 * interval '1 millisecond')
+-- name: gatewayChecks :count
+insert into gaia.gateway_check (gateway, failing, expires_at)
+values (@gateway, @failing, now() + @valid_for_ms::int8 * interval '1 millisecond')
 on conflict (gateway) do update set failing = excluded.failing, expires_at = excluded.expires_at;
 
--- name: gatewayVersion
+-- name: gatewayVersion :one
 select version from gaia.gateway_version;
 
--- name: gatewayState
+-- name: gatewayState :one
 -- It is one statement, so that all is from one moment. A route has only some characters, and a line must fit into HAProxy's buffer.
--- $1 whether to read tokens and revoked users
+-- @with_access: whether to read tokens and revoked users.
 select json_build_object(
     'routes', array(
         select json_build_object(
@@ -122,21 +127,20 @@ select json_build_object(
                     select held, sum(length(held) + 1) over (order by held) as bytes
                     from unnest(t.grants) held where held ~ '^(\*|route:[A-Za-z0-9_.~/*-]+)$') routes
                 where bytes <= 12000) g
-            where $1 and not s.is_session),
+            where @with_access and not s.is_session),
         'revoked', (
             select coalesce(json_object_agg(hash, floor(extract(epoch from revoked_at))::int8), '{}')
-            from gaia.revoked_user where $1)))::text;
+            from gaia.revoked_user where @with_access)))::text;
 
--- name: routePut
+-- name: routePut :count
+-- null: @service, @web, @health_path
 -- The same route again writes nothing, because each write makes all gateways read the routes again.
--- $1 host or empty, $2 prefix, $3 service, $4 path of gaia web, $5 public, $6 strips the prefix, $7 health path
 insert into gaia.route as r (host, prefix, service, web, is_public, strips_prefix, health_path)
-values ($1, $2, $3::text, $4::text, $5, $6, $7::text)
+values (@host, @prefix, @service::text, @web::text, @is_public, @strips_prefix, @health_path::text)
 on conflict (host, prefix) do update
 set service = excluded.service, web = excluded.web, is_public = excluded.is_public,
     strips_prefix = excluded.strips_prefix, health_path = excluded.health_path
 where r is distinct from excluded;
 
--- name: routeRemove
--- $1 host or empty, $2 prefix
-delete from gaia.route where host = $1 and prefix = $2;
+-- name: routeRemove :count
+delete from gaia.route where host = @host and prefix = @prefix;

@@ -6,8 +6,8 @@ import PostgresClient
 struct RegistryStatus: StatusPart {
     func report(_ store: FleetStore, _: LedgerSnapshot, isDetailed _: Bool) async throws -> StatusReport {
         var report = StatusReport()
-        report.alarms = try await store.pool.execute(SQL.servicesFailing).map { row in
-            let (name, all, unhealthy): (String, Int, Int) = try (row.get(0), row.get(1), row.get(2))
+        report.alarms = try await store.pool.execute(SQL.servicesFailing()).map { row in
+            let (name, all, unhealthy) = (row.service, row.instances, row.unhealthy)
             let text =
                 all == 0
                 ? "The service \(name) has a route, but no instance takes requests."

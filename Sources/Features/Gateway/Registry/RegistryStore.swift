@@ -51,29 +51,26 @@ extension FleetStore {
     @discardableResult
     package func putInstance(_ instance: ServiceInstance, ttl: Duration, owner: String? = nil) async throws -> Bool {
         let metadata = String(decoding: try JSONEncoder().encode(instance.metadata), as: UTF8.self)
-        return try await !constrained(
-            SQL.instancePut,
-            [
-                .text(instance.service), .text(instance.name), .text(instance.address),
-                .int32(Int32(clamping: instance.port)), .int32(Int32(clamping: instance.weight)),
-                .text(instance.state.rawValue), .text(metadata), .int64(ttl.milliseconds),
-                .limit(ServiceInstance.perServiceMax), .limit(ServiceInstance.totalMax),
-                owner.map { .text($0) } ?? .null,
-            ]
-        ).isEmpty
+        // A number that is too large for its column must violate the constraint too, because that says what is allowed.
+        let put = SQL.instancePut(
+            service: instance.service, name: instance.name, address: instance.address,
+            port: Int(Int32(clamping: instance.port)), weight: Int(Int32(clamping: instance.weight)),
+            state: instance.state.rawValue, metadata: metadata, ttl: ttl, owner: owner,
+            perServiceMax: Int64(ServiceInstance.perServiceMax), totalMax: Int64(ServiceInstance.totalMax))
+        return try await constrained(put) > 0
     }
 
     /// - Parameter name: nil for all instances of the service.
     /// - Returns: false if there is no such instance.
     @discardableResult
     package func removeInstance(service: String, name: String?) async throws -> Bool {
-        try await pool.execute(SQL.instanceRemove, [.text(service), name.map { .text($0) } ?? .null]).affectedRows > 0
+        try await pool.execute(SQL.instanceRemove(service: service, name: name)) > 0
     }
 
     /// All instances, in the order of their services and names.
     package func instances() async throws -> [ServiceInstance] {
-        try await pool.execute(SQL.instanceList).map {
-            try JSONDecoder().decode(ServiceInstance.self, from: Data($0.get(0, as: String.self).utf8))
+        try await pool.execute(SQL.instanceList()).map {
+            try JSONDecoder().decode(ServiceInstance.self, from: Data($0.utf8))
         }
     }
 
@@ -81,8 +78,7 @@ extension FleetStore {
     ///
     /// - Parameter failing: the ``ServiceInstance/id`` of each instance that fails HAProxy's checks.
     package func reportChecks(gateway: String, failing: [String], validFor: Duration = .seconds(30)) async throws {
-        try await pool.execute(
-            SQL.gatewayChecks, [.text(gateway), .textArray(failing.sorted()), .int64(validFor.milliseconds)])
+        try await pool.execute(SQL.gatewayChecks(gateway: gateway, failing: failing.sorted(), validFor: validFor))
     }
 
     /// Removes the instances whose lease has ended, or marks them doubtful. Changes none if the term has ended.
@@ -91,7 +87,7 @@ extension FleetStore {
     package func expireInstances(
         keepingDoubtful kept: Duration, term: Int64
     ) async throws -> (doubtful: [String], removed: [String], next: Duration?) {
-        let row = try await pool.execute(SQL.instanceExpire, [.int64(term), .int64(kept.milliseconds)]).single()
-        return try (row.get(0), row.get(1), row.get(2, as: Int64?.self).map { .milliseconds($0) })
+        let row = try await pool.execute(SQL.instanceExpire(term: term, kept: kept))
+        return (row.doubtful, row.removed, row.next)
     }
 }

@@ -1,35 +1,36 @@
 -- Stores the events of learners, and updates their state and alerts.
 
--- name: begin
+-- name: begin :one
 -- The first statement of a transaction that stores data about learners. Returns the time.
 select now(), usability.lock_consent(true);
 
--- name: classesAdd
--- $1 classes
+-- name: classesAdd :count
 insert into usability.class (id)
-select distinct c from unnest($1::text[]) c where not exists (select from usability.class where id = c offset 0) order by 1
+select distinct c from unnest(@classes::text[]) c where not exists (select from usability.class where id = c offset 0) order by 1
 on conflict do nothing;
 
--- name: eventsAdd
+-- name: eventsAdd :many
+-- null: @items[], @answers[], @targets[], @sessions[], @durations_ms[], @waits_ms[], @skills[], median, deviation, difficulty
 -- Stores the events that are new. Returns them, with the times of their cohorts and the item's difficulty for the class.
--- $1 to $12: one array for each column, $13 app, $14 the wait from which an app is slow, $15 skills,
--- $16 whether to keep the events, or only their ids. A repeat is also recognised if it comes after that setting has changed.
+-- @slow_wait_ms: the wait from which an app is slow.
+-- @keeps_events: false to keep only their ids. A repeat is also recognised if it comes after that setting has changed.
 with given as not materialized (
     select * from unnest(
-        $1::text[], $2::timestamptz[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::text[], $11::int4[], $12::int4[], $15::text[]
+        @learners::text[], @times::timestamptz[], @ids::text[], @classes::text[], @lessons::text[], @items::text[], @kinds::text[],
+        @answers::text[], @targets::text[], @sessions::text[], @durations_ms::int4[], @waits_ms::int4[], @skills::text[]
     ) as given (learner, at, id, class, lesson, item, kind, answer, target, session, duration_ms, wait_ms, skill)
 ), kept as (
     insert into usability.event (learner, at, id, class, lesson, item, kind, answer, target, session, duration_ms, wait_ms, skill, app)
-    select *, $13::text from given
-    where $16::bool and (not (select exists (select from usability.event_id))
+    select *, @app::text from given
+    where @keeps_events::bool and (not (select exists (select from usability.event_id))
         or not exists (select from usability.event_id where (learner, at, id) = (given.learner, given.at, given.id) offset 0))
     on conflict do nothing
     returning learner, at, id, class, lesson, item, kind, duration_ms, wait_ms
 ), noted as (
     insert into usability.event_id (learner, at, id)
     select learner, at, id from given
-    where not $16 and not exists (select from usability.event where (learner, at, id) = (given.learner, given.at, given.id) offset 0)
+    where not @keeps_events
+      and not exists (select from usability.event where (learner, at, id) = (given.learner, given.at, given.id) offset 0)
     on conflict do nothing
     returning learner, at, id
 ), stored as materialized (
@@ -39,7 +40,7 @@ with given as not materialized (
     from noted join given using (learner, at, id)
 ), progress as (
     insert into usability.progress (class, lesson, item, learner, at, duration_ms, is_wrong)
-    select class, lesson, item, learner, at, case when coalesce(wait_ms, 0) < $14 then duration_ms end, kind = 'error'
+    select class, lesson, item, learner, at, case when coalesce(wait_ms, 0) < @slow_wait_ms then duration_ms end, kind = 'error'
     from stored
     where kind in ('correct', 'error') and item is not null
     order by at
@@ -51,20 +52,18 @@ select s.learner, s.at, s.id, c.median, c.deviation, (
         select is_wrong from usability.progress
         where s.kind in ('correct', 'error', 'hint') and class = s.class and lesson = s.lesson and item = s.item
         order by learner limit 30) classmates
-    having count(is_wrong) >= 5)
+    having count(is_wrong) >= 5) as difficulty
 from stored s
 left join lateral (
     select median, deviation from usability.cohort where s.duration_ms > 0 and lesson = s.lesson and item = s.item offset 0) c on true;
 
--- name: partitionsAdd
--- $1 times
-select usability.add_partitions($1);
+-- name: partitionsAdd :count
+select usability.add_partitions(@times);
 
--- name: membersAdd
+-- name: membersAdd :count
 -- Adds new members and their classes. For "offset 0", see `SQL.membersLock`.
--- $1 classes, $2 learners, $3 whether consent is assumed
 with new as materialized (
-    select * from unnest($1::text[], $2::text[]) as w (class, learner)
+    select * from unnest(@classes::text[], @learners::text[]) as w (class, learner)
     where not exists (select from usability.member m where m.class = w.class and m.learner = w.learner offset 0)
 ), classes as (
     insert into usability.class (id)
@@ -76,80 +75,79 @@ insert into usability.member (class, learner)
 select * from new
 -- The count makes the classes come first.
 where (select count(*) from classes) >= 0
-  and coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(new.learner)), $3)
+  and coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(new.learner)), @assumes_consent)
 order by 1, 2
 on conflict do nothing;
 
--- name: membersLock
+-- name: membersLock :many
 -- Locks and reads the members who have given consent. The caller has sorted them.
--- $1 classes, $2 learners, $3 whether consent is assumed
-select m.class, m.learner, m.name, m.lesson, m.item, m.history, m.state, m.since, m.score, m.reason, m.has_alert, m.ended_at,
+select m.class as class_id, m.learner, m.name, m.lesson, m.item, m.history, m.state, m.since, m.score, m.reason, m.has_alert, m.ended_at,
     m.cleared_at, c.threshold, c.working_since, m.threshold_raise,
     -- usability.raise_alert checks the budget. This only keeps a learner who was refused from trying again with each event.
-    case when m.state = 'struggling' and not m.has_alert then usability.alert_threshold(m.class) else 0 end,
+    case when m.state = 'struggling' and not m.has_alert then usability.alert_threshold(m.class) else 0 end as score_needed,
     case when m.state = 'struggling' and not m.has_alert then usability.alert_threshold(m.class, if_stuck => true) else 0 end
-from unnest($1::text[], $2::text[]) as w (class, learner)
+        as stuck_needed
+from unnest(@classes::text[], @learners::text[]) as w (class, learner)
 -- With "offset 0", the planner cannot read a whole table that was small when it made the plan.
 cross join lateral (select * from usability.class where id = w.class offset 0) c
 cross join lateral (select * from usability.member where class = w.class and learner = w.learner for no key update) m
-where coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(w.learner)), $3);
+where coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(w.learner)), @assumes_consent);
 
--- name: membersSave
+-- name: membersSave :count
+-- null: @names[], @lessons[], @items[], @reasons[]
 -- Updates members that the caller has locked. As an upsert, it always uses the primary key.
--- $1 to $13: one array for each column, $14 whether the learner struggles with the item
+-- @struggles: whether each learner struggles with the item.
 with saved as (
     insert into usability.member (
         class, learner, name, lesson, item, active_at, history, state, since, score, reason, has_alert, ended_at)
     select * from unnest(
-        $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::timestamptz[], $7::bytea[], $8::text[], $9::timestamptz[],
-        $10::float8[], $11::text[], $12::bool[], $13::timestamptz[])
+        @classes::text[], @learners::text[], @names::text[], @lessons::text[], @items::text[], @active_at::timestamptz[],
+        @histories::bytea[], @states::text[], @since::timestamptz[], @scores::float8[], @reasons::text[], @has_alert::bool[],
+        @ended_at::timestamptz[])
     on conflict (class, learner) do update
     set name = excluded.name, lesson = excluded.lesson, item = excluded.item, active_at = excluded.active_at,
         history = excluded.history, state = excluded.state, since = excluded.since, score = excluded.score,
         reason = excluded.reason, has_alert = excluded.has_alert, ended_at = excluded.ended_at
 )
 insert into usability.progress as p (class, lesson, item, learner, has_struggled)
-select * from unnest($1, $4, $5, $2, $14::bool[]) as m (class, lesson, item, learner, struggles) where struggles
+select * from unnest(@classes, @lessons, @items, @learners, @struggles::bool[]) as m (class, lesson, item, learner, struggles)
+where struggles
 on conflict (class, lesson, item, learner) do update set has_struggled = true where not p.has_struggled;
 
--- name: membersSilent
+-- name: membersSilent :many
+-- returns: Member.ID
 -- The learners who are present, but have done nothing for 30 seconds.
-select class, learner from usability.member where state <> 'away' and active_at < now() - interval '30 seconds';
+select class as class_id, learner from usability.member where state <> 'away' and active_at < now() - interval '30 seconds';
 
--- name: titlesAdd
+-- name: titlesAdd :count
 -- The caller has locked the members. An unchanged title is written once a day, so that it is kept while it is in use.
--- $1 to $6: one array for each column
 insert into usability.item_title as t (class, lesson, item, learner, title, at)
-select distinct on (1, 2, 3, 4) * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::timestamptz[])
+select distinct on (1, 2, 3, 4) *
+from unnest(@classes::text[], @lessons::text[], @items::text[], @learners::text[], @titles::text[], @times::timestamptz[])
 order by 1, 2, 3, 4, 6 desc
 on conflict (class, lesson, item, learner) do update set title = excluded.title, at = excluded.at
 where excluded.at >= t.at and (excluded.title <> t.title or excluded.at > t.at + interval '1 day');
 
--- name: alertEnd
--- $1 class, $2 learner, $3 outcome
-select usability.end_alert($1, $2, $3);
+-- name: alertEnd :count
+select usability.end_alert(@class_id, @learner, @outcome);
 
--- name: alertRaise
--- $1 class, $2 learner, $3 reasons
-select usability.raise_alert($1, $2, $3::jsonb);
+-- name: alertRaise :count
+select usability.raise_alert(@class_id, @learner, @reasons::jsonb);
 
--- name: alertUpdate
--- $1 class, $2 learner, $3 reasons
-select usability.update_alert($1, $2, $3::jsonb);
+-- name: alertUpdate :count
+select usability.update_alert(@class_id, @learner, @reasons::jsonb);
 
--- name: alertsOpen
--- $1 classes
-select usability.open_alerts($1);
+-- name: alertsOpen :count
+select usability.open_alerts(@classes);
 
--- name: reviewBegin
+-- name: reviewBegin :one
 -- Notes that the queue has moved. Returns the time, and whether old data is due to be deleted.
-update usability.upkeep set review_due_at = null returning now(), pruned_at < now() - interval '1 hour';
+update usability.upkeep set review_due_at = null returning now(), pruned_at < now() - interval '1 hour' as is_pruning_due;
 
--- name: cohortsUpdate
+-- name: cohortsUpdate :count
 -- Computes the answer times of the items that learners work on, as AnswerTimes does. A cohort with many answers changes slowly.
--- $1 the fewest answers, $2 the most
 insert into usability.cohort as c (lesson, item, answers, median, deviation, at)
-select due.lesson, due.item, t.answers, case when t.answers >= $1 then t.median end,
+select due.lesson, due.item, t.answers, case when t.answers >= @answers_min::int4 then t.median end,
     (select percentile_cont(0.5) within group (order by abs(time - t.median)) from unnest(t.times) time), now()
 from (
     select lesson, item
@@ -163,19 +161,20 @@ cross join lateral (
     from (
         select ln(duration_ms) as time from usability.progress
         where lesson = due.lesson and item = due.item and duration_ms > 0
-        order by at desc limit $2) latest) t
+        order by at desc limit @answers_max) latest) t
 order by 1, 2
 on conflict (lesson, item) do update
 set answers = excluded.answers, median = excluded.median, deviation = excluded.deviation, at = excluded.at;
 
--- name: rate
+-- name: rate :one
+-- null: @comment
 -- Stores a rating once. Returns whether the learner has given consent.
--- $1 learner, $2 id, $3 class, $4 lesson, $5 app, $6 rating, $7 comment or null, $8 whether consent is assumed
 with consent as (
-    select coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash($1)), $8) as is_granted
+    select coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(@learner)), @assumes_consent)
+        as is_granted
 ), stored as (
     insert into usability.rating (learner, id, class, lesson, app, rating, comment)
-    select $1, $2, $3, $4, $5, $6, $7::text from consent where is_granted
+    select @learner, @id, @class_id, @lesson, @app, @rating, @comment::text from consent where is_granted
     on conflict do nothing
 )
 select is_granted from consent;

@@ -1,14 +1,15 @@
 -- What the doctor reads from the database.
 
--- name: server
+-- name: server :one
+-- null: oldest_s, vanished_s
 -- Settings and load of the server, this database and this session.
-select current_setting('server_version_num')::int8 as version, pg_is_in_recovery() as standby,
+select current_setting('server_version_num')::int4 as version, pg_is_in_recovery() as standby,
     pg_encoding_to_char(d.encoding)::text as encoding, current_setting('fsync') = 'on' as fsync,
     current_setting('full_page_writes') = 'on' as full_page_writes,
     current_setting('synchronous_commit') as synchronous_commit, current_setting('autovacuum') = 'on' as autovacuum,
-    (select sum(numbackends) from pg_stat_database)::int8 as used,
-    current_setting('max_connections')::int8 - current_setting('superuser_reserved_connections')::int8 as usable,
-    (select numbackends from pg_stat_database s where s.datid = d.oid)::int8 as own_used, d.datconnlimit::int8 as own_limit,
+    (select sum(numbackends) from pg_stat_database)::int4 as used,
+    current_setting('max_connections')::int4 - current_setting('superuser_reserved_connections')::int4 as usable,
+    (select numbackends from pg_stat_database s where s.datid = d.oid)::int4 as own_used, d.datconnlimit::int4 as own_limit,
     (
         select max(extract(epoch from clock_timestamp() - a.xact_start)) from pg_stat_activity a
         where a.datid = d.oid and a.pid <> pg_backend_pid() and a.backend_type = 'client backend'
@@ -37,11 +38,13 @@ select current_setting('server_version_num')::int8 as version, pg_is_in_recovery
 from pg_database d
 where d.datname = current_database();
 
--- name: standbys
+-- name: standbys :many
+-- returns: DatabaseState.Standby
+-- null: is_synchronous
 -- The standbys that are connected, and whether commits wait for them. That is null if this role cannot see it.
 select r.application_name || coalesce(' at ' || host(r.client_addr), '') as name,
     case when current_setting('synchronous_standby_names') = '' or current_setting('synchronous_commit') = 'local' then false
-        else r.sync_state in ('sync', 'quorum') end as synchronous
+        else r.sync_state in ('sync', 'quorum') end as is_synchronous
 from pg_stat_replication r
 join pg_stat_activity a using (pid)
 -- Logical replication connects to a database. Backups use the same protocol as standbys.
@@ -49,7 +52,8 @@ where a.datid is null and r.state is distinct from 'backup' and r.application_na
   and not pg_is_in_recovery()
 order by name;
 
--- name: roles
+-- name: roles :many
+-- returns: DatabaseState.Role
 -- The roles of processes and monitors: the privileges that each has but does not need, and those that it lacks. A role
 -- is recognised by the workers and the leader that use it, or by the end of its name.
 with known as (
@@ -103,7 +107,7 @@ select r.rolname::text as name, k.part,
         select from pg_db_role_setting s
         where s.setrole = r.oid and 'synchronous_commit=off' = any (s.setconfig)
           and s.setdatabase in (0, (select oid from pg_database where datname = current_database()))
-    ) as commits_loosely
+    ) as commits_asynchronously
 from known k
 join pg_roles r on r.oid = k.role
 order by name, part;

@@ -61,8 +61,8 @@ final class Allowances: Sendable {
         if counts.isEmpty { return }
         do {
             let rows = try await store.pool.execute(
-                SQL.usageAdd, [.int64(day), .textArray(Array(counts.keys)), .int64Array(Array(counts.values))])
-            note(try rows.map { (try $0.get(0), try $0.get(1)) }, on: day)
+                SQL.usageAdd(day: day, principals: Array(counts.keys), requests: Array(counts.values)))
+            note(rows.map { ($0.principal, $0.requests) }, on: day)
         } catch {
             state.withLock { if $0.day == day { $0.unstored.merge(counts, uniquingKeysWith: +) } }
             throw error

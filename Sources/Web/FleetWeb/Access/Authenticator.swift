@@ -155,9 +155,11 @@ package final class Authenticator: Sendable {
     {
         let session: String?
         if case .jwt(let user, _, let key, _) = caller.proof {
-            session = try await add(
-                "\(AccessSecret.random()).\(key).\(Base64URL.encoded(try JWT.Parts(token).claims))", SQL.userSessionAdd,
-                user, min(lifetime, .seconds(caller.expiresAt - WallClock.seconds)), [])
+            let text = "\(AccessSecret.random()).\(key).\(Base64URL.encoded(try JWT.Parts(token).claims))"
+            let add = SQL.userSessionAdd(
+                userHash: user, sessionsMax: Self.sessionsMax, hash: AccessSecret.hash(text),
+                lifetime: min(lifetime, .seconds(caller.expiresAt - WallClock.seconds)))
+            session = try await store.changeSecrets(add) > 0 ? text : nil
         } else {
             session = try await addSession(by: "secret", AccessSecret.hash(token), lifetime, platform)
         }
@@ -192,18 +194,11 @@ package final class Authenticator: Sendable {
     private func addSession(by kind: String, _ proof: String, _ lifetime: Duration, _ platform: String) async throws
         -> String?
     {
-        try await add(AccessSecret.random(), SQL.sessionAdd, proof, lifetime, [.text(platform), .text(kind)])
-    }
-
-    private func add(
-        _ session: String, _ statement: PostgresStatement, _ owner: String, _ lifetime: Duration,
-        _ more: [PostgresValue]
-    ) async throws -> String? {
-        let values: [PostgresValue] = [
-            .text(AccessSecret.hash(session)), .text(owner), .int64(Int64(lifetime.milliseconds)),
-            .int64(Int64(Self.sessionsMax)),
-        ]
-        return try await store.changeSecrets(statement, values + more) > 0 ? session : nil
+        let session = AccessSecret.random()
+        let add = SQL.sessionAdd(
+            proofKind: kind, proof: proof, sessionsMax: Self.sessionsMax, hash: AccessSecret.hash(session),
+            lifetime: lifetime, platform: platform)
+        return try await store.changeSecrets(add) > 0 ? session : nil
     }
 
     /// When it returns, this process refuses the session. Others follow within a second.
@@ -212,7 +207,7 @@ package final class Authenticator: Sendable {
         func exists() -> Bool { secret(hash)?.isSession == true || endOfUserSession(hash) != nil }
         if !exists() { try await refresh() }
         guard exists() else { return }
-        try await retryingOnce { _ = try await store.pool.execute(SQL.sessionRemove, [.text(hash)]) }
+        try await retryingOnce { _ = try await store.pool.execute(SQL.sessionRemove(hash: hash)) }
         try await refresh()
     }
 
@@ -284,7 +279,7 @@ package final class Authenticator: Sendable {
     }
 
     private func read() async throws {
-        let version: String = try await retryingOnce { try await store.pool.execute(SQL.accessVersion).single().get(0) }
+        let version = try await retryingOnce { try await store.pool.execute(SQL.accessVersion()) }
         if version != state.withLock({ $0.list?.version }) {
             let day = Allowances.day
             let list = try await retryingOnce { try await AccessList(version: version, from: store) }

@@ -42,22 +42,17 @@ extension FleetStore {
     package func addCode(_ code: SignInCode, for token: String, lifetime: Duration = SignInCode.lifetime) async throws
         -> Bool
     {
-        let values: [PostgresValue] = [
-            .text(token), .text(code.hash), .int64(Int64(lifetime.milliseconds)),
-            .int64(Int64(Authenticator.sessionsMax)),
-        ]
-        return try await changeSecrets(SQL.codeAdd, values) > 0
+        try await changeSecrets(
+            SQL.codeAdd(name: token, codesMax: Authenticator.sessionsMax, hash: code.hash, lifetime: lifetime)) > 0
     }
 
     package func devices(of token: String) async throws -> [Device] {
-        try await pool.execute(SQL.deviceList, [.text(token)]).map {
-            try Device(id: $0.get(0), kind: $0.get(1), createdAt: $0.get(2), expiresAt: $0.get(3))
-        }
+        try await pool.execute(SQL.deviceList(name: token))
     }
 
     /// - Parameter id: nil for all.
     /// - Returns: whether there was one.
     package func removeDevice(_ id: String?, of token: String) async throws -> Bool {
-        try await changeSecrets(SQL.deviceRemove, [.text(token), id.map { .text($0) } ?? .null]) > 0
+        try await changeSecrets(SQL.deviceRemove(name: token, device: id)) > 0
     }
 }

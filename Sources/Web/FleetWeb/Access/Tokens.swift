@@ -26,12 +26,15 @@ package struct StoredToken: Sendable {
             ? nil : "The name of a token must have 1 to 100 letters, digits and characters of . _ @ + ' -"
     }
 
-    fileprivate init(_ row: PostgresRow) throws {
-        (id, name, principal) = try (row.get("id"), row.get("name"), row.get("principal"))
+    init(
+        id: Int64, name: String, principal: String, grants: [String], createdAt: PostgresTimestamp,
+        expiresAt: PostgresTimestamp?, rate: Int64?, quota: Int64?, requestsToday: Int64
+    ) {
+        (self.id, self.name, self.principal) = (id, name, principal)
         // A text that somebody has written into the table gives no right, and must not lock out all other tokens.
-        grants = try row.get("grants", as: [String].self).compactMap { try? Grant(parsing: $0) }
-        (createdAt, expiresAt) = try (row.get("created_at"), row.get("expires_at"))
-        (rate, quota, requestsToday) = try (row.get("rate"), row.get("quota"), row.get("requests_today"))
+        self.grants = grants.compactMap { try? Grant(parsing: $0) }
+        (self.createdAt, self.expiresAt) = (createdAt, expiresAt)
+        (self.rate, self.quota, self.requestsToday) = (rate, quota, requestsToday)
     }
 }
 
@@ -43,10 +46,6 @@ package struct TokenLimits: Sendable {
 
     package init(lifetime: Duration? = nil, rate: Int64? = nil, quota: Int64? = nil) {
         (self.lifetime, self.rate, self.quota) = (lifetime, rate, quota)
-    }
-
-    fileprivate var values: [PostgresValue] {
-        [lifetime.map { Int64($0.milliseconds) }, rate, quota].map { $0.map { .int64($0) } ?? .null }
     }
 }
 
@@ -60,8 +59,10 @@ extension FleetStore {
         // The principal goes into headers, addresses and commands without quotes.
         let plain = name.filter { $0 != "'" && $0 != "+" }
         let principal = "token:\(plain):\(AccessSecret.digits(bytes: 4))"
-        let values = [.text(name), .text(principal), Self.value(grants)] + limits.values
-        return try await pool.execute(SQL.tokenAdd, values + [.text(AccessSecret.hash(secret))]).first?.get(0)
+        return try await pool.execute(
+            SQL.tokenAdd(
+                name: name, principal: principal, grants: Self.texts(grants), lifetime: limits.lifetime,
+                rate: limits.rate, quota: limits.quota, hash: AccessSecret.hash(secret)))
     }
 
     /// - Returns: false if there is no such token, here and below.
@@ -69,50 +70,47 @@ extension FleetStore {
     package func setToken(_ name: String, grants: [Grant]? = nil, limits: TokenLimits = TokenLimits()) async throws
         -> Bool
     {
-        let values = [.text(name), grants.map(Self.value) ?? .null] + limits.values
-        return try await pool.execute(SQL.tokenSet, values).affectedRows > 0
+        let change = SQL.tokenSet(
+            grants: grants.map(Self.texts), lifetime: limits.lifetime, rate: limits.rate, quota: limits.quota,
+            name: name)
+        return try await pool.execute(change) > 0
     }
 
     /// - Parameter keeping: how long the secrets that it had so far stay valid.
     @discardableResult
     package func rotateToken(_ name: String, secret: String, keeping: Duration) async throws -> Bool {
-        let values: [PostgresValue] = [
-            .text(name), .text(AccessSecret.hash(secret)), .int64(Int64(keeping.milliseconds)),
-        ]
-        return try await changeSecrets(SQL.tokenRotate, values) > 0
+        try await changeSecrets(SQL.tokenRotate(name: name, keeping: keeping, hash: AccessSecret.hash(secret))) > 0
     }
 
     /// Whether the token has this secret, and no rotation has replaced it.
     package func token(_ name: String, hasSecret secret: String) async throws -> Bool {
-        try await !pool.execute(SQL.tokenHasSecret, [.text(name), .text(AccessSecret.hash(secret))]).isEmpty
+        try await pool.execute(SQL.tokenHasSecret(name: name, hash: AccessSecret.hash(secret))) > 0
     }
 
     @discardableResult
     package func removeToken(_ name: String) async throws -> Bool {
-        try await pool.execute(SQL.tokenRemove, [.text(name)]).affectedRows > 0
+        try await pool.execute(SQL.tokenRemove(name: name)) > 0
     }
 
     /// - Parameter name: nil for all.
     package func tokens(named name: String? = nil) async throws -> [StoredToken] {
-        try await pool.execute(SQL.tokenList, [name.map { .text($0) } ?? .null]).map { try StoredToken($0) }
+        try await pool.execute(SQL.tokenList(name: name))
     }
 
     /// Refuses the JWTs that were issued to this user until now.
     package func revokeUser(_ user: String) async throws {
-        try await pool.execute(SQL.userRevoke, [.text(AccessSecret.hash(user))])
+        try await pool.execute(SQL.userRevoke(hash: AccessSecret.hash(user)))
     }
 
     /// Without the lock, a rotation could miss a session that begins at the same time.
-    func changeSecrets(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> Int {
+    func changeSecrets(_ change: PostgresQuery<Int>) async throws -> Int {
         try await pool.withTransaction { session in
-            _ = try await session.execute(SQL.accessLock)
-            return try await session.execute(statement, values).affectedRows
+            try await session.execute(SQL.accessLock())
+            return try await session.execute(change)
         }
     }
 
-    private static func value(_ grants: [Grant]) -> PostgresValue {
-        .textArray(Set(grants.map(\.description)).sorted())
-    }
+    private static func texts(_ grants: [Grant]) -> [String] { Set(grants.map(\.description)).sorted() }
 }
 
 /// All that decides who can send requests, as the ledger had it at one time.
@@ -141,22 +139,20 @@ struct AccessList: Sendable {
         }
         self.version = version
         let tokens = Dictionary(uniqueKeysWithValues: try await store.tokens().map { ($0.id, $0) })
-        for row in try await store.pool.execute(SQL.secretList) {
-            if try row.get("is_code", as: Bool.self) {
-                codes.insert(try row.get("hash"))
+        for row in try await store.pool.execute(SQL.secretList()) {
+            if row.isCode {
+                codes.insert(row.hash)
                 continue
             }
-            guard let id: Int64 = try row.get("token_id") else {
-                userSessions[try row.get("hash")] = seconds(try row.get("expires_at"))
+            guard let id = row.tokenID else {
+                userSessions[row.hash] = seconds(row.expiresAt)
                 continue
             }
             guard let token = tokens[id] else { continue }
-            let end = min(seconds(try row.get("expires_at")), seconds(token.expiresAt))
-            secrets[try row.get("hash")] = Secret(token: token, expiresAt: end, isSession: try row.get("is_session"))
+            let end = min(seconds(row.expiresAt), seconds(token.expiresAt))
+            secrets[row.hash] = Secret(token: token, expiresAt: end, isSession: row.isSession)
         }
-        for row in try await store.pool.execute(SQL.revokedList) {
-            revoked[try row.get("hash")] = seconds(try row.get("revoked_at"))
-        }
+        for row in try await store.pool.execute(SQL.revokedList()) { revoked[row.hash] = seconds(row.revokedAt) }
     }
 
     /// Why a caller is not valid any more; nil if it is.

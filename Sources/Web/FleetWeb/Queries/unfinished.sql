@@ -1,17 +1,15 @@
 -- What principals have left in the queues and the ledger: see UnfinishedJobs.swift.
 
--- name: unfinishedAdd
--- $1 owners, $2 subsystems, $3 keys, $4 weights
+-- name: unfinishedAdd :count
 insert into gaia.unfinished_job (owner, subsystem, key, weight)
-select * from unnest($1::text[], $2::text[], $3::text[], $4::int8[])
+select * from unnest(@owners::text[], @subsystems::text[], @keys::text[], @weights::int8[])
 on conflict do nothing;
 
--- name: unfinishedSweep
+-- name: unfinishedSweep :optional
 -- Deletes the notes of what has ended, among the next rows. Returns the last id, or no row if these were the last.
 -- A job that the ledger does not have is in a queue or in gaia.dead, or was purged. Nothing tells which, so it counts for a day.
--- $1 the last id so far, $2 how many rows
 with step as (
-    select id, subsystem, key, weight, at from gaia.unfinished_job where id > $1::int8 order by id limit $2::int8
+    select id, subsystem, key, weight, at from gaia.unfinished_job where id > @after_id::int8 order by id limit @limit::int8
 ), ended as (
     select id from step s
     where not case when s.subsystem = '' then (select count(*) > 0 from gaia.cron where name = s.key)
@@ -27,9 +25,9 @@ with step as (
     where id = any (array(
         select id from gaia.unfinished_job where id = any (array(select id from ended)) for update skip locked))
 )
-select max(id) from step having count(*) = $2::int8;
+select max(id) from step having count(*) = @limit::int8;
 
--- name: unfinishedWeights
+-- name: unfinishedWeights :many
 -- Each 10 KiB of a job's steps and log count as one more job. A row counts as 200 bytes beside its text.
 select owner, sum(noted.weight + coalesce((
     select (j.step_bytes + 200 * j.steps + (
