@@ -62,7 +62,7 @@ def encoded(value: Value, is_row_count: bool) -> str:
         expression = f".{TYPES[value.type][1]}Array({given}.map {{ $0.map {{ {conversion.format('$0')} }} }})"
     else:
         expression = f".{TYPES[value.type][1]}Array({given})"
-    return f"{identifier(label(value))}.map {{ {expression} }} ?? .null" if value.is_nullable else expression
+    return f".orNull({identifier(label(value))}) {{ {expression} }}" if value.is_nullable else expression
 
 
 def decoded(at: int, column: Value) -> str:

@@ -86,6 +86,13 @@ extension PostgresStatement {
     }
 }
 
+extension PostgresValue {
+    /// Encodes an optional parameter. The compiler checks a list of these much faster than one of `value.map { … } ?? .null`.
+    package static func orNull<Value>(_ value: Value?, _ encode: (Value) -> PostgresValue) -> PostgresValue {
+        value.map(encode) ?? .null
+    }
+}
+
 /// A pool or a session.
 package protocol PostgresExecutor: Sendable {
     func pipeline(_ units: [(PostgresStatement, [PostgresValue])]) async throws(PostgresError) -> [PostgresRows]

@@ -21,6 +21,8 @@ from rig import PATIENCE, ROOT
 
 import gaia_fleet
 from gaia_fleet import Fleet, Job, JobError, PlainJob, StepError, Upstream, testing, values
+from gaia_fleet.enqueued import BYTES_MAX, EnqueuedJobs
+from gaia_fleet.errors import FleetError
 
 
 @pytest.fixture(autouse=True)
@@ -217,3 +219,26 @@ def test_the_runner_has_children_upstream_jobs_and_a_recording() -> None:
         handlers.fleet.handle("shop/a b/c").signal("approved", Order(2))
     assert sent.signals == [("shop/a b/c", "approved", {"id": 2})]
     assert sent == [{"type": "shop.order.v1", "key": "k", "payload": {"id": 1}}]
+
+
+def test_children_that_were_forgotten_during_a_failover_are_not_taken_as_stored() -> None:
+    """One thread learns of the failover just when another one enqueues more than the attempt can remember."""
+
+    jobs = EnqueuedJobs(lambda _: {"enqueued_on": "old"})
+    jobs.add({"jobs": ["first"]})
+    lock = jobs._lock
+
+    class Overtaken:
+        def __enter__(self) -> None:
+            jobs._lock = lock
+            jobs.add({"jobs": ["x" * BYTES_MAX]})
+
+        def __exit__(self, *_: object) -> None: ...
+
+    def write_step(request: dict[str, Any]) -> None:
+        if request.get("enqueued_on") == "old":
+            raise FleetError(409, "enqueue_again", "the server is another one")
+
+    jobs._lock = Overtaken()  # type: ignore[assignment]
+    with pytest.raises(FleetError, match="enqueue_again"):
+        jobs.rely(write_step, {})

@@ -44,11 +44,13 @@ class EnqueuedJobs:
             try:
                 return send(request | known)
             except FleetError as error:
-                if error.code != "enqueue_again" or self._bytes > BYTES_MAX:
+                if error.code != "enqueue_again":
                     raise
-            with self._lock:
-                if self.server == known:
-                    self._enqueue_again()
+                with self._lock:
+                    if self._bytes > BYTES_MAX:  # The requests are forgotten, so they cannot be repeated.
+                        raise
+                    if self.server == known:
+                        self._enqueue_again()
 
     def _enqueue_again(self) -> None:
         server: dict[str, str] = {}
