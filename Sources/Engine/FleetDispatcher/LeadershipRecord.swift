@@ -214,27 +214,43 @@ package final class LeadershipRecord: Sendable {
         return samples + state.fleet.sorted { $0.key < $1.key }.flatMap(\.value)
     }
 
-    /// The columns of `SQL.fleetState`, each with the description of its gauge.
-    static let fleetGauges: KeyValuePairs<String, String> = [
-        "scheduled_jobs":
-            "Delayed jobs, retries, jobs that wait in a step, and jobs to publish again. An estimate above 10,000.",
-        "overdue_jobs": "Scheduled jobs that are due.",
-        "overdue_seconds": "How long the oldest due job has been waiting to be published.",
-        "held_jobs": "Paused jobs in the backlogs, up to 10,000.",
-        "waiting_jobs": "Jobs that wait for other jobs, including blocked jobs.",
-        "blocked_jobs": "Jobs that are blocked because an upstream job has failed.",
-        "dead_jobs": "Discarded jobs that are kept for an operator.",
-        "unpublished_results": "Results and replies that the broker has refused, up to 10,000.",
-        "workers": "Workers that are running, including those that pull over HTTP.",
-        "lease_age_seconds": "The longest time since a worker has renewed its lease.",
-        "locks": "Locks that are held.",
-        "lock_waiters": "Requests that wait for a lock.",
-        "schedule_late_seconds": "Delay of the schedule that is furthest behind.",
-        "database_sessions": "Open sessions of the database server.",
-        "database_sessions_max": "The most sessions that the server allows.",
-        "database_transaction_seconds": "Age of the oldest transaction that the dispatcher's role can see.",
-        "database_transaction_ids": "Transaction ids in use. At 2e9 the server stops accepting writes.",
-        "database_failovers": "Failovers and restores of the database in the last day.",
-        "ledger_bytes": "Size of the job table with its indexes.",
-    ]
+    static func gauges(of state: FleetState) -> [(name: String, help: String, value: Double)] {
+        [
+            (
+                "scheduled_jobs",
+                "Delayed jobs, retries, jobs that wait in a step, and jobs to publish again. An estimate above 10,000.",
+                Double(state.scheduledJobs)
+            ),
+            ("overdue_jobs", "Scheduled jobs that are due.", Double(state.overdue)),
+            ("overdue_seconds", "How long the oldest due job has been waiting to be published.", state.overdueSeconds),
+            ("held_jobs", "Paused jobs in the backlogs, up to 10,000.", Double(state.heldJobs)),
+            ("waiting_jobs", "Jobs that wait for other jobs, including blocked jobs.", Double(state.waitingJobs)),
+            ("blocked_jobs", "Jobs that are blocked because an upstream job has failed.", Double(state.blockedJobs)),
+            ("dead_jobs", "Discarded jobs that are kept for an operator.", Double(state.deadJobs)),
+            (
+                "unpublished_results", "Results and replies that the broker has refused, up to 10,000.",
+                Double(state.unpublishedResults)
+            ),
+            ("workers", "Workers that are running, including those that pull over HTTP.", Double(state.workers)),
+            ("lease_age_seconds", "The longest time since a worker has renewed its lease.", state.leaseAgeSeconds),
+            ("locks", "Locks that are held.", Double(state.locks)),
+            ("lock_waiters", "Requests that wait for a lock.", Double(state.lockWaiters)),
+            ("schedule_late_seconds", "Delay of the schedule that is furthest behind.", state.scheduleLateSeconds),
+            ("database_sessions", "Open sessions of the database server.", Double(state.databaseSessions)),
+            ("database_sessions_max", "The most sessions that the server allows.", Double(state.databaseSessionsMax)),
+            (
+                "database_transaction_seconds", "Age of the oldest transaction that the dispatcher's role can see.",
+                state.databaseTransactionSeconds
+            ),
+            (
+                "database_transaction_ids", "Transaction ids in use. At 2e9 the server stops accepting writes.",
+                Double(state.databaseTransactionIDs)
+            ),
+            (
+                "database_failovers", "Failovers and restores of the database in the last day.",
+                Double(state.databaseFailovers)
+            ),
+            ("ledger_bytes", "Size of the job table with its indexes.", Double(state.ledgerBytes)),
+        ]
+    }
 }

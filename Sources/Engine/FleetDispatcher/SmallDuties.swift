@@ -29,9 +29,7 @@ extension DutyContext {
 
     /// Measures the state of the fleet for the metrics. Only the leader does this, because it counts rows.
     func measure(term _: Int64) async throws -> Duration {
-        let state = try await store.fleetState()
-        record.measured(
-            by: "measure", try LeadershipRecord.fleetGauges.map { ($0.key, $0.value, try state.gauge($0.key)) })
+        record.measured(by: "measure", LeadershipRecord.gauges(of: try await store.fleetState()))
         record.measured(try await store.backlogs(countMax: Demand.countMax))
         record.measured(try await store.subsystemTroubles())
         record.measured(try await store.typeTroubles())

@@ -50,7 +50,7 @@ final class GatewayStatus: Sendable {
         let isStuck: Bool
         do { isStuck = try await ShowStatus(quick: true).run(in: context).isBad } catch is AMQPError { isStuck = true }
         let status = routed.allSatisfy(isServed) && !isStuck ? "pass" : "warn"
-        let discarded = Int(try fleet.gauge("dead_jobs"))
+        let discarded = fleet.deadJobs
         let whole = JSONWriter.object { json in
             json.member("status", status)
             json.beginObject("services")

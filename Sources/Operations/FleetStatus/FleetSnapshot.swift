@@ -160,7 +160,7 @@ package struct FleetSnapshot: Sendable {
 
     /// The alarms of the last answers, before ``evidence`` is applied.
     package var suspicions: [Alarm] {
-        let overview = ledger.content?.overview ?? FleetOverview()
+        let overview = ledger.content?.overview ?? FleetOverview.empty
         return Rules(
             ledger.content, broker.content, isStandby: overview.isStandby, isReadOnly: overview.isReadOnly,
             connections: [(overview.sessions, overview.sessionsMax, "max_connections")]

@@ -123,7 +123,7 @@ package final class Rules {
         guard let lock = ledger?.overview.tableLock else { return }
         add(
             .bad, "Jobs wait, because \(lock.cause).", lock.advice, link: .checks, fault: .tableLocked,
-            place: "database session \(lock.processId)")
+            place: "database session \(lock.processID)")
     }
 
     private func losses() {

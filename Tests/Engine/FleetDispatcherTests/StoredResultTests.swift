@@ -109,7 +109,7 @@ struct StoredResultTests {
             #expect(try await fleet.mailbox.reply("k").outcome == "cancelled")
             try await eventually("only the refused results to be left") {
                 let state = try await fleet.store.fleetState()
-                return try state.scheduledJobs == 0 && state.gauge("unpublished_results") == 600
+                return state.scheduledJobs == 0 && state.unpublishedResults == 600
             }
             try await fleet.place.withBroker { _ = try await $0.deleteQueue("full") }
             try await eventually("them to be published") { try await fleet.store.unpublishedGroups().isEmpty }

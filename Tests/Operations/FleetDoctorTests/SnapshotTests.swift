@@ -90,7 +90,7 @@ struct SnapshotTests {
         .database(.databaseDiskFull) { $0.fleet?.overview.isDiskFull = true },
         .database(.tableLocked) {
             $0.fleet?.overview.tableLock = TableLock(
-                processId: 7, application: "psql", tables: "gaia.job", isGranted: true)
+                processID: 7, application: "psql", tables: "gaia.job", isGranted: true)
         },
         .database(.databaseVersion) { $0.server.version = 140_009 },
         .database(.standbyAsynchronous) { $0.standbys = [.init(name: "second", isSynchronous: false)] },
@@ -257,9 +257,8 @@ struct SnapshotTests {
     ) -> WorkerRecord {
         WorkerRecord(
             id: 1, name: name, host: "host", processID: 1, version: "1", state: "live", subsystems: [subsystem],
-            slots: 1,
-            busy: 0, epoch: 1, leaseMilliseconds: 30_000, leaseWholeMilliseconds: 30_000, started: 0, reported: 0,
-            now: 0,
+            epoch: 1, slots: 1, busy: 0, leaseMilliseconds: 30_000, leaseWholeMilliseconds: 30_000, started: 0,
+            reported: 0, now: 0,
             loadByName: [
                 subsystem: .init(
                     name: subsystem, busy: 0, slots: 1, waiting: 1, notices: notices, stalledSeconds: stalledSeconds)
@@ -298,7 +297,7 @@ struct SnapshotTests {
             version: "3.10.8", nodes: nodes.map { ManagementDocument.Node(name: $0) }, disabledFlags: [],
             clockAhead: .zero,
             consumerTimeout: .byDefault)
-        var overview = FleetOverview()
+        var overview = FleetOverview.empty
         overview.leader = .init(name: "dispatcher", term: 1)
         let database = DatabaseState(
             target: "localhost:5432/gaia", server: .init(version: 150_008), schema: .current,

@@ -9,10 +9,10 @@ func worker(
 ) -> WorkerRecord {
     WorkerRecord(
         id: id, name: name, host: host, processID: 1, version: "1", state: state, subsystems: load.map(\.name),
-        slots: load.reduce(0) { $0 + $1.slots }, busy: load.reduce(0) { $0 + $1.busy }, epoch: 1,
+        epoch: 1, mode: mode, slots: load.reduce(0) { $0 + $1.slots }, busy: load.reduce(0) { $0 + $1.busy },
         leaseMilliseconds: Int64(leaseSeconds * 1_000), leaseWholeMilliseconds: 30_000, started: started,
-        reported: reported, now: now ?? reported, lostSeconds: lostSeconds,
-        loadByName: Dictionary(uniqueKeysWithValues: load.map { ($0.name, $0) }), mode: mode)
+        reported: reported, now: now ?? reported,
+        loadByName: Dictionary(uniqueKeysWithValues: load.map { ($0.name, $0) }), lostSeconds: lostSeconds)
 }
 
 /// A subsystem's part of a worker's report.
@@ -26,7 +26,7 @@ func counters(
 }
 
 func ledger(_ workers: [WorkerRecord], _ change: (inout FleetOverview) -> Void = { _ in }) -> LedgerSnapshot {
-    var overview = FleetOverview()
+    var overview = FleetOverview.empty
     overview.leader = .init(name: "dispatcher-1", term: 4)
     (overview.workers, overview.sessions, overview.sessionsMax) = (workers.count, 12, 100)
     change(&overview)

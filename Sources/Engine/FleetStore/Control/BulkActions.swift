@@ -2,9 +2,11 @@ import FleetModel
 import PostgresClient
 
 /// Acts on the jobs that match a filter. bulk.functions.sql has the rules, and gaia.bulk_action explains the fields.
-package struct BulkAction: Decodable, Sendable {
-    package enum Verb: String, Codable, Sendable, CaseIterable { case retry, cancel, drop, run }
-    package enum State: String, Codable, Sendable, CaseIterable { case counting, ready, running, failed, done, stopped }
+package struct BulkAction: Sendable {
+    package enum Verb: String, Codable, Sendable, CaseIterable, PostgresText { case retry, cancel, drop, run }
+    package enum State: String, Codable, Sendable, CaseIterable, PostgresText {
+        case counting, ready, running, failed, done, stopped
+    }
 
     /// The most actions that run at the same time, and the most that one actor has counted and not started.
     package static let runningMax = 20
@@ -22,10 +24,10 @@ package struct BulkAction: Decodable, Sendable {
     /// As `SUBSYSTEM/KEY`.
     package let wave: [String]
     package let failedJob: String?
-    fileprivate let unread: [String]
-    fileprivate let reading: String?
-    fileprivate let searchCursor: String
-    fileprivate let cutoff: PostgresTimestamp
+    let unread: [String]
+    let reading: String?
+    let searchCursor: String
+    let cutoff: PostgresTimestamp
 
     /// What it waits for while jobs may still be in the broker, as a sentence. It counts afterwards.
     package var waitsFor: String? {
@@ -34,7 +36,7 @@ package struct BulkAction: Decodable, Sendable {
 }
 
 /// A queue whose messages a bulk action waits for.
-package struct UnreadQueue: Decodable, Sendable {
+package struct UnreadQueue: Sendable {
     /// ``JobType/orderedLane`` for the queue of the jobs with a group.
     package let subsystem: String
     /// Whether those messages have left the queue. Workers may still hold some.
@@ -56,11 +58,11 @@ extension FleetStore {
         _ verb: BulkAction.Verb, on filter: JobFilter, by actor: String, includesCleanup: Bool = false,
         patch: RawJSON? = nil, sender: String? = nil, within time: Duration = .milliseconds(80)
     ) async throws -> String {
-        let values: [PostgresValue] = [
-            .text(verb.rawValue), .text(try PayloadCoding.encode(filter)), .text(actor), .bool(includesCleanup),
-            .limit(BulkAction.runningMax), .optional(patch?.text), .optional(patch == nil ? nil : sender),
-        ]
-        let id: String = try await pool.execute(SQL.bulkAdd, values).single().get(0)
+        let id = try await pool.execute(
+            SQL.bulkAdd(
+                actor: actor, unstartedMax: BulkAction.runningMax, verb: verb.rawValue,
+                filter: PayloadCoding.encode(filter), includesCleanup: includesCleanup, patch: patch?.text,
+                sender: patch == nil ? nil : sender))
         try await countBulkAction(id, within: time)
         return id
     }
@@ -75,12 +77,12 @@ extension FleetStore {
     }
 
     package func unreadQueues() async throws -> [UnreadQueue] {
-        try await pool.execute(SQL.bulkUnread).records(UnreadQueue.self)
+        try await pool.execute(SQL.bulkUnread())
     }
 
     /// Lets the actions count whose queues are read, and notes what the others wait for.
     package func noteReading(_ waits: [(subsystem: String, text: String)]) async throws {
-        try await pool.execute(SQL.bulkRead, [.textArray(waits.map(\.subsystem)), .textArray(waits.map(\.text))])
+        try await pool.execute(SQL.bulkRead(reasons: waits.map(\.text), subsystems: waits.map(\.subsystem)))
     }
 
     private func countFurther(_ action: BulkAction) async throws {
@@ -93,22 +95,24 @@ extension FleetStore {
             filter.state = action.verb == .cancel || action.verb == .run ? "open" : JobState.discarded.rawValue
         }
         // If there are too many, the action gets those that must come first.
-        let found = try await jobs(
+        let found = try await self.jobs(
             matching: filter, oldestFirst: action.verb != .cancel,
             after: action.searchCursor.isEmpty ? nil : action.searchCursor,
             atMost: Self.countedMax)
-        let page: [PostgresValue] = [.text(action.id), .text(action.searchCursor), .optional(found.next)]
-        try await call("gaia.bulk_count", page + found.jobs.map(\.identity).values)
+        let jobs = found.jobs.map(\.identity)
+        try await pool.execute(
+            SQL.bulkCount(
+                id: action.id, cursor: action.searchCursor, nextCursor: found.next, subsystems: jobs.map(\.subsystem),
+                keys: jobs.map(\.key)))
     }
 
     package func bulkAction(_ id: String) async throws -> BulkAction? {
-        try await pool.execute(SQL.bulkShow, [.text(id)]).records(BulkAction.self).first
+        try await pool.execute(SQL.bulkShow(id: id))
     }
 
     /// The actions that run or have failed, followed by the latest `ended` others that were started.
     package func bulkActions(ended: Int) async throws -> [BulkAction] {
-        try await pool.execute(SQL.bulkList, [.limit(2 * BulkAction.runningMax), .limit(ended)]).records(
-            BulkAction.self)
+        try await pool.execute(SQL.bulkList(openMax: 2 * BulkAction.runningMax, endedMax: ended))
     }
 
     /// - Parameters:
@@ -119,16 +123,15 @@ extension FleetStore {
         _ id: String, from state: BulkAction.State = .ready, by actor: String, atMost limit: Int? = nil,
         continues: Bool = false, reason: String? = nil
     ) async throws -> Bool {
-        let values: [PostgresValue] = [
-            .text(id), .text(state.rawValue), .text(actor), .limit(limit), .bool(continues),
-            .optional(reason), .limit(BulkAction.runningMax),
-        ]
-        return try await pool.pipeline([(SQL.bulkLock, []), (SQL.bulkStart, values)])[1].affectedRows > 0
+        let start = SQL.bulkStart(
+            actor: actor, jobsMax: limit.map(Int64.init), continues: continues, reason: reason, id: id,
+            expectedState: state.rawValue, runningMax: BulkAction.runningMax)
+        return try await pool.execute(start.after(SQL.bulkLock())) > 0
     }
 
     /// - Returns: false if it has ended, or was never started.
     package func stopBulkAction(_ id: String) async throws -> Bool {
-        try await pool.execute(SQL.bulkStop, [.text(id)]).affectedRows > 0
+        try await pool.execute(SQL.bulkStop(id: id)) > 0
     }
 
     /// One round of the leader: one step of each action.
@@ -136,15 +139,15 @@ extension FleetStore {
     /// - Returns: whether any is under way, and whether more can be done at once.
     @discardableResult
     package func advanceBulkActions(term: Int64) async throws -> (isActive: Bool, hasMore: Bool) {
-        var hasMore: Bool = try await call("gaia.bulk_tidy", [.int64(term)]).single().get(0)
-        let actions = try await pool.execute(SQL.bulkDue, [.limit(BulkAction.runningMax)]).records(BulkAction.self)
+        var hasMore = try await pool.execute(SQL.bulkTidy(term: term))
+        let actions = try await pool.execute(SQL.bulkDue(atMost: BulkAction.runningMax))
         var fault: (any Error)?
         for action in actions where action.state != .counting || action.waitsFor == nil {
             do {
                 if action.state == .counting {
                     try await countFurther(action)
                     hasMore = true
-                } else if try await call("gaia.bulk_advance", [.text(action.id), .int64(term)]).single().get(0) {
+                } else if try await pool.execute(SQL.bulkAdvance(id: action.id, term: term)) {
                     hasMore = true
                 }
             } catch  where DatabaseFault.isLocal(error) {

@@ -92,27 +92,26 @@ extension FleetStore {
         _ change: Change, for request: ChangeRequest, check: (inout Change) async throws -> Void = { _ in },
         outcome: (Answer) -> (text: String, isChange: Bool), _ body: (_ action: Int64?) async throws -> Answer
     ) async throws -> Answer {
+        let (principal, id) = (request.principal, "\(request.number) \(request.id)")
         // As bytes, because they can contain a NUL. The ledger stores only their hashes.
-        func bytes(_ text: String?) -> PostgresValue { text.map { .bytes(Array($0.utf8)) } ?? .null }
-        let name = [PostgresValue.text(request.principal), .text("\(request.number) \(request.id)")]
-        let content = bytes("\(change.verb)\n\(change.scope ?? change.target)\n\(request.content)")
+        let content = Array("\(change.verb)\n\(change.scope ?? change.target)\n\(request.content)".utf8)
 
         func attempt() async throws -> Answer {
-            if let first = try await pool.execute(SQL.requestFind, name + [content]).first {
-                guard try first.get("is_same", as: Bool.self) else { throw RequestRefusal.reused }
-                if let answer = try first.get("answer", as: String?.self) {
+            if let first = try await pool.execute(SQL.requestFind(content: content, principal: principal, id: id)) {
+                guard first.isSame else { throw RequestRefusal.reused }
+                if let answer = first.answer {
                     return try PayloadCoding.decode(Answer.self, from: Array(answer.utf8))
                 }
             }
             var change = change
             try await check(&change)
             // One cancellation cannot undo another, whatever their reasons are.
-            let effect = change.verb.hasPrefix("cancel") ? bytes("cancel") : content
-            let order: [PostgresValue] = [
-                .optional(request.id.sentAt), bytes(change.scope), bytes(change.parent), effect,
-                .optional(change.job?.subsystem), .optional(change.job?.key),
-            ]
-            let refusal: String? = try await pool.execute(SQL.requestBegin, name + [content] + order).single().get(0)
+            let effect = change.verb.hasPrefix("cancel") ? Array("cancel".utf8) : content
+            let refusal = try await pool.execute(
+                SQL.requestBegin(
+                    principal: principal, id: id, content: content, sentUnixMilliseconds: request.id.sentAt,
+                    scope: change.scope.map { Array($0.utf8) }, parent: change.parent.map { Array($0.utf8) },
+                    effect: effect, jobSubsystem: change.job?.subsystem, jobKey: change.job?.key))
             if let refusal = refusal.flatMap(RequestRefusal.init) { throw refusal }
             // The line comes first, so that it is not missing if the process dies during a change that is not atomic.
             var line: Int64?
@@ -120,15 +119,14 @@ extension FleetStore {
             let answer: Answer
             do { answer = try await body(line) } catch {
                 // `try?`: otherwise the next copy can begin after ten seconds.
-                if !change.isAtomic { _ = try? await pool.execute(SQL.requestRelease, name) }
+                if !change.isAtomic { _ = try? await pool.execute(SQL.requestRelease(principal: principal, id: id)) }
                 throw error
             }
             let (text, isChange) = outcome(answer)
-            let end: [PostgresValue] = [
-                .text(try PayloadCoding.encode(answer)), .bool(isChange || request.isFromOperator),
-                .optional(line), .text(text),
-            ]
-            try await pool.execute(SQL.requestEnd, name + end)
+            try await pool.execute(
+                SQL.requestEnd(
+                    outcome: text, actionID: line, bindsOthers: isChange || request.isFromOperator,
+                    answer: PayloadCoding.encode(answer), principal: principal, id: id))
             return answer
         }
         guard change.isAtomic else { return try await attempt() }

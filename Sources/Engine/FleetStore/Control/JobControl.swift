@@ -31,7 +31,9 @@ extension FleetStore {
     package static let morePayload = "more"
 
     package func cancel(_ identity: JobIdentity, reason: String) async throws -> CancelAnswer {
-        try await CancelAnswer(stored: call("gaia.cancel", identity.values + [.text(reason)]).single().get(0))
+        let answer = try await pool.execute(
+            SQL.cancel(subsystem: identity.subsystem, key: identity.key, reason: reason))
+        return try CancelAnswer(stored: answer)
     }
 
     /// Discards the jobs that have expired.
@@ -52,10 +54,10 @@ extension FleetStore {
             case .succeeded(let output): ("succeeded", output)
             case .discarded: ("discarded", nil)
             }
-        let values: [PostgresValue] = [
-            .text(word), .optional(output), .text(reason), .optional(token), .optional(step),
-        ]
-        let answer: String = try await pool.execute(SQL.resolve, identity.values + values).single().get(0)
+        let answer = try await pool.execute(
+            SQL.resolve(
+                token: token, subsystem: identity.subsystem, key: identity.key, decision: word, output: output,
+                reason: reason, step: step))
         return answer == "resolved" ? nil : answer
     }
 
@@ -63,12 +65,13 @@ extension FleetStore {
     ///
     /// - Returns: false if the job does not wait for a time.
     package func runNow(_ identity: JobIdentity) async throws -> Bool {
-        try await call("gaia.run_now", identity.values).single().get(0)
+        try await pool.execute(SQL.runNow(subsystem: identity.subsystem, key: identity.key))
     }
 
     /// The jobs that this worker runs and that were cancelled, with the reasons.
     package func cancelledJobs(_ owner: WorkerEpoch) async throws -> [(identity: JobIdentity, reason: String)] {
-        try await pool.execute(SQL.cancelledJobs, owner.values).map { (try $0.identity(), try $0.get(2)) }
+        try await pool.execute(SQL.cancelledJobs(worker: owner.worker, epoch: owner.epoch))
+            .map { (JobIdentity(subsystem: $0.subsystem, key: $0.key), $0.reason) }
     }
 
     /// Stores that this attempt is about to run alone.

@@ -69,6 +69,6 @@ extension FleetStore {
     ///
     /// - Returns: how many.
     package func cancelWaiting(term: Int64, atMost limit: Int) async throws -> Int {
-        try await pool.execute(SQL.cancelWaiting, [.int64(term), .milliseconds(Pauses.searchTime), .limit(limit)]).count
+        try await pool.execute(SQL.cancelWaiting(searchTime: Pauses.searchTime, term: term, atMost: limit))
     }
 }

@@ -2,17 +2,17 @@ import FleetModel
 import PostgresClient
 
 /// The jobs or steps that a retry treats alike. retry.functions.sql has the rules and the reasons.
-package struct RetryLine: Decodable, Sendable {
-    package enum Action: String, Codable, Sendable, CaseIterable { case run, `repeat`, keep, leave }
+package struct RetryLine: Sendable {
+    package enum Action: String, Codable, Sendable, CaseIterable, PostgresText { case run, `repeat`, keep, leave }
 
     package let action: Action
     package let reason: String?
     package let isStep: Bool
     package let count: Int
-    /// The first jobs as `SUBSYSTEM/KEY`, or steps. Those of other jobs than the named one are `STEP of SUBSYSTEM/KEY`.
-    package let examples: [String]
     /// The job, step or run that the reason is about, for one of them.
     package let other: String?
+    /// The first jobs as `SUBSYSTEM/KEY`, or steps. Those of other jobs than the named one are `STEP of SUBSYSTEM/KEY`.
+    package let examples: [String]
 }
 
 extension [RetryLine] {
@@ -22,7 +22,7 @@ extension [RetryLine] {
 }
 
 /// A job that is discarded, cancelled or indeterminate.
-package struct StoppedJob: Decodable, Sendable {
+package struct StoppedJob: Sendable {
     package let isIndeterminate: Bool
     /// Why the retry of a run or a filter would leave it alone, and the job, step or run that this is about.
     package let objection, other: String?
@@ -42,28 +42,25 @@ extension FleetStore {
     package func retry(_ job: JobIdentity, payload: String? = nil, repeating steps: [String] = [], token: Int64? = nil)
         async throws -> String
     {
-        let values: [PostgresValue] = [.optional(payload), .textArray(steps), .optional(token)]
-        return try await pool.execute(SQL.retry, job.values + values).single().get(0)
+        try await pool.execute(
+            SQL.retry(token: token, subsystem: job.subsystem, key: job.key, payload: payload, repeatedSteps: steps))
     }
 
     /// What ``retry(_:payload:repeating:token:)`` would do.
     package func retryPlan(_ job: JobIdentity, payload: String? = nil, repeating steps: [String] = []) async throws
         -> [RetryLine]
     {
-        try await retryLines(job.values + [.optional(payload), .null, .textArray(steps)])
+        try await pool.execute(
+            SQL.retryPlan(subsystem: job.subsystem, key: job.key, payload: payload, repeated: steps, run: nil))
     }
 
     /// What ``retryRun(_:repeating:)`` would do.
     package func retryPlan(ofRun name: String, repeating jobs: [String] = []) async throws -> [RetryLine] {
-        try await retryLines([.null, .null, .null, .text(name), .textArray(jobs)])
-    }
-
-    private func retryLines(_ values: [PostgresValue]) async throws -> [RetryLine] {
-        try await pool.execute(SQL.retryPlan, values).records(RetryLine.self)
+        try await pool.execute(SQL.retryPlan(subsystem: nil, key: nil, payload: nil, repeated: jobs, run: name))
     }
 
     /// Nil if there is no such job, or if it is in another state.
     package func stoppedJob(_ job: JobIdentity) async throws -> StoppedJob? {
-        try await pool.execute(SQL.stoppedJob, job.values).records(StoppedJob.self).first
+        try await pool.execute(SQL.stoppedJob(subsystem: job.subsystem, key: job.key))
     }
 }

@@ -1,37 +1,41 @@
 -- Records the requests that change something, and keeps the audit log of operators' actions.
 
--- name: requestFind
--- $1 principal, $2 id, $3 content
-select content = sha256($3) as is_same, answer from gaia.find_request($1, gaia.request_id($2));
+-- name: requestFind :optional
+-- null: answer
+select content = sha256(@content) as is_same, answer from gaia.find_request(@principal, gaia.request_id(@id));
 
--- name: requestBegin
--- $1 principal, $2 id, $3 content, $4 when it was first sent in ms, $5 scope, $6 parent, $7 effect, $8 subsystem and $9 key of its job
+-- name: requestBegin :one
+-- null: @sent_unix_milliseconds, @scope, @parent, @job_subsystem, @job_key, refusal
 select gaia.begin_request(
-    $1, gaia.request_id($2), sha256($3), to_timestamp($4::int8 / 1000.0), sha256($5), sha256($6), sha256($7), $8, $9);
+    principal => @principal, the_id => gaia.request_id(@id), the_content => sha256(@content),
+    claimed => to_timestamp(@sent_unix_milliseconds::int8 / 1000.0), the_scope => sha256(@scope), the_parent => sha256(@parent),
+    the_effect => sha256(@effect), job_subsystem => @job_subsystem, job_key => @job_key) as refusal;
 
--- name: requestRelease
--- Marks a failed request as no longer in progress, so that the sender can repeat it at once. $1 principal, $2 id
-update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender($1) and id = gaia.request_id($2);
+-- name: requestRelease :count
+-- Marks a failed request as no longer in progress, so that the sender can repeat it at once.
+update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender(@principal) and id = gaia.request_id(@id);
 
--- name: requestEnd
+-- name: requestEnd :count
+-- null: @action_id
 -- Stores a request's answer, and the outcome in its audit row. We delete the audit row if nothing changed and no operator sent the request.
--- $1 principal, $2 id, $3 answer, $4 whether it changed something or came from an operator, $5 the audit row's id or null, $6 outcome
+-- @binds_others: whether it changed something or came from an operator.
 with shown as (
-    update gaia.operator_action set outcome = $6 where id = $5 and $4
+    update gaia.operator_action set outcome = @outcome where id = @action_id and @binds_others
 ), not_shown as (
-    delete from gaia.operator_action where id = $5 and not $4
+    delete from gaia.operator_action where id = @action_id and not @binds_others
 )
-update gaia.request set answer = $3, binds_others = $4 where sender = gaia.request_sender($1) and id = gaia.request_id($2);
+update gaia.request set answer = @answer, binds_others = @binds_others
+where sender = gaia.request_sender(@principal) and id = gaia.request_id(@id);
 
--- name: actionBegin
--- $1 actor, $2 verb, $3 target
-insert into gaia.operator_action (actor, verb, target) values ($1, $2, $3) returning id;
+-- name: actionBegin :one
+insert into gaia.operator_action (actor, verb, target) values (@actor, @verb, @target) returning id;
 
--- name: actionList
+-- name: actionList :many
+-- returns: OperatorAction
+-- null: @target
 -- Lists the audit log of operators' actions, newest first.
--- $1 the highest id, $2 target or null, $3 at most
 select id, at, actor, verb, target, outcome
 from gaia.operator_action
-where id <= $1 and ($2::text is null or target = $2)
+where id <= @highest_id and (@target::text is null or target = @target)
 order by id desc
-limit $3;
+limit @at_most;

@@ -47,7 +47,7 @@ package struct RecentFailures: Sendable {
 }
 
 /// A job that waits for an operator's decision: it is indeterminate, or it has failed and blocks other jobs.
-package struct UndecidedJob: Decodable, Sendable, Equatable {
+package struct UndecidedJob: Sendable, Equatable {
     let subsystem, key: String
     package var identity: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
     /// `indeterminate`, `discarded` or `dead-lettered`. The ledger knows no more about a dead-lettered job than its name.
@@ -67,8 +67,8 @@ package struct UndecidedJob: Decodable, Sendable, Equatable {
 }
 
 /// A discarded job with its last error.
-package struct DiscardedJob: Decodable, Sendable {
-    private let subsystem, key: String
+package struct DiscardedJob: Sendable {
+    let subsystem, key: String
     package var identity: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
     package let type: String
     /// The name of its subgroup. For a few seconds after its failure, the name of its cause.
@@ -89,13 +89,6 @@ package enum DiscardedSelection: Sendable {
     case group(String)
     /// In any subsystem if `subsystem` is nil.
     case job(key: String, subsystem: String?)
-
-    fileprivate var arguments: [PostgresValue] {
-        switch self {
-        case .group(let fingerprint): [.text(fingerprint), .null, .null]
-        case .job(let key, let subsystem): [.null, .optional(subsystem), .text(key)]
-        }
-    }
 }
 
 extension FleetStore {
@@ -109,8 +102,8 @@ extension FleetStore {
     ) async throws -> [DiscardedGroup] {
         func largest(_ parents: [String], _ offset: Int, _ limit: Int) async throws -> [DiscardedGroup] {
             if parents.isEmpty || limit == 0 { return [] }
-            let rows = try await pool.execute(SQL.largestCauses, [.textArray(parents), .limit(offset), .limit(limit)])
-            return try await discardedGroups(named: rows.map { try $0.get(0) })
+            let names = try await pool.execute(SQL.largestCauses(parents: parents, skipped: offset, atMost: limit))
+            return try await discardedGroups(named: names)
         }
         var groups = try await largest([parent ?? ""], offset, limit)
         let subgroups = Dictionary(grouping: try await largest(groups.map(\.name), 0, subgroupsMax), by: \.cause)
@@ -124,32 +117,28 @@ extension FleetStore {
     }
 
     package func recentFailures() async throws -> RecentFailures {
-        let rows = try await pool.execute(SQL.recentCauses, [.limit(20), .limit(FleetOverview.countMax)])
-        let jobs = Dictionary(
-            try rows.map { (try $0.get(0, as: String.self), try $0.get(1, as: Int.self)) }, uniquingKeysWith: max)
+        let rows = try await pool.execute(SQL.recentCauses(rowsMax: FleetOverview.countMax, atMost: 20))
+        let jobs = Dictionary(rows.map { ($0.name, Int($0.typeJobs)) }, uniquingKeysWith: max)
         var recent = RecentFailures()
         recent.causes = try await discardedGroups(named: Array(jobs.keys)).filter { $0.lastHour > 0 }
             .sorted { $0.lastHour > $1.lastHour }
         for cause in recent.causes { recent.jobsByType[cause.type] = max(cause.lastHour, jobs[cause.name] ?? 0) }
-        recent.isComplete = try rows.first?.get(2, as: Bool.self) ?? true
+        recent.isComplete = rows.first?.isAll ?? true
         return recent
     }
 
     func undecidedJobs() async throws -> [UndecidedJob] {
-        try await pool.execute(SQL.undecidedJobs, [.limit(50), .limit(FleetOverview.countMax)]).records(
-            UndecidedJob.self)
+        try await pool.execute(SQL.undecidedJobs(dependenciesMax: FleetOverview.countMax, eachKindMax: 50))
     }
 
     private func discardedGroups(named names: [String]) async throws -> [DiscardedGroup] {
         if names.isEmpty { return [] }
-        return try await pool.execute(SQL.discardedGroups, [.textArray(names)]).map { row in
-            let hours = Dictionary(
-                zip(try row.get("ages", as: [Int64].self), try row.get("counts", as: [Int64].self)), uniquingKeysWith: +
-            )
-            return try DiscardedGroup(
-                name: row.get("name"), type: row.get("type"), kind: row.get("kind"), code: row.get("code"),
-                host: row.get("host"), message: row.get("message"), count: row.get("jobs"), first: row.get("first_at"),
-                last: row.get("last_at"), trend: (Int64(0)..<24).reversed().map { Int(hours[$0] ?? 0) })
+        return try await pool.execute(SQL.discardedGroups(names: names)).map { row in
+            let hours = Dictionary(zip(row.ages, row.counts), uniquingKeysWith: +)
+            return DiscardedGroup(
+                name: row.name, type: row.type, kind: row.kind, code: row.code, host: row.host, message: row.message,
+                count: Int(row.jobs), first: row.firstAt.iso8601, last: row.lastAt.iso8601,
+                trend: (Int64(0)..<24).reversed().map { Int(hours[$0] ?? 0) })
         }
     }
 
@@ -157,9 +146,9 @@ extension FleetStore {
     ///
     /// - Returns: whether more may be left.
     package func foldCauses() async throws -> Bool {
-        let changesMax: Int32 = 5_000
-        let hasUnassigned = try await call("gaia.assign_subgroups").single().get(0, as: Bool.self)
-        let folded = try await call("gaia.fold_causes", [.int32(changesMax)]).single().get(0, as: Int32.self)
+        let changesMax = 5_000
+        let hasUnassigned = try await pool.execute(SQL.assignSubgroups())
+        let folded = try await pool.execute(SQL.foldCauses(changesMax: changesMax))
         return hasUnassigned || folded == changesMax
     }
 
@@ -169,37 +158,42 @@ extension FleetStore {
     package func discardedJobs(
         _ selection: DiscardedSelection, atMost limit: Int, withPayloads: Bool = true, bytesMax: Int64 = 16 << 20
     ) async throws -> [DiscardedJob] {
-        let values: [PostgresValue] =
-            selection.arguments + [.int32(Int32(limit)), .bool(withPayloads), .int64(bytesMax)]
-        return try await pool.execute(SQL.discardedJobs, values).records(DiscardedJob.self)
+        let (group, key, subsystem): (String?, String?, String?) =
+            switch selection {
+            case .group(let name): (name, nil, nil)
+            case .job(let key, let subsystem): (nil, key, subsystem)
+            }
+        return try await pool.execute(
+            SQL.discardedJobs(
+                groupName: group, atMost: limit, key: key, subsystem: subsystem, withPayloads: withPayloads,
+                bytesMax: bytesMax))
     }
 
     /// Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.
     ///
     /// - Returns: how many.
     package func dropDiscarded(_ jobs: [JobIdentity]) async throws -> Int {
-        try await pool.execute(SQL.dropDiscarded, jobs.values).count
+        try await pool.execute(SQL.dropDiscarded(subsystems: jobs.map(\.subsystem), keys: jobs.map(\.key)))
     }
 
     /// The fingerprints of causes, by the same rule as for discarded jobs. The texts come from messages and can contain U+0000,
     /// which PostgreSQL cannot store: it is replaced by its symbol.
     package func fingerprints(_ causes: [(type: String, code: String, message: String)]) async throws -> [String] {
         if causes.isEmpty { return [] }
-        func storable(_ texts: [String]) -> PostgresValue {
-            .textArray(texts.map { $0.replacing("\0", with: "\u{2400}") })
-        }
+        func storable(_ texts: [String]) -> [String] { texts.map { $0.replacing("\0", with: "\u{2400}") } }
         return try await pool.execute(
-            SQL.fingerprints,
-            [storable(causes.map(\.type)), storable(causes.map(\.code)), storable(causes.map(\.message))]
-        ).map { try $0.get(0, as: String.self) }
+            SQL.fingerprints(
+                types: storable(causes.map(\.type)), codes: storable(causes.map(\.code)),
+                messages: storable(causes.map(\.message))))
     }
 
     /// The states of jobs, without unknown jobs.
     package func states(of identities: [JobIdentity]) async throws -> [JobIdentity: JobState] {
         if identities.isEmpty { return [:] }
         var states: [JobIdentity: JobState] = [:]
-        for row in try await pool.execute(SQL.jobStates, identities.values) {
-            states[try row.identity()] = try JobState(stored: row.get(2))
+        let query = SQL.jobStates(subsystems: identities.map(\.subsystem), keys: identities.map(\.key))
+        for row in try await pool.execute(query) {
+            states[JobIdentity(subsystem: row.subsystem, key: row.key)] = try JobState(stored: row.state)
         }
         return states
     }

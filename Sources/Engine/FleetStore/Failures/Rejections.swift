@@ -8,15 +8,18 @@ extension FleetStore {
     /// - Returns: the job's result, and whether this call ended it. Nil if the message belongs to no stored job, or if its job
     ///   must not run now.
     package func refuse(_ message: RejectedMessage, worker: String) async throws -> (result: JobResult, isNew: Bool)? {
-        let job = message.identity.values
-        let values: [PostgresValue] = [
-            .text(message.type), message.payloads.map { .textArray($0) } ?? .null,
-            .int64(Int64(clamping: message.bytes)), .optional(message.replyTo), .optional(message.correlationID),
-            .text(message.failure.document(attempt: 0, worker: worker)),
-        ]
-        let rows = try await pool.pipeline([(SQL.lockJob, job), (SQL.refuse, job + values)])[1]
-        guard let row = rows.first else { return nil }
-        return (try row.result(of: message.identity), try row.get("is_new"))
+        let job = message.identity
+        let refuse = SQL.refuse(
+            subsystem: job.subsystem, key: job.key, type: message.type, payloads: message.payloads,
+            payloadBytes: Int64(clamping: message.bytes), error: message.failure.document(attempt: 0, worker: worker),
+            replyTo: message.replyTo, correlationID: message.correlationID)
+        let lock = SQL.lockJob(subsystem: job.subsystem, key: job.key)
+        guard let row = try await pool.execute(refuse.after(lock)) else { return nil }
+        let state = try JobState(final: row.state)
+        let result = JobResult(
+            identity: job, type: message.type, state: state, attempt: row.attempt, finishedAt: row.finishedAt.iso8601,
+            output: row.output, error: state == .succeeded ? nil : row.error)
+        return (result, row.isNew)
     }
 
     /// What happens to a message in `gaia.dead`.
@@ -29,13 +32,15 @@ extension FleetStore {
     /// Tells the jobs that wait for these jobs what happens to their messages. Call it before you acknowledge the messages.
     package func noteDeadLetters(_ change: DeadLetterChange, of jobs: [JobIdentity]) async throws {
         if jobs.isEmpty { return }
+        let (subsystems, keys) = (jobs.map(\.subsystem), jobs.map(\.key))
         switch change {
         case .added:
-            try await pool.execute(SQL.deadLetterNote, jobs.values + [.bool(false)])
+            try await pool.execute(SQL.deadLetterNote(isDropped: false, subsystems: subsystems, keys: keys))
             // A job that the ledger has is published again, but not at once: its next message may fail in the same way.
             try await noteMessages(of: jobs, for: .seconds(600))
-        case .dropped: try await pool.execute(SQL.deadLetterNote, jobs.values + [.bool(true)])
-        case .retried(let since): try await pool.execute(SQL.deadLetterForget, jobs.values + [.timestamp(since)])
+        case .dropped: try await pool.execute(SQL.deadLetterNote(isDropped: true, subsystems: subsystems, keys: keys))
+        case .retried(let since):
+            try await pool.execute(SQL.deadLetterForget(subsystems: subsystems, keys: keys, before: since))
         }
     }
 }

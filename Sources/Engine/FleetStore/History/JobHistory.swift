@@ -2,7 +2,7 @@ import FleetModel
 import PostgresClient
 
 /// How jobs and attempts have ended in some time. A job that an operator retries counts each time that it ends.
-package struct OutcomeCounts: Decodable, Sendable, Equatable {
+package struct OutcomeCounts: Sendable, Equatable {
     package var succeeded, discarded, cancelled, indeterminate: Int
     /// Attempts that failed and are retried.
     package var retried: Int
@@ -117,29 +117,29 @@ extension FleetStore {
 
     /// - Parameter scope: the name of a type or a subsystem. Nil for the whole fleet.
     package func history(of scope: String? = nil, over period: HistoryPeriod) async throws -> JobHistory {
-        let (now, isComplete) = try await historyClock()
+        let clock = try await pool.execute(SQL.historyClock())
+        let (now, isComplete) = (clock.now, clock.isComplete)
         let step = period.stepSeconds
         let first = (now.unixSeconds / step + 1) * step - 2 * period.seconds
-        let name = PostgresValue.text(scope ?? "*")
+        let name = scope ?? "*"
         let rowStep = Self.historySteps.first { $0 <= step } ?? step
-        let results = try await pool.pipeline([
-            (
-                SQL.historySeries,
-                [name, .int32(Int32(rowStep)), .int64(Int64(first)), .int64(Int64(first + 2 * period.seconds))]
-            ),
-            (SQL.releases, [name, .int64(Int64(first + period.seconds))]),
-        ])
+        let series = SQL.historySeries(
+            since: Int64(first), until: Int64(first + 2 * period.seconds), stepSeconds: rowStep, scope: name)
+        let (rows, releases) = try await pool.execute(
+            series.and(SQL.releases(scope: name, since: Int64(first + period.seconds))))
         var points = (0..<2 * period.steps).map { JobHistory.Point(start: .init(unixSeconds: first + $0 * step)) }
-        for (row, outcomes) in zip(results[0], try results[0].records(OutcomeCounts.self)) {
-            var counts = HistoryCounts(outcomes)
-            counts.wait = try LatencyCounts(packed: row.get(6, as: [Int64]?.self) ?? [], seconds: row.get(7))
-            counts.run = try LatencyCounts(packed: row.get(8, as: [Int64]?.self) ?? [], seconds: row.get(9))
-            points[(try row.get(0, as: PostgresTimestamp.self).unixSeconds - first) / step].counts.add(counts)
+        for row in rows {
+            var counts = HistoryCounts(
+                OutcomeCounts(
+                    succeeded: Int(row.succeeded), retried: Int(row.retried), discarded: Int(row.discarded),
+                    cancelled: Int(row.cancelled), indeterminate: Int(row.indeterminate)))
+            counts.wait = LatencyCounts(packed: row.waitBuckets ?? [], seconds: row.waitS)
+            counts.run = LatencyCounts(packed: row.runBuckets ?? [], seconds: row.runS)
+            points[(row.at.unixSeconds - first) / step].counts.add(counts)
         }
         return JobHistory(
             period: period, now: now, points: Array(points[period.steps...]), previous: Array(points[..<period.steps]),
-            releases: try results[1].map { try JobHistory.Release(name: $0.get(0), at: $0.get(1)) }.reversed(),
-            isComplete: isComplete)
+            releases: releases.reversed(), isComplete: isComplete)
     }
 
     /// The sums over the same time as ``JobHistory/points``, or as ``JobHistory/previous``.
@@ -153,18 +153,21 @@ extension FleetStore {
     }
 
     private func historyTotals(step: Int, seconds: Int, previous: Bool) async throws -> HistoryTotals {
-        let (now, isComplete) = try await historyClock()
+        let clock = try await pool.execute(SQL.historyClock())
+        let (now, isComplete) = (clock.now, clock.isComplete)
         let end = (now.unixSeconds / step + 1) * step - (previous ? seconds : 0)
         // The row of today has nothing from the future, so it can stand for all its hours.
         let ranges = Self.cover(end - seconds, previous ? end : (now.unixSeconds / 86_400 + 1) * 86_400)
         let rows = try await pool.execute(
-            SQL.historyTotals,
-            [
-                .int32Array(ranges.map { Int32($0.step) }), .int64Array(ranges.map { Int64($0.start) }),
-                .int64Array(ranges.map { Int64($0.end) }),
-            ])
-        let types = try zip(rows, rows.records(OutcomeCounts.self)).map { row, outcomes in
-            try HistoryTotals.OfType(type: row.get(0), outcomes: outcomes, meanWait: row.get(6), meanRun: row.get(7))
+            SQL.historyTotals(
+                stepSeconds: ranges.map(\.step), starts: ranges.map { Int64($0.start) },
+                ends: ranges.map { Int64($0.end) }))
+        let types = rows.map { row in
+            let outcomes = OutcomeCounts(
+                succeeded: Int(row.succeeded), retried: Int(row.retried), discarded: Int(row.discarded),
+                cancelled: Int(row.cancelled), indeterminate: Int(row.indeterminate))
+            return HistoryTotals.OfType(
+                type: row.scope, outcomes: outcomes, meanWait: row.meanWait, meanRun: row.meanRun)
         }
         return HistoryTotals(types: types, isComplete: isComplete)
     }
@@ -178,11 +181,6 @@ extension FleetStore {
         guard first < last else { return cover(start, end, steps: steps.dropFirst()) }
         return cover(start, first, steps: steps.dropFirst()) + [(step, first, last)]
             + cover(last, end, steps: steps.dropFirst())
-    }
-
-    private func historyClock() async throws -> (now: PostgresTimestamp, isComplete: Bool) {
-        let row = try await pool.execute(SQL.historyClock).single()
-        return try (row.get(0), row.get(1))
     }
 }
 
@@ -202,38 +200,34 @@ extension FleetStore {
         _ entries: [(type: String, age: Duration, counts: HistoryCounts)], sender: Int64 = .random(in: 0...Int64.max),
         report: Int64 = 1
     ) async throws {
-        func numbers(_ value: (HistoryCounts) -> Int) -> PostgresValue {
-            .int64Array(entries.map { Int64(value($0.counts)) })
+        func numbers(_ value: (HistoryCounts) -> Int) -> [Int64] { entries.map { Int64(value($0.counts)) } }
+        func buckets(_ times: (HistoryCounts) -> LatencyCounts) -> [String] {
+            entries.map { "{\(times($0.counts).packed.map(String.init).joined(separator: ","))}" }
         }
-        func times(_ path: KeyPath<HistoryCounts, LatencyCounts>) -> [PostgresValue] {
-            let all = entries.map { $0.counts[keyPath: path] }
-            return [
-                .int64Array(all.map { Int64($0.total) }), .doubleArray(all.map(\.seconds)),
-                .textArray(all.map { "{\($0.packed.map(String.init).joined(separator: ","))}" }),
-            ]
-        }
-        let values: [PostgresValue] = [
-            .int64(sender), .int64(report), .textArray(entries.map(\.type)),
-            .int64Array(entries.map(\.age.milliseconds)), numbers(\.outcomes.succeeded), numbers(\.outcomes.retried),
-            numbers(\.outcomes.discarded), numbers(\.outcomes.cancelled), numbers(\.outcomes.indeterminate),
-        ]
-        try await pool.execute(SQL.addHistory, values + times(\.wait) + times(\.run))
+        try await pool.execute(
+            SQL.addHistory(
+                sender: sender, report: report, types: entries.map(\.type), ages: entries.map(\.age),
+                succeeded: numbers(\.outcomes.succeeded), retried: numbers(\.outcomes.retried),
+                discarded: numbers(\.outcomes.discarded), cancelled: numbers(\.outcomes.cancelled),
+                indeterminate: numbers(\.outcomes.indeterminate),
+                waits: numbers(\.wait.total), waitSeconds: entries.map(\.counts.wait.seconds),
+                waitBuckets: buckets(\.wait),
+                runs: numbers(\.run.total), runSeconds: entries.map(\.counts.run.seconds), runBuckets: buckets(\.run)))
     }
 
     /// Moves the oldest entries into the rows of their minute, hour and day.
     ///
     /// - Returns: whether more can be left.
     @discardableResult
-    package func foldHistory(term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
-        try await pool.execute(SQL.foldHistory, [.int64(term), .int32(limit)]).single().get(0, as: Int64.self) == limit
+    package func foldHistory(term: Int64, atMost limit: Int = 5_000) async throws -> Bool {
+        try await pool.execute(SQL.foldHistory(term: term, atMost: limit)) == limit
     }
 
     /// Deletes some rows that no period shows any more.
     ///
     /// - Returns: whether more can be left.
     @discardableResult
-    package func retainHistory(term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
-        try await pool.execute(SQL.retainHistory, [.int64(term), .int32(limit)]).single().get(0, as: Int64.self)
-            >= limit
+    package func retainHistory(term: Int64, atMost limit: Int = 5_000) async throws -> Bool {
+        try await pool.execute(SQL.retainHistory(term: term, atMost: limit)) >= limit
     }
 }

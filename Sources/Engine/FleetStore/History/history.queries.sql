@@ -1,10 +1,10 @@
 -- Writes and reads the history: see history.functions.sql. Times are seconds since 1970.
 
--- name: addHistory
+-- name: addHistory :count
 -- Stores the counts that a process reports. We ignore a report whose number is not above the process's last one, so none counts twice.
--- $1 id of the process, $2 number of the report; then one array per column
+-- @sender: the id of the process. @report: the number of the report.
 with sender as (
-    insert into gaia.history_sender (id, report) values ($1, $2)
+    insert into gaia.history_sender (id, report) values (@sender, @report)
     on conflict (id) do update set report = excluded.report, at = now() where history_sender.report < excluded.report
     returning 1
 )
@@ -13,19 +13,19 @@ insert into gaia.history_entry (
 select now() - gaia.from_ms(age_ms), type, succeeded, retried, discarded, cancelled, indeterminate,
     waits, wait_s, wait_buckets::int8[], runs, run_s, run_buckets::int8[]
 from unnest(
-    $3::text[], $4::int8[], $5::int8[], $6::int8[], $7::int8[], $8::int8[], $9::int8[], $10::int8[], $11::float8[], $12::text[],
-    $13::int8[], $14::float8[], $15::text[]
+    @types::text[], @ages_ms::int8[], @succeeded::int8[], @retried::int8[], @discarded::int8[],
+    @cancelled::int8[], @indeterminate::int8[], @waits::int8[], @wait_seconds::float8[], @wait_buckets::text[],
+    @runs::int8[], @run_seconds::float8[], @run_buckets::text[]
 ) as entry (type, age_ms, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, wait_buckets, runs, run_s, run_buckets)
 where exists (select from sender);
 
--- name: foldHistory
+-- name: foldHistory :one
 -- Moves entries from gaia.history_entry into the sums by minute, hour and day. One statement deletes and adds them, so each counts once.
--- $1 term, $2 maximum number of entries
 with taken as (
     delete from gaia.history_entry
     where id = any (array(
-        select id from gaia.history_entry where exists (select from gaia.leader where term = $1)
-        order by id limit $2::int4 for update skip locked))
+        select id from gaia.history_entry where exists (select from gaia.leader where term = @term)
+        order by id limit @at_most::int4 for update skip locked))
     returning *
 ), minutes as (
     select type, date_bin('1 minute', at, 'epoch') as at, sum(succeeded) as succeeded, sum(retried) as retried,
@@ -54,11 +54,11 @@ with taken as (
 )
 select count(*) from taken;
 
--- name: retainHistory
+-- name: retainHistory :one
 -- Deletes old history. We keep the rows for minutes, hours and days about twice as long as the longest chart that uses them.
--- $1 term, $2 maximum number of rows to delete for each step size (minute, hour, day)
+-- @at_most applies to each step size (minute, hour, day).
 with now_leading as (
-    select from gaia.leader where term = $1
+    select from gaia.leader where term = @term
 ), gone as (
     delete from gaia.history
     where ctid = any (array(
@@ -66,7 +66,7 @@ with now_leading as (
         from (values (60, 49), (3600, 15 * 24), (86400, 181 * 24)) kept (step_s, hours)
         cross join lateral (
             select ctid as row_id from gaia.history where step_s = kept.step_s and at < now() - kept.hours * interval '1 hour'
-            limit $2::int4) expired
+            limit @at_most::int4) expired
         where exists (select from now_leading)))
     returning 1
 ), senders as (
@@ -74,36 +74,41 @@ with now_leading as (
 )
 select count(*) from gone;
 
--- name: historyClock
+-- name: historyClock :one
 -- Returns the database's time, and whether the view gaia.history_pending, which stops at 10,000 rows, shows all pending entries.
-select now(), not exists (select from gaia.history_entry order by id desc offset 10000);
+select now() as now, not exists (select from gaia.history_entry order by id desc offset 10000) as is_complete;
 
--- name: historySeries
+-- name: historySeries :many
+-- null: wait_buckets, run_buckets
 -- Returns the counts of one scope over time, for a chart. We look up each stored row by its key, so other types do not slow this down.
--- $1 scope (a type, a subsystem or '*'), $2 seconds per row, $3 from, $4 until
+-- @scope: a type, a subsystem or '*'.
 select at, succeeded, retried, discarded, cancelled, indeterminate, wait_buckets, wait_s, run_buckets, run_s
-from generate_series($3::int8, $4::int8 - 1, $2::int4) start
-cross join lateral (select * from gaia.history where step_s = $2 and at = to_timestamp(start) and scope = $1::text limit 1) stored
+from generate_series(@since::int8, @until::int8 - 1, @step_seconds::int4) start
+cross join lateral (
+    select * from gaia.history where step_s = @step_seconds and at = to_timestamp(start) and scope = @scope::text limit 1) stored
 union all
-select date_bin($2 * interval '1 second', at, 'epoch'), sum(succeeded)::int8, sum(retried)::int8, sum(discarded)::int8,
+select date_bin(@step_seconds * interval '1 second', at, 'epoch'), sum(succeeded)::int8, sum(retried)::int8, sum(discarded)::int8,
     sum(cancelled)::int8, sum(indeterminate)::int8, null, sum(wait_s), null, sum(run_s)
 from gaia.history_pending
-where $1 in ('*', type, split_part(type, '.', 1)) and at >= to_timestamp($3) and at < to_timestamp($4) and waits + runs = 0
+where @scope in ('*', type, split_part(type, '.', 1)) and at >= to_timestamp(@since) and at < to_timestamp(@until)
+  and waits + runs = 0
 group by 1
 union all
 select at, succeeded, retried, discarded, cancelled, indeterminate, wait_buckets, wait_s, run_buckets, run_s
 from gaia.history_pending
-where $1 in ('*', type, split_part(type, '.', 1)) and at >= to_timestamp($3) and at < to_timestamp($4) and waits + runs > 0;
+where @scope in ('*', type, split_part(type, '.', 1)) and at >= to_timestamp(@since) and at < to_timestamp(@until)
+  and waits + runs > 0;
 
--- name: historyTotals
+-- name: historyTotals :many
+-- null: mean_wait, mean_run
 -- Sums each type's counts over a period. The caller splits the period into consecutive ranges, such as some minutes and then whole hours.
--- The arrays have one element for each range: $1 seconds per row (60, 3600 or 86400), $2 from, $3 until
+-- The arrays have one element for each range. @step_seconds: the seconds per row (60, 3600 or 86400).
 select scope, sum(succeeded)::int8 as succeeded, sum(retried)::int8 as retried, sum(discarded)::int8 as discarded,
     sum(cancelled)::int8 as cancelled, sum(indeterminate)::int8 as indeterminate,
-    sum(wait_s) / nullif(sum(waits), 0)::float8, sum(run_s) / nullif(sum(runs), 0)::float8
+    sum(wait_s) / nullif(sum(waits), 0)::float8 as mean_wait, sum(run_s) / nullif(sum(runs), 0)::float8 as mean_run
 from (
     select stored.*
-    from unnest($1::int4[], $2::int8[], $3::int8[]) range (step_s, since, until)
+    from unnest(@step_seconds::int4[], @starts::int8[], @ends::int8[]) range (step_s, since, until)
     cross join lateral (
         select scope, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, runs, run_s
         from gaia.history
@@ -112,18 +117,19 @@ from (
     union all
     select type, succeeded, retried, discarded, cancelled, indeterminate, waits, wait_s, runs, run_s
     from gaia.history_pending
-    where at >= to_timestamp(($2::int8[])[1]) and at < to_timestamp(($3::int8[])[cardinality($3::int8[])])
+    where at >= to_timestamp((@starts::int8[])[1]) and at < to_timestamp((@ends::int8[])[cardinality(@ends::int8[])])
 ) rows
 group by scope
 order by scope collate "C";
 
--- name: releases
+-- name: releases :many
+-- returns: JobHistory.Release
 -- Lists the releases whose first worker has registered since a given time. For the scope '*', we use the earliest time in any subsystem.
--- $1 scope (a type, a subsystem or '*'), $2 from
-select name, min(at)
+-- @scope: a type, a subsystem or '*'.
+select name, min(at) as at
 from gaia.release
-where $1::text in ('*', subsystem) or subsystem = split_part($1, '.', 1)
+where @scope::text in ('*', subsystem) or subsystem = split_part(@scope, '.', 1)
 group by name
-having min(at) >= to_timestamp($2::int8)
+having min(at) >= to_timestamp(@since::int8)
 order by 2 desc, 1
 limit 100;

@@ -2,7 +2,7 @@ import FleetModel
 import PostgresClient
 
 /// What the database knows about the state of a job, for `gaia job explain`.
-package struct JobDiagnostics: Decodable, Sendable {
+package struct JobDiagnostics: Sendable {
     package struct Owner: Decodable, Sendable {
         package let name: String
         /// Whether its epoch still owns the job.
@@ -22,18 +22,24 @@ package struct JobDiagnostics: Decodable, Sendable {
     package struct CancelRequest: Decodable, Sendable { package let reason, at: String }
 
     package let state: JobState
-    package let type: String
     package let attempt, attemptsMax: Int
-    package let claimedAt, finishedAt, notBefore: String?
+    package let notBefore: String?
     /// The time until it can run. Nil if it does not wait for a time.
     package let wait: Duration?
-    /// Whether it waits for other jobs.
-    package let waitsForJobs: Bool
     /// `sleeping`, `awaiting-signal` or `awaiting-call` if it waits in a step.
     package let stepWait: String?
-    package let deadlineAt: String?
+    /// Whether it waits for other jobs.
+    package let waitsForJobs: Bool
+    package let claimedAt, finishedAt, deadlineAt: String?
     package let isLate: Bool
+    /// The key of the debounced job that ran in its place.
+    package let replacedBy: String?
+    /// Whether it was cancelled while it waited in a step.
+    package let isUndoing: Bool
+    /// Whether it has failed in a way that holds up its group.
+    package let blocksGroup: Bool
     package let crashes: Int
+    package let type: String
     package let isRepeatable: Bool
     /// When its message was last expected to exist, and whether a comparison with its queue has shown that it is lost since.
     package let messageSeenAt: String?
@@ -50,12 +56,6 @@ package struct JobDiagnostics: Decodable, Sendable {
     package let progressFraction, progressNote: String?
     /// Repeats that wait for its result.
     package let waiters: Int
-    /// The key of the debounced job that ran in its place.
-    package let replacedBy: String?
-    /// Whether it was cancelled while it waited in a step.
-    package let isUndoing: Bool
-    /// Whether it has failed in a way that holds up its group.
-    package let blocksGroup: Bool
     /// Nil if it is not in the backlog.
     package fileprivate(set) var place: BacklogPlace?
 }
@@ -63,8 +63,9 @@ package struct JobDiagnostics: Decodable, Sendable {
 extension FleetStore {
     /// Nil if there is no such job.
     package func diagnostics(of identity: JobIdentity) async throws -> JobDiagnostics? {
-        let rows = try await pool.execute(SQL.explain, identity.values + [.int32(Self.livenessLockClass)])
-        guard var job = try rows.records(JobDiagnostics.self).first else { return nil }
+        let query = SQL.explain(
+            subsystem: identity.subsystem, key: identity.key, lockClass: Int64(Self.livenessLockClass))
+        guard var job = try await pool.execute(query) else { return nil }
         job.place = try await place(of: identity)
         return job
     }

@@ -1,7 +1,7 @@
 import PostgresClient
 
 /// The state of the fleet for `gaia top`, which reads it every second.
-package struct FleetOverview: Decodable, Sendable, Equatable {
+package struct FleetOverview: Sendable, Equatable {
     package struct Leader: Sendable, Equatable {
         package let name: String
         package let term: Int64
@@ -50,27 +50,20 @@ package struct FleetOverview: Decodable, Sendable, Equatable {
     /// Results and replies that the broker has refused.
     package var unpublished: [UnpublishedGroup] = []
 
-    package init() {}
-
-    /// The properties that are columns of `SQL.overview`.
-    private enum CodingKeys: CodingKey {
-        case scheduledJobs, overdue, overdueSeconds, held, discardedJobs, indeterminateJobs, blockedJobs, workers
-        case sessions, sessionsMax, isStandby, isReadOnly, lostMessages
-    }
+    package static let empty = FleetOverview()
 }
 
 extension FleetStore {
     /// Takes the same time however many jobs there are.
     package func overview() async throws -> FleetOverview {
-        var overview = try await pool.execute(SQL.overview, [.limit(FleetOverview.countMax)]).records(
-            FleetOverview.self)[0]
+        var overview = try await pool.execute(SQL.overview(countMax: FleetOverview.countMax))
         if let record = try await leader(), record.leads {
             overview.leader = .init(name: record.name, term: record.term)
         }
         overview.undecided = try await undecidedJobs()
-        overview.timelineChange = try await pool.execute(SQL.timelineChange).records(TimelineChange.self).first
+        overview.timelineChange = try await pool.execute(SQL.timelineChange())
         overview.tableLock = try await tableLock()
-        overview.oldestJobWriter = try await pool.execute(SQL.oldestJobWriter).records(DatabaseSession.self).first
+        overview.oldestJobWriter = try await pool.execute(SQL.oldestJobWriter())
         overview.vanished = try await pool.execute(SQL.vanished).map { try $0.get(0) }
         overview.unpublished = try await unpublishedGroups()
         overview.schedules = try await scheduleProblems()
@@ -79,6 +72,6 @@ extension FleetStore {
 
     /// Asks every worker to report within a second, instead of with its next heartbeat.
     package func askForReports() async throws {
-        _ = try await pool.execute(SQL.askReports, [.text(Self.reportChannel)])
+        try await pool.execute(SQL.askReports(channel: Self.reportChannel))
     }
 }

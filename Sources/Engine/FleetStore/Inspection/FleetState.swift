@@ -2,34 +2,45 @@ import PostgresClient
 
 /// The state of the fleet, for its metrics. Counts stop at ``Demand/countMax`` rows.
 package struct FleetState: Sendable {
-    fileprivate let row: PostgresRow
-    /// Rows of `gaia.scheduled_job`, and how many of them are due.
+    /// Rows of `gaia.scheduled_job`, how many of them are due, and for how long the oldest has been due.
     package let scheduledJobs, overdue: Int
+    package let overdueSeconds: Double
+    /// Paused jobs in the backlogs, discarded jobs that are still listed, and results that the broker has refused.
+    package let heldJobs, deadJobs, unpublishedResults: Int
     /// Jobs that wait for other jobs, and how many of them are blocked.
     package let waitingJobs, blockedJobs: Int
-    /// Live workers, including remote workers.
+    /// Live workers, including remote workers, and the longest time since one has renewed its lease.
     package let workers: Int
-
-    /// The value of the metric `gaia_fleet_NAME`. `SQL.fleetState` has a column of that name.
-    package func gauge(_ name: String) throws -> Double {
-        try name.hasSuffix("_seconds") ? row.get(name, as: Double.self) : Double(row.get(name, as: Int.self))
-    }
+    package let leaseAgeSeconds: Double
+    package let locks, lockWaiters: Int
+    /// The delay of the schedule that is furthest behind.
+    package let scheduleLateSeconds: Double
+    /// Of the whole server.
+    package let databaseSessions, databaseSessionsMax: Int
+    /// The age of the oldest open transaction.
+    package let databaseTransactionSeconds: Double
+    /// The transaction ids in use, and the failovers and restores of the last day.
+    package let databaseTransactionIDs, databaseFailovers: Int
+    /// The job table with its indexes.
+    package let ledgerBytes: Int
 }
 
 /// What has gone wrong in a subsystem, for alerts. See `SQL.subsystemTroubles`.
-package struct SubsystemTrouble: Decodable, Sendable {
+package struct SubsystemTrouble: Sendable {
     package let subsystem: String
-    package let indeterminateJobs, lostWorkers, stuckHandlers: Int
+    package let indeterminateJobs: Int
     package let discardedRatio, retriedRatio: Double
+    package let lostWorkers, stuckHandlers: Int
 }
 
 /// How often the jobs of a type fail, for alerts. See `SQL.typeTroubles`.
-package struct TypeTrouble: Decodable, Sendable {
+package struct TypeTrouble: Sendable {
     package let type: String
     /// A discarded job no longer counts once an operator has retried or dropped it.
-    package let discardedInHour, succeededInHour, discardedInDay, succeededInDay: Int
+    package let discardedInHour, discardedInDay: Int
     /// In the last ten minutes.
-    package let attempts, retriedAttempts: Int
+    package let retriedAttempts, attempts: Int
+    package let succeededInHour, succeededInDay: Int
 
     /// It bounds the number of series.
     fileprivate static let countMax = 200
@@ -37,17 +48,14 @@ package struct TypeTrouble: Decodable, Sendable {
 
 extension FleetStore {
     package func typeTroubles() async throws -> [TypeTrouble] {
-        try await pool.execute(SQL.typeTroubles, [.limit(TypeTrouble.countMax)]).records(TypeTrouble.self)
+        try await pool.execute(SQL.typeTroubles(atMost: TypeTrouble.countMax))
     }
 
     package func subsystemTroubles() async throws -> [SubsystemTrouble] {
-        try await pool.execute(SQL.subsystemTroubles, [.limit(Demand.countMax)]).records(SubsystemTrouble.self)
+        try await pool.execute(SQL.subsystemTroubles(countMax: Demand.countMax))
     }
 
     package func fleetState() async throws -> FleetState {
-        let row = try await pool.execute(SQL.fleetState, [.limit(Demand.countMax)]).single()
-        return try FleetState(
-            row: row, scheduledJobs: row.get("scheduled_jobs"), overdue: row.get("overdue_jobs"),
-            waitingJobs: row.get("waiting_jobs"), blockedJobs: row.get("blocked_jobs"), workers: row.get("workers"))
+        try await pool.execute(SQL.fleetState(countMax: Demand.countMax))
     }
 }

@@ -3,8 +3,8 @@ import FoundationEssentials
 import PostgresClient
 
 /// A job, for `gaia job show`.
-package struct JobRecord: Decodable, Sendable {
-    private let subsystem, key: String
+package struct JobRecord: Sendable {
+    let subsystem, key: String
     package var identity: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
     package let type: String
     package let state: String
@@ -29,7 +29,7 @@ package struct JobRecord: Decodable, Sendable {
     package let expiresAt: String?
     /// When it began to wait for its first attempt, and when that was claimed. An operator's retry starts both again.
     package let queuedAt, startedAt: String?
-    private let waitedMicroseconds: Int64?
+    let waitedMicroseconds: Int64?
     /// The time between them, or the part of it that is known.
     package var waited: Duration? { waitedMicroseconds.map { .microseconds($0) } }
     /// It came in a message without a publish time, so its time in the broker is unknown.
@@ -46,7 +46,13 @@ package struct JobRecord: Decodable, Sendable {
     /// The producer's own backoff.
     package let backoff: String?
     package let priority: Int
-    package internal(set) var group: JobGroup?
+    var groupName: String?
+    let groupSkips: Bool
+    let debounce, debounceMax: Duration?
+    package var group: JobGroup? {
+        let rule = debounce.map { JobGroup.Debounce(quietTime: $0, delayMax: debounceMax) }
+        return groupName.map { JobGroup($0, onFailure: groupSkips ? .skip : .block, debounce: rule) }
+    }
     /// The key of the debounced job that ran in its place.
     package let replacedBy: String?
     package let run: String?
@@ -55,32 +61,32 @@ package struct JobRecord: Decodable, Sendable {
     package let wait: String?
     /// Retention has removed its payload, output, steps and log.
     package let areDetailsRemoved: Bool
+    let hasStepsOrSignals: Bool
     package var summary = StepSummary()
     /// How much of it the caller sees. The rest is empty.
     package internal(set) var level = JobAccess.Level.whole
-
-    /// The properties that are columns of `SQL.jobShow`.
-    private enum CodingKeys: CodingKey {
-        case subsystem, key, type, state, attempt, attemptsMax, token, worker, payload, replyTo, correlationID, subject
-        case producer, createdAt, notBefore, deadlineAt, expiresAt, queuedAt, startedAt, waitedMicroseconds
-        case lacksPublishTime, claimedAt, finishedAt, output, errors, progress, crashes, backoff, priority, replacedBy
-        case run, traceparent, wait, areDetailsRemoved, workerID, release, deadline
-    }
 }
 
 /// A worker, for `gaia status`.
-package struct WorkerRecord: Decodable, Sendable {
+package struct WorkerRecord: Sendable {
     package let id: Int64
     package let name: String
     package let host: String
     package let processID: Int32
     /// The version of GAIA Fleet. For a remote worker, what it calls its program.
     package let version: String
+    /// The operator's name for the program that it runs.
+    package var release: String?
     package let state: String
     package let subsystems: [String]
+    /// The other subsystems of its program, each with the reason why it does not serve it.
+    package var unserved: [String: String] = [:]
+    package let epoch: Int
+    package var mode = WorkerMode.push
+    /// Its finished jobs per second, over the ten seconds before the last report. Nil without a lease, and for an intake.
+    package var rate: Double?
     package let slots: Int
     package let busy: Int
-    package let epoch: Int
     /// The time until its lease ends. Negative if it has ended.
     package let leaseMilliseconds: Int64
     /// The full length of its lease.
@@ -88,24 +94,17 @@ package struct WorkerRecord: Decodable, Sendable {
     /// When its process started, when it last renewed its lease and reported, and when this was read: seconds since 1970 by the
     /// database's clock.
     package let started, reported, now: Double
-    /// How many seconds ago it was found dead. Nil if it is alive or has drained.
-    package var lostSeconds: Double?
+    /// The jobs, as `SUBSYSTEM/KEY`, whose handlers it has asked to stop, and that still run.
+    package var notStopping: [String] = []
     let loadByName: [String: WorkerLoad.Subsystem]
     /// By subsystem, sorted by name.
     package var load: [WorkerLoad.Subsystem] { loadByName.values.sorted { $0.name < $1.name } }
-    package var mode = WorkerMode.push
-    /// The other subsystems of its program, each with the reason why it does not serve it.
-    package var unserved: [String: String] = [:]
-    /// The jobs, as `SUBSYSTEM/KEY`, whose handlers it has asked to stop, and that still run.
-    package var notStopping: [String] = []
-    /// The operator's name for the program that it runs.
-    package var release: String?
-    /// Its finished jobs per second, over the ten seconds before the last report. Nil without a lease, and for an intake.
-    package var rate: Double?
+    /// How many seconds ago it was found dead. Nil if it is alive or has drained.
+    package var lostSeconds: Double?
 }
 
 /// The dispatcher that leads, or that has led last.
-package struct LeaderRecord: Decodable, Sendable {
+package struct LeaderRecord: Sendable {
     package let term: Int64
     package let name: String
     package let since: String
@@ -118,14 +117,11 @@ extension FleetStore {
     ///
     /// A user finds only that user's jobs. Others get at least the outline, so check ``JobRecord/level`` before you show it.
     package func job(_ key: String, subsystem: String?, for access: JobAccess) async throws -> [JobRecord] {
-        let rows = try await pool.execute(SQL.jobShow, [.optional(subsystem), .text(key)])
         var records: [JobRecord] = []
-        for (row, stored) in zip(rows, try rows.records(JobRecord.self)) {
-            var record = stored
-            record.group = try JobGroup(row)
+        for var record in try await pool.execute(SQL.jobShow(subsystem: subsystem, key: key)) {
             guard access.reaches(record.type, subject: record.subject) else { continue }
             record = record.reduced(to: access.level(of: record.type, subject: record.subject))
-            if try row.get("has_steps_or_signals", as: Bool.self) {
+            if record.hasStepsOrSignals {
                 record.summary = try await stepSummary(of: record, for: access)
             }
             records.append(record)
@@ -135,15 +131,14 @@ extension FleetStore {
 
     /// Jobs by subsystem and state.
     package func jobCounts() async throws -> [(subsystem: String, state: String, jobs: Int)] {
-        try await pool.execute(SQL.statusJobs).map { (try $0.get(0), try $0.get(1), try $0.get(2, as: Int.self)) }
+        try await pool.execute(SQL.statusJobs()).map { ($0.subsystem, $0.state, Int($0.jobs)) }
     }
 
     /// Jobs of one subsystem by state, and how many retries they took.
     package func counts(subsystem: String) async throws -> [JobState: (jobs: Int, retries: Int)] {
         var counts: [JobState: (jobs: Int, retries: Int)] = [:]
-        for row in try await pool.execute(SQL.counts, [.text(subsystem)]) {
-            let state = try JobState(stored: row.get(0))
-            counts[state] = (try row.get(1, as: Int.self), try row.get(2, as: Int.self))
+        for row in try await pool.execute(SQL.counts(subsystem: subsystem)) {
+            counts[try JobState(stored: row.state)] = (Int(row.jobs), Int(row.retries))
         }
         return counts
     }
@@ -153,11 +148,11 @@ extension FleetStore {
 
     /// The workers that hold a lease, then those whose lease ended in the last hour. At most ``workersMax``.
     package func workers() async throws -> [WorkerRecord] {
-        try await pool.execute(SQL.statusWorkers, [.limit(Self.workersMax)]).records(WorkerRecord.self)
+        try await pool.execute(SQL.statusWorkers(atMost: Self.workersMax))
     }
 
     /// Nil if there was never a leader.
     package func leader() async throws -> LeaderRecord? {
-        try await pool.execute(SQL.statusLeader, [.int32(Self.leaderLockClass)]).records(LeaderRecord.self).first
+        try await pool.execute(SQL.statusLeader(lockClass: Int64(Self.leaderLockClass)))
     }
 }

@@ -80,7 +80,7 @@ extension JobRecord {
             record.progress = progress.map(ViewerMask.json)
         } else if level < .masked {
             (record.payload, record.output, record.progress) = ("null", nil, nil)
-            (record.subject, record.group, record.producer, record.replyTo, record.correlationID) = (
+            (record.subject, record.groupName, record.producer, record.replyTo, record.correlationID) = (
                 nil, nil, nil, nil, nil
             )
         }

@@ -72,22 +72,17 @@ extension FleetStore {
     /// - Parameters:
     ///   - writes: each job once. See ``LogWrite/statements(for:)``.
     ///   - check: a statement that fails if the caller cannot act as this worker.
-    package func write(
-        _ writes: ArraySlice<LogWrite>, by owner: WorkerEpoch, after check: (PostgresStatement, [PostgresValue])? = nil
+    package func write<Checked>(
+        _ writes: ArraySlice<LogWrite>, by owner: WorkerEpoch,
+        after check: PostgresQuery<Checked> = PostgresQuery<Void>.skipped(())
     ) async throws {
-        let bounds = [
-            AttemptLog.firstLines, AttemptLog.lastLines, AttemptLog.earlierFirstLines, AttemptLog.earlierLastLines,
-        ]
-        var values = owner.values + writes.map(\.claim).values
-        values += [
-            .textArray(writes.map(\.json)), .int64Array(writes.map { Int64($0.highest) }),
-            .boolArray(writes.map(\.continues)),
-        ]
-        values += bounds.map { .int32(Int32($0)) }
-        var statements: [(PostgresStatement, [PostgresValue])] = [(SQL.logLimits, [])]
-        if let check { statements.append(check) }
-        statements += [(SQL.logLock, [.int64(owner.worker)]), (SQL.logWrite, values)]
-        _ = try await pool.pipeline(statements)
+        let write = SQL.logWrite(
+            subsystems: writes.map(\.claim.identity.subsystem), keys: writes.map(\.claim.identity.key),
+            tokens: writes.map(\.claim.token), lines: writes.map(\.json),
+            highestNumbers: writes.map { Int64($0.highest) }, continues: writes.map(\.continues), worker: owner.worker,
+            epoch: owner.epoch, firstLines: AttemptLog.firstLines, lastLines: AttemptLog.lastLines,
+            earlierFirstLines: AttemptLog.earlierFirstLines, earlierLastLines: AttemptLog.earlierLastLines)
+        try await pool.execute(SQL.logLimits().and(check).and(SQL.logLock(worker: owner.worker), write))
     }
 
     /// The first and the last lines of a job's log after a number, in order. By default, all. None if the caller must not see them.
@@ -95,15 +90,16 @@ extension FleetStore {
         -> [StoredLogLine]
     {
         guard record.level >= .masked else { return [] }
-        let range: [PostgresValue] = [.int64(Int64(after)), .int32(Int32(first)), .int32(Int32(last))]
-        let rows = try await pool.execute(SQL.logRead, record.identity.values + range)
+        let rows = try await pool.execute(
+            SQL.logRead(
+                key: record.key, subsystem: record.subsystem, after: Int64(after), firstLines: first, lastLines: last))
         var previous = after
-        return try rows.map { row in
-            let number: Int = try row.get(0)
+        return rows.map { row in
+            let number = Int(row.number)
             defer { previous = number }
-            return try StoredLogLine(
-                number: number, leftOut: number - previous - 1, token: row.get(1), attempt: row.get(2),
-                at: row.get(3), level: row.get(4), text: record.level.shown(row.get(5)) ?? "")
+            return StoredLogLine(
+                number: number, leftOut: number - previous - 1, token: row.token, attempt: row.attempt,
+                at: row.at.iso8601, level: row.level, text: record.level.shown(row.text) ?? "")
         }
     }
 }

@@ -26,7 +26,8 @@ package struct JobMatches: Sendable {
 }
 
 /// How far a job has come.
-package struct JobListing: Decodable, Sendable {
+package struct JobListing: Sendable {
+    let subsystem, key: String
     /// Its last error, unless it has succeeded.
     package let code, message: String?
     /// From its first claim until its end, until the failure that it will retry, or until now.
@@ -125,16 +126,14 @@ extension FleetStore {
         var filter = JobFilter(state: JobState.running.rawValue)
         (filter.worker, filter.access) = (worker.name, access)
         let recent = try await jobs(matching: filter, atMost: limit).jobs
-        let held: [String] = try await pool.execute(SQL.workerJobs, [.int64(worker.id), .limit(limit)]).map {
-            try $0.get(0)
-        }
+        let held = try await pool.execute(SQL.workerJobs(worker: worker.id, atMost: limit))
         filter.jobs = Array(Set(held + recent.map(\.identity.description)))
         return try await jobs(matching: filter, atMost: limit).jobs
     }
 
     package func listings(of jobs: [JobIdentity]) async throws -> [JobIdentity: JobListing] {
-        let rows = try await pool.execute(SQL.jobListings, jobs.values)
-        return try Dictionary(zip(rows.map { try $0.identity() }, rows.records(JobListing.self))) { $1 }
+        let listings = try await pool.execute(SQL.jobListings(subsystems: jobs.map(\.subsystem), keys: jobs.map(\.key)))
+        return Dictionary(listings.map { (JobIdentity(subsystem: $0.subsystem, key: $0.key), $0) }) { $1 }
     }
 
     private func read(
@@ -143,26 +142,26 @@ extension FleetStore {
     ) async throws -> (page: JobMatches, total: JobCount) {
         let place = try IndexCursor(cursor ?? "")
         guard let hash = place.microseconds == nil ? 0 : Int64(place.name) else { throw InvalidCursor() }
-        let values: [PostgresValue] = [
-            .text(try PayloadCoding.encode(filter)), .bool(oldestFirst), .optional(place.microseconds),
-            .int64(hash), .limit(limit), .int64(Int64(enough)), .double(time / .seconds(1)),
-        ]
+        let query = SQL.searchJobs(
+            filter: try PayloadCoding.encode(filter), oldestFirst: oldestFirst, afterTime: place.microseconds,
+            afterHash: hash, atMost: limit, enough: Int64(enough), seconds: time / .seconds(1))
         var (page, total) = (JobMatches(), JobCount())
         var (lastJob, lastRead): (String?, Int64?)
-        for row in try await pool.execute(SQL.searchJobs, values) {
-            lastRead = try row.get("read_time", as: Int64?.self)
-            page.next = try lastRead.map { "\($0)/\(try row.get("read_hash", as: Int64.self))" }
-            total = JobCount(jobs: try row.get("counted"), isExact: lastRead == nil)
+        for row in try await pool.execute(query) {
+            lastRead = row.readTime
+            if let time = row.readTime, let hash = row.readHash { page.next = "\(time)/\(hash)" }
+            total = JobCount(jobs: Int(row.counted), isExact: lastRead == nil)
             if page.jobs.isEmpty {
-                let states: String = try row.get("states")
-                page.states = try PayloadCoding.decode([String: Int].self, from: Array(states.utf8))
+                page.states = try PayloadCoding.decode([String: Int].self, from: Array(row.states.utf8))
             }
-            guard let created = try row.get("place_time", as: Int64?.self) else { continue }
-            lastJob = "\(created)/\(try row.get("place_hash", as: Int64.self))"
+            guard let created = row.placeTime, let hash = row.placeHash, let subsystem = row.subsystem,
+                let key = row.key, let type = row.type, let state = row.state, let attempt = row.attempt
+            else { continue }
+            lastJob = "\(created)/\(hash)"
             page.jobs.append(
-                try JobMatches.Job(
-                    identity: JobIdentity(subsystem: row.get("subsystem"), key: row.get("key")), type: row.get("type"),
-                    state: row.get("state"), attempt: row.get("attempt"), subject: row.get("subject"),
+                JobMatches.Job(
+                    identity: JobIdentity(subsystem: subsystem, key: key), type: type, state: state, attempt: attempt,
+                    subject: row.subject,
                     createdAt: PostgresTimestamp(microsecondsSinceUnixEpoch: created).iso8601))
         }
         page.countedTo = lastRead.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0).iso8601 }

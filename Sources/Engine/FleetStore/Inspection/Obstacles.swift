@@ -2,28 +2,28 @@ import FleetModel
 import PostgresClient
 
 /// A row of `pg_stat_activity`.
-package struct DatabaseSession: Decodable, Sendable, Equatable, CustomStringConvertible {
-    let processId: Int
+package struct DatabaseSession: Sendable, Equatable, CustomStringConvertible {
+    let processID: Int
     let application: String
 
     package var description: String {
-        "the database session \(processId)\(application.isEmpty ? "" : " (\(application))")"
+        "the database session \(processID)\(application.isEmpty ? "" : " (\(application))")"
     }
 }
 
 /// Another session keeps the fleet from writing to some of its tables.
-package struct TableLock: Error, Decodable, Sendable, Equatable, CustomStringConvertible {
-    package let processId: Int
+package struct TableLock: Error, Sendable, Equatable, CustomStringConvertible {
+    package let processID: Int
     package let application, tables: String
     /// False if the session still waits for the lock.
     package let isGranted: Bool
 
-    package init(processId: Int, application: String, tables: String, isGranted: Bool) {
-        (self.processId, self.application, self.tables, self.isGranted) = (processId, application, tables, isGranted)
+    package init(processID: Int, application: String, tables: String, isGranted: Bool) {
+        (self.processID, self.application, self.tables, self.isGranted) = (processID, application, tables, isGranted)
     }
 
     package var cause: String {
-        let session = DatabaseSession(processId: processId, application: application)
+        let session = DatabaseSession(processID: processID, application: application)
         return "\(session) \(isGranted ? "has locked" : "waits to lock") \(tables.prefix(200))"
     }
 
@@ -33,7 +33,7 @@ package struct TableLock: Error, Decodable, Sendable, Equatable, CustomStringCon
 
 extension FleetStore {
     package func tableLock() async throws -> TableLock? {
-        try await pool.execute(SQL.tableLock).records(TableLock.self).first
+        try await pool.execute(SQL.tableLock())
     }
 
     /// Runs `read`. If that fails because it has waited for a table, this throws the ``TableLock`` instead.
@@ -49,7 +49,7 @@ extension FleetStore {
     /// may log the file that this writes, so call it only when something is wrong.
     package func isDiskFull() async throws -> Bool {
         do {
-            _ = try await pool.pipeline([(SQL.littleMemory, []), (SQL.spill, [])])
+            try await pool.execute(SQL.spill().after(SQL.littleMemory()))
             return false
         } catch  where error.sqlState != nil {
             // Another error, such as that for `temp_file_limit`, says nothing about the disk.

@@ -32,12 +32,12 @@ extension FleetStore {
     /// - Parameter stepsMax: if a job has more steps, they are all left out.
     package func spans(of jobs: [JobIdentity], stepsMax: Int) async throws -> [[TimeSpan]] {
         var spans: [[TimeSpan]] = Array(repeating: [], count: jobs.count)
-        for row in try await pool.execute(SQL.jobSpans, jobs.values + [.limit(stepsMax)]) {
-            let span = try TimeSpan(
-                kind: TimeSpan.Kind(stored: row.get("kind")), name: row.get("name"), step: row.get("step"),
-                state: row.get("state"), start: row.get("began"), end: row.get("ended"))
-            let position: Int = try row.get("position")
-            spans[position].append(span)
+        let query = SQL.jobSpans(subsystems: jobs.map(\.subsystem), keys: jobs.map(\.key), stepsMax: Int64(stepsMax))
+        for row in try await pool.execute(query) {
+            let span = TimeSpan(
+                kind: try TimeSpan.Kind(stored: row.kind), name: row.name, step: row.step, state: row.state,
+                start: row.began, end: row.ended)
+            spans[Int(row.position)].append(span)
         }
         return spans
     }

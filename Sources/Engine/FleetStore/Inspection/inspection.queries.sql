@@ -1,118 +1,137 @@
 -- Reads jobs and the state of the fleet, for people and for metrics.
 
--- name: jobShow
--- All columns of one job. $1 subsystem or null for any, $2 key
+-- name: jobShow :many
+-- returns: JobRecord
+-- null: @subsystem, worker, worker_id, release, reply_to, correlation_id, subject, producer, not_before, deadline_ms, deadline_at
+-- null: expires_at, queued_at, started_at, waited_microseconds, claimed_at, finished_at, output, progress, backoff, group_name
+-- null: debounce_ms, debounce_max_ms, replaced_by, run, traceparent, wait
+-- All columns of one job. Without @subsystem, we look in all subsystems.
 select subsystem, key, type, job.state, attempt, attempts_max, token, coalesce(worker.name, '#' || job.worker) as worker,
-    job.worker as worker_id, job.release, gaia.to_ms(deadline) as deadline_ms,
-    payload, reply_to, correlation_id, subject, producer, created_at, nullif(not_before, 'infinity') as not_before, deadline_at,
+    job.worker as worker_id, job.release, payload, reply_to, correlation_id, subject, producer, created_at,
+    nullif(not_before, 'infinity') as not_before, gaia.to_ms(deadline) as deadline_ms, deadline_at,
     case when claimed_at is null and finished_at is null then expires_at end as expires_at,
-    steps > 0 or (select true from gaia.signal where key = job.key and subsystem = job.subsystem limit 1) is true as has_steps_or_signals,
-    nullif(queued_at, '-infinity') as queued_at, (queued_at = '-infinity') is true as lacks_publish_time, job.started_at, claimed_at,
-    gaia.first_wait(created_at, queued_at, job.started_at, job.started_at) as waited_microseconds, finished_at, output, errors, progress,
-    crashes, backoff, traceparent, priority, group_name, group_skips, replaced_by, run, details_removed as are_details_removed,
-    gaia.to_ms(debounce) as debounce_ms, gaia.to_ms(debounce_max) as debounce_max_ms, gaia.wait_of(subsystem, key, waits_for) as wait
-from (select $1::text as name union all select name from gaia.job_subsystem where $1::text is null) searched
-cross join gaia.job_by_key(searched.name, $2) job
+    nullif(queued_at, '-infinity') as queued_at, job.started_at,
+    gaia.first_wait(created_at, queued_at, job.started_at, job.started_at) as waited_microseconds,
+    (queued_at = '-infinity') is true as lacks_publish_time, claimed_at, finished_at, output, errors, progress, crashes, backoff, priority,
+    group_name, group_skips, gaia.to_ms(debounce) as debounce_ms, gaia.to_ms(debounce_max) as debounce_max_ms, replaced_by, run,
+    traceparent, gaia.wait_of(subsystem, key, waits_for) as wait, details_removed as are_details_removed,
+    steps > 0 or (select true from gaia.signal where key = job.key and subsystem = job.subsystem limit 1) is true as has_steps_or_signals
+from (select @subsystem::text as name union all select name from gaia.job_subsystem where @subsystem::text is null) searched
+cross join gaia.job_by_key(searched.name, @key) job
 left join gaia.worker on worker.id = job.worker
 order by subsystem
 limit 20;
 
--- name: stepSummary
--- Lists up to $3 steps of a job. We prefer steps that started and have no result, then those that the job waits for, then the latest.
--- $1 subsystem, $2 key, $3 maximum number of steps, $4 the size in bytes above which a result is cut to 200 characters
+-- name: stepSummary :many
+-- null: signal, child, until, finished_at, value, bytes, child_type, child_subject
+-- Lists up to @at_most steps of a job. We prefer steps that started and have no result, then those that the job waits for, then the latest.
+-- A result that is longer than @value_bytes_max is cut to 200 characters.
 select number, name, kind, state, is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until, finished_at,
-    case when octet_length(output) <= $4::int8 then output else left(output, 200) end as value, octet_length(output) as bytes, total,
-    source.type as child_type, source.subject as child_subject
+    case when octet_length(output) <= @value_bytes_max::int4 then output else left(output, 200) end as value,
+    octet_length(output) as bytes, total, source.type as child_type, source.subject as child_subject
 from (
     select *, count(*) over () as total
     from (
-        select *, (state = 'waiting' and awaited_by = (select token from gaia.job where subsystem = $1 and key = $2)) is true as is_awaited
-        from gaia.step where key = $2 and subsystem = $1
+        select *, (state = 'waiting' and awaited_by = (select token from gaia.job where subsystem = @subsystem and key = @key)) is true
+            as is_awaited
+        from gaia.step where key = @key and subsystem = @subsystem
     ) step
     order by state = 'started' desc, is_awaited desc, number desc
-    limit $3::int8
+    limit @at_most::int8
 ) step, gaia.source_of(child_subsystem, child_key, finished_at) source
 order by number;
 
--- name: stepPage
+-- name: stepPage :many
+-- returns: SQL.StepSummaryRow
+-- null: @name, signal, child, until, finished_at, value, bytes, child_type, child_subject
 -- Returns one page of a job's steps, with their whole results. `total` counts the steps of this page and all later pages.
--- $1 subsystem, $2 key, $3 step name or null for all, $4 start after this step number, $5 and $6 the page's limits in steps and in bytes
+-- @name: null for all steps. @after: a step number.
 select number, name, kind, state, false as is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until,
     finished_at, output as value, octet_length(output) as bytes, total, source.type as child_type, source.subject as child_subject
 from (
     select *, count(*) over () as total,
         sum(octet_length(output)) over (order by number rows between unbounded preceding and 1 preceding) as bytes_before
-    from gaia.step where key = $2 and subsystem = $1 and name = coalesce($3::text, name) and number > $4::int8
+    from gaia.step where key = @key and subsystem = @subsystem and name = coalesce(@name::text, name) and number > @after::int8
 ) step, gaia.source_of(child_subsystem, child_key, finished_at) source
-where coalesce(bytes_before, 0) < $6::int8
+where coalesce(bytes_before, 0) < @bytes_max::int4
 order by number
-limit $5::int8;
+limit @at_most::int8;
 
--- name: calledJobs
--- Lists the child jobs that a job has called most recently, in call order. $1 subsystem, $2 key, $3 maximum number of children
+-- name: calledJobs :many
+-- null: type
+-- Lists the child jobs that a job has called most recently, in call order.
 select child_subsystem || '/' || child_key as child, type,
     coalesce(gaia.wait_of(subsystem, key, waits_for), state, 'absent') as state, total
 from (
     select number, child_subsystem, child_key, count(*) over () as total
-    from gaia.step where key = $2 and subsystem = $1 and kind = 'call'
+    from gaia.step where key = @key and subsystem = @subsystem and kind = 'call'
     order by number desc
-    limit $3::int8
+    limit @at_most::int8
 ) step
 left join gaia.job_by_key(child_subsystem, child_key) on true
 order by number;
 
--- name: unreadSignals
--- $1 subsystem, $2 key, $3 maximum number of signals, $4 the size in bytes above which a payload is cut to 200 characters
-select name, signal_key, sent_at, case when octet_length(payload) <= $4::int8 then payload else left(payload, 200) end as value,
+-- name: unreadSignals :many
+-- null: value, bytes
+-- A payload that is longer than @value_bytes_max is cut to 200 characters.
+select name, signal_key, sent_at,
+    case when octet_length(payload) <= @value_bytes_max::int4 then payload else left(payload, 200) end as value,
     octet_length(payload) as bytes, count(*) over () as total
-from gaia.signal where key = $2 and subsystem = $1 and read_by is null
+from gaia.signal where key = @key and subsystem = @subsystem and read_by is null
 order by number
-limit $3::int8;
+limit @at_most::int8;
 
--- name: explain
--- What explains a job's state: its worker, schedule, locks, pauses and requests to cancel it. `SQL.backlogPlace` reads `place`.
--- $1 subsystem, $2 key, $3 the class of the advisory locks that workers hold while they are connected
+-- name: explain :optional
+-- returns: JobDiagnostics
+-- null: not_before, wait_ms, step_wait, claimed_at, finished_at, deadline_at, replaced_by, message_seen_at, owner, scheduled_reason
+-- null: cancel_request, pause, awaited_lock, held_locks, progress_fraction, progress_note
+-- What explains a job's state: its worker, schedule, locks, pauses and requests to cancel it.
+-- @lock_class: the class of the advisory locks that workers hold while they are connected.
 select job.state, attempt, attempts_max, nullif(not_before, 'infinity') as not_before,
-    gaia.to_ms(nullif(not_before, 'infinity') - now()) as wait_ms, gaia.step_wait_of($1, $2) as step_wait,
+    gaia.to_ms(nullif(not_before, 'infinity') - now()) as wait_ms, gaia.step_wait_of(@subsystem, @key) as step_wait,
     (waits_for = 'jobs') is true as waits_for_jobs, claimed_at, finished_at,
     deadline_at, (deadline_at <= coalesce(finished_at, now())) is true as is_late,
     replaced_by, is_undoing, gaia.blocks_group(job) is true as blocks_group,
     crashes, job.type, repeatable as is_repeatable, case when message_seen_at <= now() then message_seen_at end as message_seen_at,
-    (message_seen_at < (select checked_until from gaia.queue where subsystem = $1)) is true as is_message_lost,
+    (message_seen_at < (select checked_until from gaia.queue where subsystem = @subsystem)) is true as is_message_lost,
     case when owner.id is not null then jsonb_build_object(
         'name', owner.name, 'isOwner', (owner.epoch = job.epoch and owner.state <> 'gone') is true,
-        'isNotStopping', (owner.epoch = job.epoch and owner.state <> 'gone' and $1 || '/' || $2 = any (owner.not_stopping)) is true,
+        'isNotStopping',
+            (owner.epoch = job.epoch and owner.state <> 'gone' and @subsystem || '/' || @key = any (owner.not_stopping)) is true,
         -- Without a lock, only the lease shows that a worker is there. It renews three times in each lease.
         'isConnected', not owner.has_lock and owner.lease_until - now() > (owner.lease_until - owner.renewed_at) / 2
-            or exists (select from gaia.advisory_lock where class = $3::bigint and key = owner.id % 4294967296)) end as owner,
+            or exists (select from gaia.advisory_lock where class = @lock_class::bigint and key = owner.id % 4294967296)) end as owner,
     scheduled.reason as scheduled_reason, (scheduled.due_at <= now()) is true as is_due,
-    (select jsonb_build_object('reason', reason, 'at', gaia.time_text(requested_at)) from gaia.cancellation_by_key($1, $2))
+    (select jsonb_build_object('reason', reason, 'at', gaia.time_text(requested_at)) from gaia.cancellation_by_key(@subsystem, @key))
         as cancel_request,
     (select jsonb_build_object('scope', scope, 'reason', reason, 'since', gaia.time_text(since)) from gaia.pause
-        where scope in ('*', $1, job.type) order by scope limit 1) as pause,
+        where scope in ('*', @subsystem, job.type) order by scope limit 1) as pause,
     case when awaited.name is not null then jsonb_build_object(
         'name', awaited.name, 'holder', lock.holder, 'worker', (select name from gaia.worker where id = lock.worker)) end as awaited_lock,
     (select string_agg(name, ', ' order by name) from gaia.lock
-        where worker = job.worker and epoch = job.epoch and holder = $1 || '/' || $2) as held_locks,
+        where worker = job.worker and epoch = job.epoch and holder = @subsystem || '/' || @key) as held_locks,
     progress ->> 'fraction' as progress_fraction, progress ->> 'note' as progress_note,
-    (select count(*) from gaia.waiter where subsystem = $1 and key = $2) as waiters, null as place
-from gaia.job_by_key($1, $2) job
+    (select count(*) from gaia.waiter where subsystem = @subsystem and key = @key) as waiters
+from gaia.job_by_key(@subsystem, @key) job
 left join gaia.worker owner on owner.id = job.worker
-left join gaia.scheduled_by_key($1, $2) scheduled on true
+left join gaia.scheduled_by_key(@subsystem, @key) scheduled on true
 left join lateral (
-    select name from gaia.lock_waiter where worker = job.worker and epoch = job.epoch and holder = $1 || '/' || $2 and until > now() limit 1
+    select name from gaia.lock_waiter
+    where worker = job.worker and epoch = job.epoch and holder = @subsystem || '/' || @key and until > now() limit 1
 ) awaited on job.state = 'running'
 left join gaia.lock on lock.name = awaited.name;
 
--- name: jobSpans
+-- name: jobSpans :many
+-- null: name, step
 -- Says what the given jobs did from when to when: see `TimeSpan`. We leave out each span whose start or end the ledger does not know.
--- $1 subsystems, $2 keys, $3 the steps of a job are read only if it has at most this many
+-- The steps of a job are read only if it has at most @steps_max.
 select position - 1 as position, kind, name, step, span.state, date_part('epoch', began) as began, date_part('epoch', ended) as ended
-from unnest($1::text[], $2::text[]) with ordinality as given (subsystem, key, position), gaia.job_by_key(given.subsystem, given.key) job,
+from unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, position),
+    gaia.job_by_key(given.subsystem, given.key) job,
 lateral (
     with step as materialized (
         select number, name, kind, state, token, started_at, finished_at from gaia.steps_of(job.subsystem, job.key)
-        where job.steps between 1 and $3::int8
+        where job.steps between 1 and @steps_max::int8
     ), error as materialized (
         select *, lead(kind) over (order by at) as next_kind
         from jsonb_to_recordset(job.errors) as error (
@@ -133,7 +152,8 @@ lateral (
     select 'retrying', null, null, '', at, least(
         last, (select min(claim.at) from claim where claim.at >= error.at), (select min(started_at) from step where started_at >= error.at))
     from error, timing
-    where kind in ('transient', 'throttled') and next_kind is distinct from 'retried' and (job.waited_token is null or job.steps <= $3)
+    where kind in ('transient', 'throttled') and next_kind is distinct from 'retried'
+      and (job.waited_token is null or job.steps <= @steps_max)
     union all
     select case kind when 'cancelled' then 'running' else 'failed' end, concat('Attempt ', attempt, ', release ' || release), null, code,
         claimed_at, at
@@ -155,41 +175,49 @@ lateral (
 where ended > began or ended = began and name is not null
 order by position, began, step;
 
--- name: jobPages
+-- name: jobPages :one
 -- The number of pages in the job table.
 select pg_relation_size('gaia.job') / current_setting('block_size')::int8;
 
--- name: searchJobs
--- $1 filter, $2 oldest first, $3 and $4 the cursor's microseconds and hash, $5 page size, $6 stop counting here, $7 time limit in seconds
-select * from gaia.search_jobs($1::text::jsonb, $2, $3, $4, $5::int8::int4, $6, $7::float8 * interval '1 second');
+-- name: searchJobs :many
+-- null: @after_time, read_time, read_hash, place_time, place_hash, subsystem, key, type, state, attempt, subject
+-- Each row has the totals and one job. If the page is empty, there is one row without a job.
+-- @after_time (in microseconds) and @after_hash are the cursor. Counting stops at @enough.
+select counted, states, read_time, read_hash, place_time, place_hash, subsystem, key, type, state, attempt, subject
+from gaia.search_jobs(
+    filter => @filter::text::jsonb, is_ascending => @oldest_first, after_time => @after_time, after_hash => @after_hash,
+    at_most => @at_most, enough => @enough, time_limit => @seconds::float8 * interval '1 second');
 
--- name: jobListings
+-- name: jobListings :many
+-- returns: JobListing
+-- null: code, message, duration_ms, due_at
 -- What a list shows of jobs besides their state. After an operator's retry, `started_at` is out of date until the next claim.
--- $1 subsystems, $2 keys
 select job.subsystem, job.key, error ->> 'code' as code, left(error ->> 'message', 500) as message,
     case when started_at >= coalesce(retried_at, started_at) then gaia.to_ms(coalesce(finished_at, failed_at, now()) - started_at) end
         as duration_ms,
     case when state in ('scheduled', 'retrying') then nullif(not_before, 'infinity') end as due_at, gaia.can_run_now(job) as can_run_now
-from unnest($1::text[], $2::text[]) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job,
+from unnest(@subsystems::text[], @keys::text[]) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job,
     lateral (select case when state <> 'succeeded' then errors -> -1 end as error) latest,
     lateral (select case when state = 'retrying' then greatest(claimed_at, (error ->> 'at')::timestamptz) end as failed_at) attempt;
 
--- name: counts
--- The number of jobs in each state. $1 subsystem
+-- name: counts :many
+-- The number of jobs in each state.
 select state, count(*) as jobs, coalesce(sum(greatest(attempt - 1, 0)), 0)::int8 as retries
-from gaia.job where subsystem = $1 group by state;
+from gaia.job where subsystem = @subsystem group by state;
 
--- name: statusJobs
+-- name: statusJobs :many
 -- The number of jobs by subsystem and state.
 select subsystem, state, count(*) as jobs from gaia.job group by subsystem, state order by subsystem, state;
 
--- name: statusWorkers
--- Lists up to $1 workers: first those that hold a lease, then those that left in the last hour. In each part, remote workers come last.
+-- name: statusWorkers :many
+-- returns: WorkerRecord
+-- null: release, rate, lost_seconds
+-- Lists workers: first those that hold a lease, then those that left in the last hour. In each part, remote workers come last.
 with reported as materialized (
     select rate.key::int8 as id, sum(rate.value::float8) as rate
     from gaia.worker, jsonb_each_text(rates) rate where state <> 'gone' and lease_until > now() group by 1
 )
-select id, name, host, process_id, version, release, state, subsystems, unserved::text as unserved, epoch, mode,
+select id, name, host, process_id, version, release, state, subsystems, unserved, epoch, mode,
     case when state <> 'gone' and lease_until > now() and mode <> 'intake' then coalesce(reported.rate, 0) end as rate,
     -- An 'intake' worker only moves jobs into the backlog, so it has no slots. A remote worker reports no count, so we count its jobs.
     case mode when 'intake' then 0 else slots end as slots,
@@ -206,18 +234,20 @@ select id, name, host, process_id, version, release, state, subsystems, unserved
 from gaia.worker left join reported using (id)
 where state <> 'gone' or gone_at > now() - interval '1 hour'
 order by state = 'gone', mode = 'remote', id
-limit $1;
+limit @at_most;
 
--- name: statusLeader
--- Returns the latest leader, and whether it still leads. $1 the class of the leader's advisory lock
+-- name: statusLeader :optional
+-- returns: LeaderRecord
+-- Returns the latest leader, and whether it still leads. @lock_class: the class of the leader's advisory lock.
 select term, name, since,
     (is_leased and renewed_at > now() - interval '4 seconds') is true
-        or exists (select from gaia.advisory_lock where class = $1::bigint and key = 1) as leads
+        or exists (select from gaia.advisory_lock where class = @lock_class::bigint and key = 1) as leads
 from gaia.leader;
 
--- name: statusReleases
+-- name: statusReleases :many
+-- returns: ReleaseRecord
+-- null: release
 -- Groups the workers that hold a lease by release, version and job types. The group with the oldest worker comes first.
--- $1 maximum number of groups
 select release, version, workers,
     array(select type from gaia.worker, jsonb_object_keys(types) type where id = alike.first order by type collate "C") as types
 from (
@@ -227,22 +257,24 @@ from (
     group by release, version, types_hash
 ) alike
 order by first
-limit $1;
+limit @at_most;
 
--- name: fleetState
+-- name: fleetState :one
+-- returns: FleetState
 -- The state of the fleet for its metrics. Reads only indexes and short tables.
--- $1 the number of rows at which each count stops
+-- Each count stops at @count_max rows.
 select gaia.scheduled_count() as scheduled_jobs,
-    (select count(*) from (select from gaia.scheduled_job where due_at <= now() order by due_at limit $1) sample) as overdue_jobs,
+    (select count(*) from (select from gaia.scheduled_job where due_at <= now() order by due_at limit @count_max) sample) as overdue,
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
     gaia.paused_count(10000) as held_jobs,
-    (select count(*) from (select from gaia.discarded_job limit $1) sample) as dead_jobs,
-    (select count(*) from (select from gaia.unpublished order by due_at limit $1) sample) as unpublished_results,
+    (select count(*) from (select from gaia.discarded_job limit @count_max) sample) as dead_jobs,
+    (select count(*) from (select from gaia.unpublished order by due_at limit @count_max) sample) as unpublished_results,
     (select count(*) from (select distinct subsystem, key from (
-        select subsystem, key, state from gaia.dependency where state in ('waiting', 'blocked') or progress = 'busy' order by 1, 2 limit $1
+        select subsystem, key, state from gaia.dependency where state in ('waiting', 'blocked') or progress = 'busy'
+        order by 1, 2 limit @count_max
     ) sample where state in ('waiting', 'blocked')) waiting) as waiting_jobs,
     (select count(*) from (select distinct subsystem, key from (
-        select subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2 limit $1) sample) blocked) as blocked_jobs,
+        select subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2 limit @count_max) sample) blocked) as blocked_jobs,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake') as workers,
     coalesce((select extract(epoch from now() - min(renewed_at)) from gaia.worker where state <> 'gone'), 0)::float8 as lease_age_seconds,
     (select count(*) from gaia.lock) as locks, (select count(*) from gaia.lock_waiter where until > now()) as lock_waiters,
@@ -258,14 +290,15 @@ select gaia.scheduled_count() as scheduled_jobs,
         as database_failovers,
     pg_total_relation_size('gaia.job')::int8 as ledger_bytes;
 
--- name: subsystemTroubles
+-- name: subsystemTroubles :many
+-- returns: SubsystemTrouble
 -- What has gone wrong in each subsystem, for alerts. A discarded job no longer counts once an operator has retried or dropped it.
--- $1 the number of rows at which each count stops
+-- Each count stops at @count_max rows.
 with discards as materialized (
     select split_part(parent, '.', 1) as subsystem, sum(jobs) as jobs
     from (
         select parent, jobs from gaia.cause_count
-        where length(name) = 12 and minute < 'infinity' and minute > now() - interval '1 hour' order by minute desc limit $1
+        where length(name) = 12 and minute < 'infinity' and minute > now() - interval '1 hour' order by minute desc limit @count_max
     ) recent
     group by 1
 ), recent_workers as materialized (
@@ -274,7 +307,7 @@ with discards as materialized (
     where state <> 'gone' or lease_until <> gone_at and gone_at > now() - interval '15 minutes'
 )
 select name as subsystem,
-    (select count(*) from (select from gaia.indeterminate_job where subsystem = known.name limit $1) sample) as indeterminate_jobs,
+    (select count(*) from (select from gaia.indeterminate_job where subsystem = known.name limit @count_max) sample) as indeterminate_jobs,
     coalesce(discards.jobs / nullif(discards.jobs + outcomes.succeeded, 0), 0)::float8 as discarded_ratio,
     coalesce(outcomes.retried / nullif(outcomes.attempts, 0), 0)::float8 as retried_ratio,
     (select count(*) from recent_workers where is_lost and name = any (subsystems)) as lost_workers,
@@ -290,9 +323,10 @@ cross join lateral (
         limit 1) stored
 ) outcomes;
 
--- name: typeTroubles
+-- name: typeTroubles :many
+-- returns: TypeTrouble
 -- The types that have discarded jobs from the last day, or retries in the last ten minutes, with the counts that alerts compare them to.
--- $1 the most types, the worst first
+-- If there are more than @at_most, we return the worst.
 with discards as materialized (
     select parent as type, sum(jobs) filter (where minute > now() - interval '1 hour') as of_hour, sum(jobs) as of_day
     from gaia.cause_count
@@ -304,38 +338,39 @@ with discards as materialized (
     where step_s = 60 and at > date_bin('1 minute', now(), 'epoch') - interval '10 minutes' and strpos(scope, '.') > 0
     group by scope
 ), troubled as materialized (
-    select type, coalesce(of_hour, 0) as of_hour, coalesce(of_day, 0) as of_day, coalesce(retried, 0) as retried, coalesce(ended, 0) as ended
+    select type, coalesce(of_hour, 0) as of_hour, coalesce(of_day, 0) as of_day, coalesce(retried, 0) as retried,
+        coalesce(ended, 0) as ended
     from discards full join attempts using (type)
     where of_day > 0 or retried > 0
     order by coalesce(of_hour, 0) + coalesce(retried, 0) desc, of_day desc nulls last, type
-    limit $1
+    limit @at_most
 )
 select type, of_hour::int8 as discarded_in_hour, of_day::int8 as discarded_in_day, retried::int8 as retried_attempts,
     ended::int8 as attempts, gaia.recent_successes(type, 60, 61) as succeeded_in_hour,
     gaia.recent_successes(type, 3600, 25) as succeeded_in_day
 from troubled;
 
--- name: workerJobs
+-- name: workerJobs :many
 -- The jobs of a worker that have a row elsewhere: those that it has picked, and those that have run for ten seconds. A search by time of
--- creation could miss them in a large ledger. $1 worker, $2 the most jobs
+-- creation could miss them in a large ledger.
 select subsystem || '/' || key from gaia.worker, lateral (
     select subsystem, key from gaia.backlog where backlog.worker = worker.id and backlog.epoch = worker.epoch
     union
     select subsystem, key from gaia.scheduled_job scheduled where scheduled.worker = worker.id and scheduled.epoch = worker.epoch) held
-where worker.id = $1
-limit $2;
+where worker.id = @worker
+limit @at_most;
 
--- name: overview
+-- name: overview :one
+-- returns: FleetOverview
 -- Summarizes the fleet for `gaia top`. That command runs this every second, so we limit how many jobs we count.
--- $1 the number at which each count of jobs stops
-select (select count(*) from (select from gaia.scheduled_job where reason <> 'recheck' limit $1) sample) as scheduled_jobs,
-    (select count(*) from (select from gaia.scheduled_job where due_at <= now() limit $1) sample) as overdue,
+select (select count(*) from (select from gaia.scheduled_job where reason <> 'recheck' limit @count_max) sample) as scheduled_jobs,
+    (select count(*) from (select from gaia.scheduled_job where due_at <= now() limit @count_max) sample) as overdue,
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
-    gaia.paused_count($1) as held,
-    (select count(*) from (select from gaia.discarded_job limit $1) sample) as discarded_jobs,
-    (select count(*) from (select from gaia.indeterminate_job limit $1) sample) as indeterminate_jobs,
-    (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2 limit $1) sample)
-        as blocked_jobs,
+    gaia.paused_count(@count_max) as held,
+    (select count(*) from (select from gaia.discarded_job limit @count_max) sample) as discarded_jobs,
+    (select count(*) from (select from gaia.indeterminate_job limit @count_max) sample) as indeterminate_jobs,
+    (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2
+        limit @count_max) sample) as blocked_jobs,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake') as workers,
     (select count(*) from pg_stat_activity where datname = current_database()) as sessions,
     current_setting('max_connections')::int8 as sessions_max, pg_is_in_recovery() as is_standby,
@@ -344,12 +379,13 @@ select (select count(*) from (select from gaia.scheduled_job where reason <> 're
         from pg_settings where name = 'default_transaction_read_only') as is_read_only,
     (select coalesce(sum(lost_jobs), 0)::int8 from gaia.queue where lost_at > now() - interval '1 hour') as lost_messages;
 
--- name: timelineChange
+-- name: timelineChange :optional
+-- returns: TimelineChange
+-- not null: lost_since
 -- One event of the last day that may have lost data. We prefer a failover or a restore, so that a crash cannot hide it.
 select cause, lost_since, noticed_at from gaia.timeline where lost_since is not null and noticed_at > now() - interval '1 day'
 order by cause = 'crash', lost_since limit 1;
 
--- name: askReports
+-- name: askReports :count
 -- Asks all workers to renew their leases now, since a renewal reports what they have done.
--- $1 channel
-select pg_notify($1, '');
+select pg_notify(@channel, '');

@@ -24,7 +24,7 @@ extension FleetStore {
         pages: Range<Int64>, wait: Duration, into findings: inout [String: QueueFindings]
     ) async throws -> Int64 {
         let values = [pages.lowerBound, pages.upperBound, wait.milliseconds, Self.recheckAfter.milliseconds]
-        let answers = try await pool.pipeline([(SQL.queueCompare, values.map { .int64($0) }), (SQL.jobPages, [])])
+        let answers = try await pool.pipeline([(SQL.queueCompare, values.map { .int64($0) })] + SQL.jobPages().units)
         for row in answers[0] {
             let subsystem: String = try row.get(0)
             findings[subsystem, default: QueueFindings()].lost += try row.get(1, as: Int.self)

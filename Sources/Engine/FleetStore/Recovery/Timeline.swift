@@ -3,7 +3,7 @@ import PostgresClient
 
 /// The database has failed over, was restored or has crashed. So it may have lost commits.
 package struct TimelineChange: Decodable, Sendable, Equatable {
-    package enum Cause: String, Decodable, Sendable {
+    package enum Cause: String, Decodable, Sendable, PostgresText {
         /// A standby was promoted, or the database was recovered to a point in time.
         case failover
         case restore

@@ -4,7 +4,7 @@ import PostgresClient
 /// How long finished jobs are kept. During that time a repeat with the same key runs nothing. Afterwards it is a new job.
 package struct Retention: Sendable, Equatable {
     /// The values of `gaia.job.kept_as`.
-    package enum Part: String, Decodable, Sendable {
+    package enum Part: String, Sendable, PostgresText {
         /// The payload, output, steps and log of a job that cannot run again.
         case details
         /// Jobs that succeeded or were cancelled.
@@ -65,19 +65,19 @@ package struct Retention: Sendable, Equatable {
     }
 
     /// Rows that belong to no job, such as a signal whose job has not come.
-    fileprivate var otherHours: PostgresValue { .int32(Int32(max(succeededHours, 7 * 24))) }
+    fileprivate var otherHours: Int { max(succeededHours, 7 * 24) }
 }
 
 /// The jobs of one type to which the same time applies, from some moment on.
-package struct RetentionRange: Decodable, Sendable {
-    fileprivate let type: String
-    fileprivate let part: Retention.Part
-    fileprivate let start: PostgresTimestamp
+package struct RetentionRange: Sendable {
+    let type: String
+    let part: Retention.Part
+    let start: PostgresTimestamp
 }
 
 extension FleetStore {
     package func retentionRanges() async throws -> [RetentionRange] {
-        try await pool.execute(SQL.retainRanges).records(RetentionRange.self)
+        try await pool.execute(SQL.retainRanges())
     }
 
     /// Deletes some old jobs, or removes their details. Indeterminate jobs stay until an operator resolves them.
@@ -88,25 +88,21 @@ extension FleetStore {
     ) async throws -> (deleted: Int, rest: RetentionRange?) {
         let time = retention.time(of: range.part, for: range.type)
         let keyTime = range.part == .details ? retention.time(of: .succeeded, for: range.type) : time
-        let values: [PostgresValue] = [
-            .text(range.type), .text(range.part.rawValue), .int64(time.milliseconds), .int64(keyTime.milliseconds),
-            .timestamp(range.start), .int64(term),
-        ]
-        guard let row = try await pool.execute(SQL.retain, values).first else { return (0, nil) }
-        let next = try row.get(1, as: PostgresTimestamp?.self)
-        return (try row.get(0), next.map { RetentionRange(type: range.type, part: range.part, start: $0) })
+        let query = SQL.retain(
+            type: range.type, keptAs: range.part.rawValue, time: time, keyTime: keyTime, start: range.start, term: term)
+        guard let row = try await pool.execute(query) else { return (0, nil) }
+        return (row.deleted, row.next.map { RetentionRange(type: range.type, part: range.part, start: $0) })
     }
 
     /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of what operators did.
     package func retainRest(_ retention: Retention, term: Int64) async throws {
-        try await pool.execute(SQL.retainRest, [retention.otherHours, .int64(term)])
+        try await pool.execute(SQL.retainRest(term: term, hours: retention.otherHours))
     }
 
     /// Deletes some old signals whose job has not come.
     ///
     /// - Returns: whether more can be left.
-    package func retainSignals(_ retention: Retention, term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
-        let rows = try await pool.execute(SQL.retainSignals, [retention.otherHours, .int64(term), .int32(limit)])
-        return try rows.single().get(0, as: Int64.self) == limit
+    package func retainSignals(_ retention: Retention, term: Int64, atMost limit: Int = 5_000) async throws -> Bool {
+        try await pool.execute(SQL.retainSignals(hours: retention.otherHours, term: term, atMost: limit)) == limit
     }
 }

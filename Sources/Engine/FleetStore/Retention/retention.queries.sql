@@ -1,6 +1,8 @@
 -- Deletes what the ledger no longer needs.
 
--- name: retainRanges
+-- name: retainRanges :many
+-- returns: RetentionRange
+-- not null: start
 -- Lists each combination of type and `kept_as` with the time of its oldest job. Each takes one lookup in the index job_kept.
 with recursive first (type, kept_as, kept_from) as (
     (select type collate "C", kept_as, kept_from from gaia.job where kept_from is not null order by 1, 2, 3 limit 1)
@@ -16,23 +18,24 @@ with recursive first (type, kept_as, kept_from) as (
 )
 select type, kept_as as part, kept_from as start from first;
 
--- name: retain
--- $1 type, $2 kept_as, $3 its retention time in ms, $4 how long to keep the jobs' rows in ms, $5 the time to start from, $6 term
+-- name: retain :optional
+-- null: next
+-- @time_ms: the retention time of @kept_as. @key_time_ms: how long to keep the jobs' rows.
 with round as materialized (
-    select gaia.retain($1, $2, gaia.from_ms($3::int8), gaia.from_ms($4::int8), $5) as outcome from gaia.leader where term = $6
+    select gaia.retain(@type, @kept_as, gaia.from_ms(@time_ms::int8), gaia.from_ms(@key_time_ms::int8), @start) as outcome
+    from gaia.leader where term = @term
 )
 select (outcome).deleted, (outcome).next from round;
 
--- name: retainSignals
+-- name: retainSignals :one
 -- Deletes old signals whose job never arrived. If the job has arrived, we clear `is_early`, and the signal then stays as long as
 -- the job does.
--- $1 hours, $2 term, $3 at most
 with old as materialized (
     select key, number, exists (select from gaia.job_by_key(signal.subsystem, signal.key)) as has_job
     from gaia.signal
-    where is_early and sent_at < now() - $1::int4 * interval '1 hour' and exists (select from gaia.leader where term = $2)
+    where is_early and sent_at < now() - @hours::int4 * interval '1 hour' and exists (select from gaia.leader where term = @term)
     order by sent_at
-    limit $3::int4
+    limit @at_most::int4
     for update skip locked
 ), kept as (
     update gaia.signal set is_early = false
@@ -43,18 +46,18 @@ with old as materialized (
 )
 select count(*) from old;
 
--- name: retainRest
+-- name: retainRest :count
 -- Deletes old rows from the smaller tables, such as gone workers and dead letters. We leave locked rows to the next round.
--- $1 hours, $2 term
 with now_leading as (
-    select from gaia.leader where term = $2
+    select from gaia.leader where term = @term
 ), workers as (
-    delete from gaia.worker where state = 'gone' and gone_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+    delete from gaia.worker
+    where state = 'gone' and gone_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
 ), waiters as (
     delete from gaia.waiter
     where ctid = any (array(
         select ctid from gaia.waiter
-        where created_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+        where created_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
           and not exists (select from gaia.job_by_key(waiter.subsystem, waiter.key))
         for update skip locked))
 ), cancellations as (
@@ -62,14 +65,14 @@ with now_leading as (
     delete from gaia.cancellation
     where ctid = any (array(
         select ctid from gaia.cancellation
-        where requested_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+        where requested_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
           and not exists (select from gaia.job_by_key(cancellation.subsystem, cancellation.key))
         for update skip locked))
 ), run_cancellations as (
     delete from gaia.run_cancellation
     where hash = any (array(
         select hash from gaia.run_cancellation
-        where requested_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+        where requested_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
           and not exists (select from gaia.jobs_of_run(run_cancellation.run))
         for update skip locked))
 ), dead_letters as (
@@ -77,7 +80,7 @@ with now_leading as (
     delete from gaia.dead_letter
     where ctid = any (array(
         select ctid from gaia.dead_letter
-        where at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+        where at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
           and not exists (
             select from gaia.dependencies_on(dead_letter.subsystem || '/' || dead_letter.key) dependency
             where (select state from gaia.job_by_key(dependency.subsystem, dependency.key)) not in ('succeeded', 'cancelled'))
@@ -97,7 +100,7 @@ with now_leading as (
     delete from gaia.unpublished
     where ctid = any (array(
         select ctid from gaia.unpublished
-        where due_at = 'infinity' and refused_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+        where due_at = 'infinity' and refused_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
         for update skip locked))
 ), decodings as (
     delete from gaia.decoding

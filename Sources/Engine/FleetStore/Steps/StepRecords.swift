@@ -9,10 +9,10 @@ package struct StoredValue: Sendable {
     package let isWhole: Bool
 
     /// Nil if there is no value, or if the caller must not see it.
-    fileprivate init?(_ row: PostgresRow, _ level: JobAccess.Level) throws {
-        guard level >= .masked, let text = try row.get("value", as: String?.self) else { return nil }
+    fileprivate init?(_ text: String?, bytes: Int?, _ level: JobAccess.Level) {
+        guard level >= .masked, let text, let bytes else { return nil }
         self.text = level == .whole ? text : ViewerMask.json(text)
-        bytes = try row.get("bytes")
+        self.bytes = bytes
         isWhole = text.utf8.count == bytes
     }
 
@@ -45,23 +45,15 @@ package struct StepRecord: Sendable {
     /// It must not be repeated, has begun, and has no result.
     package var isStarted: Bool { state == "started" }
 
-    fileprivate init(_ row: PostgresRow, of job: JobRecord, for access: JobAccess) throws {
-        kind = try StepKind(stored: row.get("kind"))
-        number = try row.get("number")
-        name = try row.get("name")
-        state = try row.get("state")
-        isAwaited = try row.get("is_awaited")
-        signal = try row.get("signal")
-        child = try row.get("child", as: String?.self).flatMap { JobIdentity($0) }
-        startedAt = try row.get("started_at")
-        until = try row.get("until")
-        finishedAt = try row.get("finished_at")
+    fileprivate init(_ row: SQL.StepSummaryRow, of job: JobRecord, for access: JobAccess) throws {
+        kind = try StepKind(stored: row.kind)
+        (number, name, state, isAwaited, signal) = (row.number, row.name, row.state, row.isAwaited, row.signal)
+        child = row.child.flatMap { JobIdentity($0) }
+        (startedAt, until, finishedAt) = (row.startedAt.iso8601, row.until?.iso8601, row.finishedAt?.iso8601)
         // The output of a call is a copy, so the rules of the called job hold for it too.
-        let source = try row.get("child_type", as: String?.self).map {
-            try access.level(of: $0, subject: row.get("child_subject", as: String?.self))
-        }
-        output = try StoredValue(row, min(job.level, source ?? .whole))
-        isOutputHidden = try output == nil && row.get("bytes", as: Int32?.self) != nil
+        let source = row.childType.map { access.level(of: $0, subject: row.childSubject) }
+        output = StoredValue(row.value, bytes: row.bytes, min(job.level, source ?? .whole))
+        isOutputHidden = output == nil && row.bytes != nil
     }
 
     /// A JSON object.
@@ -115,28 +107,29 @@ package struct StepSummary: Sendable {
 
 extension FleetStore {
     func stepSummary(of record: JobRecord, for access: JobAccess) async throws -> StepSummary {
-        let (job, bytesMax) = (record.identity.values, PostgresValue.limit(StepSummary.valueBytesMax))
-        let steps = try await pool.execute(SQL.stepSummary, job + [.limit(StepSummary.stepsMax), bytesMax])
-        let signals = try await pool.execute(SQL.unreadSignals, job + [.limit(StepSummary.signalsMax), bytesMax])
+        let (job, bytesMax) = (record.identity, StepSummary.valueBytesMax)
+        let steps = try await pool.execute(
+            SQL.stepSummary(
+                valueBytesMax: bytesMax, subsystem: job.subsystem, key: job.key, atMost: StepSummary.stepsMax))
+        let signals = try await pool.execute(
+            SQL.unreadSignals(
+                valueBytesMax: bytesMax, key: job.key, subsystem: job.subsystem, atMost: StepSummary.signalsMax))
         return try StepSummary(
             steps: steps.map { try StepRecord($0, of: record, for: access) },
-            stepCount: steps.first?.get("total", as: Int.self) ?? 0,
+            stepCount: Int(steps.first?.total ?? 0),
             signals: signals.map { row in
-                try UnreadSignal(
-                    name: row.get("name"), key: row.get("signal_key"), sentAt: row.get("sent_at"),
-                    payload: StoredValue(row, record.level))
-            }, signalCount: signals.first?.get("total", as: Int.self) ?? 0)
+                UnreadSignal(
+                    name: row.name, key: row.signalKey, sentAt: row.sentAt.iso8601,
+                    payload: StoredValue(row.value, bytes: row.bytes, record.level))
+            }, signalCount: Int(signals.first?.total ?? 0))
     }
 
     /// The children of a job's latest calls, and the number of all its calls. A child that is not in the ledger is `absent`.
     package func calls(of job: JobIdentity, atMost count: Int) async throws
         -> (children: [(job: String, type: String?, state: String)], total: Int)
     {
-        let rows = try await pool.execute(SQL.calledJobs, job.values + [.limit(count)])
-        let children = try rows.map { row -> (job: String, type: String?, state: String) in
-            try (row.get("child"), row.get("type"), row.get("state"))
-        }
-        return (children, try rows.first?.get("total", as: Int.self) ?? 0)
+        let rows = try await pool.execute(SQL.calledJobs(key: job.key, subsystem: job.subsystem, atMost: count))
+        return (rows.map { ($0.child, $0.type, $0.state) }, Int(rows.first?.total ?? 0))
     }
 
     /// The steps of a job in their order, with their whole results. A page ends early if the results are large.
@@ -145,10 +138,12 @@ extension FleetStore {
     package func steps(
         of job: JobRecord, for access: JobAccess, named name: String? = nil, after: Int = 0, atMost count: Int = 500
     ) async throws -> (steps: [StepRecord], next: Int?) {
-        let page: [PostgresValue] = [.optional(name), .int64(Int64(after)), .limit(count), .limit(1 << 20)]
-        let rows = try await pool.execute(SQL.stepPage, job.identity.values + page)
+        let rows = try await pool.execute(
+            SQL.stepPage(
+                key: job.key, subsystem: job.subsystem, name: name, after: Int64(after), bytesMax: 1 << 20,
+                atMost: count))
         let steps = try rows.map { try StepRecord($0, of: job, for: access) }
-        let left = try rows.first?.get("total", as: Int.self) ?? 0
+        let left = Int(rows.first?.total ?? 0)
         return (steps, left > steps.count ? steps.last?.number : nil)
     }
 }

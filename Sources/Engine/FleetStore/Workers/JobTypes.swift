@@ -98,7 +98,7 @@ extension FleetStore {
 
     /// The releases of the workers that hold a lease, the oldest first. Remote workers count only if they name one, or their types.
     package func releases() async throws -> [ReleaseRecord] {
-        try await pool.execute(SQL.statusReleases, [.limit(Self.workersMax)]).records(ReleaseRecord.self)
+        try await pool.execute(SQL.statusReleases(atMost: Self.workersMax))
     }
 
     /// The handlers of a type that differ from a worker's own, by their schema or their release.

@@ -48,7 +48,7 @@ package struct RegistrationRefused: Error, CustomStringConvertible {
 }
 
 /// How a worker gets its jobs.
-package enum WorkerMode: String, Sendable, Codable, CaseIterable {
+package enum WorkerMode: String, Sendable, Codable, CaseIterable, PostgresText {
     /// The broker delivers them.
     case push
     /// It has only a lease, and no connection to the broker or the database. Another process claims and completes its jobs for it.
