@@ -50,9 +50,6 @@ def declarations(file: str, text: str) -> Iterator[tuple[str, str, list[str], st
             for call in calls:
                 given = enclosed(text, call.end())
                 yield re.sub(r"\\\(\w+\)|^name$", call[1], name), kind, labels(given, text, call.start()), sentence(given, text)
-    for table in re.findall(r"(?s)let fleetGauges: .*?= \[(.*?)\n    \]", text):
-        for name, help in re.findall(r'"(\w+)":\s*"([^"]+)"', table):
-            yield f"gaia_fleet_{name}", "gauge", [], f"{help} Only the leader reports it."
     for match in LISTED.finditer(text) if re.search(r"MetricSample\(|record\.measured\(", text) else []:
         name, help = match.groups()
         if name.startswith("gaia_"):
