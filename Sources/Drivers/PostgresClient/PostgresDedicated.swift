@@ -25,17 +25,21 @@ package final class PostgresDedicated: Sendable {
 
     package var hasDirectURL: Bool { configuration.hasDirectURL }
 
-    /// Runs one statement on a new connection to the URL of the pools. Unlike a pool, it fails at once if it cannot connect.
-    @discardableResult
-    package static func probe(
-        _ configuration: PostgresConfiguration, with statement: PostgresStatement = .init(name: "probe", sql: "select"),
-        logger: Logger
-    ) async throws(PostgresError) -> PostgresRows {
+    /// Opens a new connection to the URL of the pools, and closes it again. Unlike a pool, it fails at once if it cannot connect.
+    package static func probe(_ configuration: PostgresConfiguration, logger: Logger) async throws(PostgresError) {
+        _ = try await probe(
+            configuration, with: PostgresStatement(name: "probe", sql: "select").count([]), logger: logger)
+    }
+
+    /// Runs a query without parameters on such a connection.
+    package static func probe<Answer>(
+        _ configuration: PostgresConfiguration, with query: PostgresQuery<Answer>, logger: Logger
+    ) async throws(PostgresError) -> Answer {
         let engine = Engine(configuration: configuration, plan: Engine.Plan(size: 1, reconnects: false), logger: logger)
         engine.post(.start)
-        let answer = await engine.run(.calls([.init(sql: statement.sql)]), in: engine.lane)
+        let answer = await engine.run(.calls(query.units.map { .init(sql: $0.0.sql) }), in: engine.lane)
         await engine.close()
-        return try answer.get()[0]
+        return try query.read(answer.get()[...])
     }
 
     /// Connects once.

@@ -16,6 +16,9 @@ package struct PostgresQuery<Answer>: Sendable {
         self.read = read
     }
 
+    /// The text of its statements, with `$1`, `$2` and so on for the parameters.
+    package var sql: String { units.map(\.0.sql).joined(separator: ";\n") }
+
     /// Sends nothing. Use it in place of a query that is not needed this time.
     package static func skipped(_ answer: Answer) -> Self where Answer: Sendable {
         Self(units: []) { _ in answer }

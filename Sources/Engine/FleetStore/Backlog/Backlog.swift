@@ -89,32 +89,38 @@ extension FleetStore {
 
     private func storeDistinct(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
         try await ask(requests) { requests in
-            let jobs = requests.map(\.job)
-            let groups = jobs.map(\.group)
-            let options: [PostgresValue] = [
-                .int32Array(jobs.map { Int32($0.priority) }), .textArray(groups.map { $0?.name }),
-                .boolArray(groups.map { $0?.onFailure == .skip }),
-                .int64Array(groups.map { $0?.debounce?.quietTime.milliseconds }),
-                .int64Array(groups.map { $0?.debounce?.delayMax.milliseconds }),
-                .int64Array(requests.map { $0.delay?.milliseconds }),
-                .timestampArray(jobs.map { $0.expiry.map { PostgresTimestamp(milliseconds: $0.time) } }),
-            ]
-            let columns = Self.columns(requests)
-            let rows = try await lockingJobs([
-                (SQL.storeJobs, columns + options), (SQL.admitStored, Array(columns[0...1] + columns[4...5])),
-            ])[0]
+            let rows = try await lockingJobs(Self.storing(requests))
             var answers = [JobIdentity: ClaimAnswer](minimumCapacity: requests.count)
             for row in rows {
-                let refusal: String? = try row.get(2)
-                answers[try row.identity()] =
-                    refusal == nil ? .parked : refusal == "mode" ? .needsFairMode : .expiresInDelay
+                answers[row.identity] =
+                    row.refusal == nil ? .parked : row.refusal == "mode" ? .needsFairMode : .expiresInDelay
             }
             let others = requests.filter { answers[$0.job.identity] == nil }
             for (request, answer) in zip(others, try await classifyByPayloadText(others, by: owner)) {
                 answers[request.job.identity] = answer
             }
-            return jobs.map { answers[$0.identity] ?? .again }
+            return requests.map { answers[$0.job.identity] ?? .again }
         }
+    }
+
+    private static func storing(_ requests: [ClaimRequest]) -> PostgresQuery<[SQL.StoreJobsRow]> {
+        let (subsystems, keys) = (requests.map { $0.job.type.subsystem }, requests.map { $0.job.key })
+        let (replyTos, correlationIDs) = (requests.map { $0.job.replyTo }, requests.map { $0.job.correlationID })
+        let store = SQL.storeJobs(
+            subsystems: subsystems, keys: keys, types: requests.map { $0.job.type.name },
+            payloads: requests.map { $0.payload }, replyTos: replyTos, correlationIDs: correlationIDs,
+            subjects: requests.map { $0.job.subject }, traceparents: requests.map { $0.job.traceparent },
+            producers: requests.map { $0.job.producer }, attemptsMax: requests.map { $0.attemptsMax },
+            repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
+            publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) },
+            deadlines: requests.map { $0.job.deadline }, runs: requests.map { $0.job.run },
+            priorities: requests.map { $0.job.priority },
+            groups: requests.map { $0.job.group?.name }, groupSkips: requests.map { $0.job.group?.onFailure == .skip },
+            debounces: requests.map { $0.job.group?.debounce?.quietTime },
+            debouncesMax: requests.map { $0.job.group?.debounce?.delayMax }, delays: requests.map { $0.delay },
+            expiresAts: requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } })
+        return store.before(
+            SQL.admitStored(subsystems: subsystems, keys: keys, replyTos: replyTos, correlationIDs: correlationIDs))
     }
 
     /// Settles deliveries of the pick's subsystem, whose results are published, and picks the next jobs in the same transaction.
@@ -124,45 +130,38 @@ extension FleetStore {
     package func pick(
         _ pick: Pick, settling deliveries: [BacklogDelivery] = [], isRepeat: Bool = true
     ) async throws -> (jobs: [TakenJob], wait: Duration?) {
-        let statements =
-            [SQL.commitLazily().units[0]] + Self.settling(deliveries, isPublished: true) + Self.picking([pick])
-        let row = try await pool.pipeline(statements)[statements.count - 1].single()
-        let wait = try row.get(1, as: Int64?.self).map { Duration.milliseconds($0) }
-        guard try isRepeat || row.get(0, as: Int32.self) > 0 else { return ([], wait) }
+        let query = Self.picking([pick]).after(Self.settling(deliveries, isPublished: true))
+        let (count, wait) = try await pool.execute(query.committedLazily)
+        guard isRepeat || count > 0 else { return ([], wait) }
         // In a second transaction, so that a client that stops reading a large answer does not keep the backlog locked.
         return (try await taken(by: pick.owner, request: pick.id), wait)
     }
 
-    /// The statement for picks that differ only in their owners, ids and counts. Its row has the number of jobs and the wait in ms.
-    package static func picking(_ picks: [Pick]) -> [(PostgresStatement, [PostgresValue])] {
-        guard let first = picks.first else { return [] }
-        let values: [PostgresValue] = [
-            .text(first.subsystem), first.types.map { .textArray($0) } ?? .null,
-            .int64Array(picks.map { $0.owner.worker }), .integerArray(picks.map { $0.owner.epoch }),
-            .textArray(picks.map { $0.id }), .int32Array(picks.map { Int32($0.wanted) }),
-            .int32(Int32(first.priorities.lowerBound)), .int32(Int32(first.priorities.upperBound)),
-            .textArray(first.lacks),
-        ]
-        return [(SQL.pickJobs, values)]
+    /// The statement for picks that differ only in their owners, ids and counts. It returns the number of jobs and the wait.
+    package static func picking(_ picks: [Pick]) -> PostgresQuery<(count: Int, wait: Duration?)> {
+        guard let first = picks.first else { return .skipped((0, nil)) }
+        return SQL.pickJobs(
+            subsystem: first.subsystem, types: first.types, workers: picks.map { $0.owner.worker },
+            epochs: picks.map { $0.owner.epoch }, requests: picks.map { $0.id }, wanted: picks.map { $0.wanted },
+            priorityMin: first.priorities.lowerBound, priorityMax: first.priorities.upperBound, lacks: first.lacks
+        ).map { ($0.picked, $0.wait) }
     }
 
     /// The jobs that a request has picked and that are not settled.
     package func taken(by owner: WorkerEpoch, request: String) async throws -> [TakenJob] {
-        try await pool.execute(SQL.takenJobs, owner.values + [.text(request)]).map { row in
-            let identity = try row.identity()
-            let skips: Bool = try row.get(13)
+        try await pool.execute(SQL.takenJobs(worker: owner.worker, epoch: owner.epoch, request: request)).map { row in
             let job = Job(
-                type: try JobType(validating: row.get(3)), key: identity.key,
-                payload: Array(try row.get(4, as: String.self).utf8), replyTo: try row.get(5),
-                correlationID: try row.get(6), subject: try row.get(7), traceparent: try row.get(8),
+                type: try JobType(validating: row.type), key: row.key, payload: Array(row.payload.utf8),
+                replyTo: row.replyTo, correlationID: row.correlationID, subject: row.subject,
+                traceparent: row.traceparent,
                 // Each entrance checks the backoff. If somebody has changed it by hand since, the type's own applies.
-                backoff: try row.get(10, as: String?.self).flatMap { try? Backoff(parsing: $0) },
-                priority: try row.get(11),
-                group: try row.get(12, as: String?.self).map { JobGroup($0, onFailure: skips ? .skip : .block) },
-                run: try row.get(16), producer: try row.get(9))
+                backoff: row.backoff.flatMap { try? Backoff(parsing: $0) },
+                priority: row.priority,
+                group: row.groupName.map { JobGroup($0, onFailure: row.groupSkips ? .skip : .block) },
+                run: row.run, producer: row.producer)
             return TakenJob(
-                delivery: BacklogDelivery(identity, takenAt: try row.get(2)), job: job, isNew: try row.get(14),
-                age: .milliseconds(try row.get(15, as: Int64.self)), wasAbandoned: try row.get("was_abandoned"))
+                delivery: BacklogDelivery(row.identity, takenAt: row.takenAt), job: job, isNew: row.isNew, age: row.age,
+                wasAbandoned: row.wasAbandoned)
         }
     }
 
@@ -174,39 +173,36 @@ extension FleetStore {
     ///   - pause: for how long nobody picks a job that could start.
     package func settle(_ deliveries: [BacklogDelivery], isPublished: Bool, pause: Duration? = nil) async throws {
         if deliveries.isEmpty { return }
-        _ = try await pool.pipeline(
-            [SQL.commitLazily().units[0]] + Self.settling(deliveries, isPublished: isPublished, pause: pause))
+        try await pool.execute(Self.settling(deliveries, isPublished: isPublished, pause: pause).committedLazily)
     }
 
     /// The statements of ``settle(_:isPublished:pause:)``, for a transaction that does more.
     package static func settling(
         _ deliveries: [BacklogDelivery], isPublished: Bool, pause: Duration? = nil
-    ) -> [(PostgresStatement, [PostgresValue])] {
-        Dictionary(grouping: deliveries, by: \.identity.subsystem).sorted { $0.key < $1.key }.map { subsystem, batch in
-            let values: [PostgresValue] = [
-                .text(subsystem), .textArray(batch.map { $0.identity.key }), .timestampArray(batch.map { $0.takenAt }),
-                .bool(isPublished), .milliseconds(pause),
-            ]
-            return (SQL.settleJobs, values)
+    ) -> PostgresQuery<Void> {
+        let batches = Dictionary(grouping: deliveries, by: \.identity.subsystem).sorted { $0.key < $1.key }
+        let queries = batches.map { subsystem, batch in
+            SQL.settleJobs(
+                subsystem: subsystem, keys: batch.map { $0.identity.key }, takenAts: batch.map { $0.takenAt },
+                isPublished: isPublished, pause: pause)
         }
+        return PostgresQuery<[Int]>.all(queries).map { _ in }
     }
 
     /// Puts back picked jobs of one subsystem, for the workers that have their roots.
     package func leave(_ jobs: [(delivery: BacklogDelivery, roots: Set<String>)]) async throws {
         guard let subsystem = jobs.first?.delivery.identity.subsystem else { return }
-        let values: [PostgresValue] = [
-            .text(subsystem), .textArray(jobs.map { $0.delivery.identity.key }),
-            .timestampArray(jobs.map { $0.delivery.takenAt }),
-            .textArray(jobs.map { $0.roots.sorted().joined(separator: ",") }),
-        ]
-        _ = try await pool.pipeline([SQL.commitLazily().units[0], (SQL.leaveJobs, values)])
+        let query = SQL.leaveJobs(
+            subsystem: subsystem, keys: jobs.map { $0.delivery.identity.key },
+            takenAts: jobs.map { $0.delivery.takenAt },
+            roots: jobs.map { $0.roots.sorted().joined(separator: ",") })
+        try await pool.execute(query.committedLazily)
     }
 
     package func backlogStates(of subsystems: [String]) async throws -> [String: BacklogState] {
         var states: [String: BacklogState] = [:]
-        for row in try await pool.execute(SQL.backlogStates, [.textArray(subsystems)]) {
-            states[try row.get(0, as: String.self)] = BacklogState(
-                isUsed: try row.get(1), wait: try row.get(2, as: Int64?.self).map { .milliseconds($0) })
+        for row in try await pool.execute(SQL.backlogStates(subsystems: subsystems)) {
+            states[row.name] = BacklogState(isUsed: row.isUsed, wait: row.wait)
         }
         return states
     }

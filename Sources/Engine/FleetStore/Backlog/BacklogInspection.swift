@@ -21,6 +21,18 @@ package struct BacklogRecord: Sendable, Equatable {
 
     package init(_ subsystem: SubsystemRecord) { self.subsystem = subsystem }
 
+    /// From the columns of `SQL.backlogOverview`.
+    init(
+        name: String, mode: SubsystemMode, isRemote: Bool, chooser: String?, startable: Int, waiting: Int, running: Int,
+        oldestSeconds: Double, blockedGroups: Int, workers: Int, unservedTypes: [String], unservedRoots: [String]
+    ) {
+        self.init(SubsystemRecord(name: name, mode: mode, isRemote: isRemote, chooser: chooser))
+        (self.waiting, ready, self.running, self.workers) = (waiting, startable, running, workers)
+        (self.blockedGroups, self.oldestSeconds, self.unservedRoots) = (blockedGroups, oldestSeconds, unservedRoots)
+        // A feature with a chooser reports itself which jobs no worker can take.
+        if chooser == nil { self.unservedTypes = unservedTypes }
+    }
+
     package var isEmpty: Bool { waiting + running + blockedGroups == 0 }
 }
 
@@ -46,39 +58,41 @@ package struct BlockedGroup: Codable, Sendable, Equatable {
 }
 
 /// Where a job stands in the backlog.
-package struct BacklogPlace: Decodable, Sendable {
+package struct BacklogPlace: Sendable {
     /// See `gaia.backlog`.
-    package enum State: String, Decodable, Sendable { case new, behind, ready, taken, away, limited, blocked, replaced }
+    package enum State: String, PostgresText, Sendable {
+        case new, behind, ready, taken, away, limited, blocked, replaced
+    }
 
     /// Counts stop here: this value means this many or more.
     package static let countMax = 100_000
 
     package let state: State
     package let group: String?
-    /// The key of the first job of its group, which can be its own.
-    package let firstKey: String?
+    package let hasSubject: Bool
+    /// Nobody takes it before this time. For a debounced job, that is the end of its quiet time.
+    package let notBefore: String?
+    package let isDebounced: Bool
+    /// Who has taken it.
+    package let worker: String?
     /// Earlier jobs: those of its group while it is behind, and those of its subject, priority and type while it is ready.
     package let ahead: Int
     /// The jobs that it blocks.
     package let behind: Int
+    /// The key of the first job of its group, which can be its own.
+    package let firstKey: String?
     /// The key of the job that runs in its place.
     package let replacingKey: String?
-    /// Nobody takes it before this time. For a debounced job, that is the end of its quiet time.
-    package let notBefore: String?
-    package let isDebounced: Bool
     /// The limit that it waits for.
     package let limit: String?
-    /// Who has taken it.
-    package let worker: String?
     /// Whether a live worker runs its type.
     package let isServed: Bool
     /// Its roots, if a worker has left it to the others, and whether a live worker of its type has them.
     package let roots: [String]
     package let hasRoots: Bool
-    package let hasSubject: Bool
-    package let weight: Double
     /// The ready and the running jobs of its subject, and the running jobs of its subsystem.
     package let subjectWaiting, subjectRunning, running: Int
+    package let weight: Double
     /// Whether jobs with a higher priority are ready, and whether other subjects have ready jobs with its priority.
     package let hasHigher, hasOthers: Bool
 }
@@ -86,38 +100,25 @@ package struct BacklogPlace: Decodable, Sendable {
 extension FleetStore {
     /// The backlogs of the subsystems that are fair or have used theirs, sorted by name.
     package func backlogs(countMax: Int = FleetOverview.countMax) async throws -> [BacklogRecord] {
-        let rows = try await pool.execute(SQL.backlogOverview, [.limit(countMax)])
-        return try zip(rows, rows.records(SubsystemRecord.self)).map { row, subsystem in
-            var backlog = BacklogRecord(subsystem)
-            (backlog.waiting, backlog.ready) = (try row.get("waiting"), try row.get("startable"))
-            (backlog.running, backlog.workers) = (try row.get("running"), try row.get("workers"))
-            backlog.blockedGroups = try row.get("blocked_groups")
-            backlog.oldestSeconds = try row.get("oldest_seconds")
-            backlog.unservedRoots = try row.get("unserved_roots")
-            // A feature with a chooser reports itself which jobs no worker can take.
-            if backlog.subsystem.chooser == nil { backlog.unservedTypes = try row.get("unserved_types") }
-            return backlog
-        }
+        try await pool.execute(SQL.backlogOverview(countMax: countMax))
     }
 
     /// The subjects with the most jobs. In a backlog of more than ``FleetOverview/countMax`` jobs, counts are lower bounds.
     package func subjects(in subsystem: String, only subject: String? = nil, atMost limit: Int) async throws
         -> [SubjectBacklog]
     {
-        let arguments: [PostgresValue] = [
-            .text(subsystem), .optional(subject), .limit(limit), .limit(FleetOverview.countMax),
-        ]
-        return try await pool.execute(SQL.backlogSubjects, arguments).records(SubjectBacklog.self)
+        try await pool.execute(
+            SQL.backlogSubjects(subsystem: subsystem, countMax: FleetOverview.countMax, subject: subject, limit: limit))
     }
 
     /// The oldest first.
     package func blockedGroups(in subsystem: String, atMost limit: Int) async throws -> [BlockedGroup] {
-        let values: [PostgresValue] = [.text(subsystem), .limit(limit), .limit(FleetOverview.countMax)]
-        return try await pool.execute(SQL.backlogBlocked, values).records(BlockedGroup.self)
+        try await pool.execute(
+            SQL.backlogBlocked(subsystem: subsystem, countMax: Int64(FleetOverview.countMax), limit: Int64(limit)))
     }
 
     func place(of job: JobIdentity) async throws -> BacklogPlace? {
-        try await pool.execute(SQL.backlogPlace, job.values + [.limit(BacklogPlace.countMax)])
-            .records(BacklogPlace.self).first
+        try await pool.execute(
+            SQL.backlogPlace(subsystem: job.subsystem, key: job.key, countMax: BacklogPlace.countMax))
     }
 }

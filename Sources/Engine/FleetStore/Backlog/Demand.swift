@@ -1,7 +1,7 @@
 import PostgresClient
 
 /// How much work a subsystem has for workers.
-package struct Demand: Decodable, Sendable {
+package struct Demand: Sendable {
     package let subsystem: String
     /// The jobs that a free worker could start now, and those that run.
     package let ready, running: Int
@@ -17,16 +17,15 @@ package struct Demand: Decodable, Sendable {
 extension FleetStore {
     /// The subsystems whose queues were declared.
     package func knownSubsystems() async throws -> [String] {
-        try await pool.execute(SQL.knownSubsystems, []).map { try $0.get(0, as: String.self) }
+        try await pool.execute(SQL.knownSubsystems())
     }
 
     /// - Parameter queued: the state of the subsystem's queue; nil if the broker does not answer.
     /// - Returns: nil if it is not known without the broker.
     package func demand(of subsystem: String, queued: (messages: Int, consumers: Int)?) async throws -> Demand? {
-        let values: [PostgresValue] = [
-            .text(subsystem), queued.map { .int64(Int64($0.messages)) } ?? .null,
-            queued.map { .int64(Int64($0.consumers)) } ?? .null, .int32(Int32(Demand.countMax)),
-        ]
-        return try await pool.execute(SQL.measureDemand, values).records(Demand.self).first
+        try await pool.execute(
+            SQL.measureDemand(
+                messages: queued.map { Int64($0.messages) }, consumers: queued.map { Int64($0.consumers) },
+                countMax: Demand.countMax, subsystem: subsystem))
     }
 }

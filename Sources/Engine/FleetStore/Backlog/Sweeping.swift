@@ -5,7 +5,7 @@ import PostgresClient
 extension FleetStore {
     /// The subsystems that have used the backlog.
     package func sweptSubsystems() async throws -> [String] {
-        try await pool.execute(SQL.sweptSubsystems).map { try $0.get(0) }
+        try await pool.execute(SQL.sweptSubsystems())
     }
 
     /// Ends the deliveries of workers that are gone, and lets groups go on whose discarded job an operator has dropped.
@@ -13,18 +13,18 @@ extension FleetStore {
     /// - Returns: how many deliveries it has ended.
     @discardableResult
     package func sweepBacklog(of subsystem: String, term: Int64) async throws -> Int {
-        try await pool.execute(SQL.sweepBacklog, [.int64(term), .text(subsystem)]).first?.get(0, as: Int.self) ?? 0
+        try await pool.execute(SQL.sweepBacklog(subsystem: subsystem, term: term)) ?? 0
     }
 
     /// Jobs that have ended without a worker, and are still in the backlog.
     package func endedInBacklog(atMost limit: Int) async throws -> [JobIdentity] {
-        try await pool.execute(SQL.endedInBacklog, [.limit(limit)]).map { try $0.identity() }
+        try await pool.execute(SQL.endedInBacklog(limit: limit))
     }
 
     /// Removes these jobs from the backlog if they have ended and no worker has taken them, so that their groups go on.
     package func settleEnded(_ jobs: [JobIdentity], term: Int64) async throws {
         for (subsystem, jobs) in Dictionary(grouping: jobs, by: \.subsystem) {
-            try await pool.execute(SQL.settleEnded, [.int64(term), .text(subsystem), .textArray(jobs.map(\.key))])
+            try await pool.execute(SQL.settleEnded(subsystem: subsystem, keys: jobs.keys, term: term))
         }
     }
 }

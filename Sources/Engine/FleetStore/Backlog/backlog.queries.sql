@@ -1,12 +1,10 @@
 -- What workers do with the backlog: store delivered jobs, pick jobs, and settle them. The rules are in backlog.functions.sql.
 
--- name: storeJobs
+-- name: storeJobs :many
+-- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], @deadlines_ms[]
+-- null: @runs[], @groups[], @debounces_ms[], @debounces_max_ms[], @delays_ms[], @expires_ats[], refusal
 -- Stores delivered jobs, and locks those that are stored already. Returns the jobs that are new or can start, and those that we refuse.
 -- We refuse a new job that would expire during its delay, or that has a priority or group in a subsystem whose mode is not 'fair'.
--- One array per column, with one element per job: $1 subsystems, $2 keys, $3 types, $4 payloads, $5 reply-tos, $6 correlation ids,
--- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 repeatable, $12 backoffs, $13 publish times,
--- $14 deadlines, $15 runs, $16 priorities, $17 groups, $18 whether the group skips, $19 quiet times, $20 longest delays,
--- $21 delays, $22 expiries
 with arrived as materialized (
     select given.*, not_before, case
         when priority = 0 and group_name is null and not_before is null
@@ -14,9 +12,10 @@ with arrived as materialized (
         when not_before >= expires_at then 'expiry'
         when (priority <> 0 or group_name is not null) and not gaia.is_fair(subsystem) then 'mode' end as refusal
     from unnest(
-        $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::int4[],
-        $11::bool[], $12::text[], $13::timestamptz[], $14::int8[], $15::text[], $16::int4[], $17::text[], $18::bool[],
-        $19::int8[], $20::int8[], $21::int8[], $22::timestamptz[]
+        @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
+        @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @repeatable::bool[], @backoffs::text[],
+        @published_ats::timestamptz[], @deadlines_ms::int8[], @runs::text[], @priorities::int4[], @groups::text[], @group_skips::bool[],
+        @debounces_ms::int8[], @debounces_max_ms::int8[], @delays_ms::int8[], @expires_ats::timestamptz[]
     ) as given (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
         published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms, delay_ms, expires_at)
     cross join lateral (select now() + gaia.from_ms(delay_ms) as not_before) delayed
@@ -39,14 +38,15 @@ select subsystem, key, null as refusal from stored
 union all
 select subsystem, key, refusal from arrived where refusal is not null;
 
--- name: admitStored
+-- name: admitStored :count
+-- null: @reply_tos[], @correlation_ids[]
 -- Puts the jobs that `SQL.storeJobs` has just stored in this transaction into the backlog, in order of arrival. Delayed jobs are scheduled
 -- instead. If a message repeats a job but has another reply address, we save that address in gaia.waiter and send the result there too.
--- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
 with stored as materialized (
     select given.*, job.finished_at, job.not_before, (given.reply_to, coalesce(given.correlation_id, given.key))
         is distinct from (job.reply_to, coalesce(job.correlation_id, given.key)) as is_repeat
-    from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as given (subsystem, key, reply_to, correlation_id, number)
+    from unnest(@subsystems::text[], @keys::text[], @reply_tos::text[], @correlation_ids::text[])
+        with ordinality as given (subsystem, key, reply_to, correlation_id, number)
     cross join lateral (
         -- The test of `xmin` keeps only the jobs that `SQL.storeJobs` has inserted or updated in this transaction.
         select reply_to, correlation_id, finished_at, not_before from gaia.job
@@ -80,50 +80,55 @@ from (select subsystem, array_agg(key order by number) as keys from stored group
 where (select count(*) from noted) + (select count(*) from erased) + (select count(*) from placed) >= 0
   and (select set_config('lock_timeout', '1s', true)) is not null;
 
--- name: pickJobs
--- $1 subsystem, $2 types or null; for each request: $3 workers, $4 epochs, $5 request ids, $6 how many; $7, $8 the range of priorities;
--- $9 the roots that the workers lack
+-- name: pickJobs :one
+-- null: @types, wait_ms
+-- @workers, @epochs, @requests and @wanted have one element for each request. @types: null for all. @lacks: the roots that the workers
+-- lack.
 select cardinality(keys) as picked, wait_ms
-from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4, $9::text[]);
+from gaia.pick(
+    the_subsystem => @subsystem, types => @types::text[], workers => @workers::int8[], epochs => @epochs::int4[],
+    requests => @requests::text[], wanted => @wanted::int4[], priority_min => @priority_min::int4, priority_max => @priority_max::int4,
+    lacks => @lacks::text[]);
 
--- name: takenJobs
+-- name: takenJobs :many
+-- null: reply_to, correlation_id, subject, traceparent, producer, backoff, group_name, run
+-- not null: taken_at
 -- Returns the jobs that were picked for one request of a worker, in starting order.
--- $1 worker, $2 epoch, $3 request id
 select entry.subsystem, entry.key, taken_at, job.type, payload, reply_to, correlation_id, job.subject, traceparent, producer,
     backoff, job.priority, job.group_name, group_skips, claimed_at is null as is_new,
     greatest(0, date_part('epoch', now() - greatest(since, retried_at, due_at)) * 1000)::int8 as age_ms, run, was_abandoned
 from gaia.backlog entry, gaia.job_by_key(entry.subsystem, entry.key) job
-where entry.worker = $1 and entry.epoch = $2 and request = $3
+where entry.worker = @worker and entry.epoch = @epoch and request = @request
 order by taken_at, entry.priority desc, turn;
 
--- name: settleJobs
--- $1 subsystem, $2 keys, $3 when they were taken, $4 whether their results are published, $5 pause in ms or null
-select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, gaia.from_ms($5::int8))::text as nothing,
+-- name: settleJobs :count
+-- null: @pause_ms
+select gaia.settle(@subsystem, @keys::text[], @taken_ats::timestamptz[], @is_published::bool, gaia.from_ms(@pause_ms::int8))::text,
     -- If the jobs are put back with a pause, notify idle workers, so that they look again when it ends.
-    (select pg_notify('gaia_backlog', $1)::text where $5::int8 is not null) as notified;
+    (select pg_notify('gaia_backlog', @subsystem)::text where @pause_ms::int8 is not null) as notified;
 
--- name: leaveJobs
--- $1 subsystem, $2 keys, $3 when they were taken, $4 their roots
-select gaia.leave($1, $2::text[], $3::timestamptz[], $4::text[])::text as nothing;
+-- name: leaveJobs :count
+select gaia.leave(@subsystem, @keys::text[], @taken_ats::timestamptz[], @roots::text[])::text as nothing;
 
--- name: backlogStates
--- $1 subsystems
-select name, gaia.uses_backlog(name) as is_used, gaia.backlog_wait_ms(name) as wait_ms from unnest($1::text[]) as name;
+-- name: backlogStates :many
+-- null: wait_ms
+select name, gaia.uses_backlog(name) as is_used, gaia.backlog_wait_ms(name) as wait_ms from unnest(@subsystems::text[]) as name;
 
--- name: awaitLimits
+-- name: awaitLimits :count
 -- Puts jobs into the backlog to wait for their limits. It only affects jobs that this transaction has just set back to 'queued', so a
--- fenced or repeated completion changes nothing. $1 subsystems, $2 keys, $3 names of limits, $4 units, $5 pauses in ms
+-- fenced or repeated completion changes nothing.
 select gaia.await_limits(subsystem, keys, names, units, pauses)
 from (
     select subsystem, array_agg(key) as keys, array_agg(name) as names, array_agg(units::float8) as units,
         array_agg(gaia.from_ms(pause_ms)) as pauses
-    from unnest($1::text[], $2::text[], $3::text[], $4::bigint[], $5::bigint[]) as given (subsystem, key, name, units, pause_ms)
+    from unnest(@subsystems::text[], @keys::text[], @limits::text[], @units::bigint[], @pauses_ms::bigint[])
+        as given (subsystem, key, name, units, pause_ms)
     where (select state = 'queued' and xmin = pg_current_xact_id()::xid from gaia.job where subsystem = given.subsystem and key = given.key)
     group by subsystem
     order by subsystem
 ) batch;
 
--- name: stageInBacklog
+-- name: stageInBacklog :optional
 -- Moves due jobs into the backlog. Returns no row if the leader's term has ended.
--- $1 term, $2 subsystem, $3 keys, $4 due times, $5 the ms after which to look again at a job that is still running
-select gaia.stage_in_backlog($2, $3, $4, gaia.from_ms($5::int8)) from gaia.leader where term = $1;
+-- @recheck_ms: when to look again at a job that is still running.
+select gaia.stage_in_backlog(@subsystem, @keys, @due_ats, gaia.from_ms(@recheck_ms::int8)) from gaia.leader where term = @term;

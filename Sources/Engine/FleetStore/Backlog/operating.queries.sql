@@ -1,32 +1,36 @@
 -- How operators see and change the backlog of a subsystem.
 
--- name: weightSet
+-- name: weightSet :one
 -- Sets a subject's weight. The default weight of 1 is not stored. Returns false if the subsystem has too many weights.
--- $1 subsystem, $2 subject, $3 weight, $4 how many weights a subsystem can have
 with removed as (
-    delete from gaia.subject_weight where subject = $2 and subsystem = $1 and $3::float8 = 1
+    delete from gaia.subject_weight where subject = @subject and subsystem = @subsystem and @weight::float8 = 1
 ), stored as (
     insert into gaia.subject_weight (subsystem, subject, weight)
-    select $1, $2, $3
-    where $3 <> 1 and (select count(*) from gaia.subject_weight where subsystem = $1 and subject <> $2) < $4::int8
+    select @subsystem, @subject, @weight
+    where @weight <> 1
+      and (select count(*) from gaia.subject_weight where subsystem = @subsystem and subject <> @subject) < @weights_max::int8
     on conflict (subject, subsystem) do update set weight = excluded.weight
     returning 1
 )
-select $3 = 1 or exists (select from stored);
+select @weight = 1 or exists (select from stored);
 
--- name: weightList
--- $1 subsystem, $2 maximum number of rows
-select subject, weight from gaia.subject_weight where subsystem = $1 order by subject limit $2;
+-- name: weightList :many
+-- returns: SubjectWeight
+select subject, weight from gaia.subject_weight where subsystem = @subsystem order by subject limit @limit;
 
--- name: backlogOverview
+-- name: skipBlocked :one
+select gaia.skip_blocked(@subsystem, @key);
+
+-- name: backlogOverview :many
+-- returns: BacklogRecord
 -- Summarizes the backlog of each subsystem that is in the mode 'fair' or has used its backlog. Each subquery sorts like its index, so that
 -- PostgreSQL uses that index and reads no rows of other subsystems.
--- $1 the number of rows at which each count stops
+-- Each count stops at @count_max.
 select name, mode, is_remote, chooser, ready.startable,
-    least($1::int8, ready.jobs + (select count(*) from gaia.unready_jobs(name, $1))) as waiting,
-    (select count(*) from gaia.taken_jobs(name, $1)) as running,
+    least(@count_max::int8, ready.jobs + (select count(*) from gaia.unready_jobs(name, @count_max))) as waiting,
+    (select count(*) from gaia.taken_jobs(name, @count_max)) as running,
     coalesce(greatest(0, date_part('epoch', now() - least(ready.since, oldest.since))), 0) as oldest_seconds,
-    (select count(*) from gaia.blocked_jobs(name, $1)) as blocked_groups,
+    (select count(*) from gaia.blocked_jobs(name, @count_max)) as blocked_groups,
     (select count(*) from gaia.worker
         where state <> 'gone' and lease_until > now() and worker.mode <> 'intake' and subsystem.name = any (subsystems)) as workers,
     -- List the types that have ready jobs but no worker. A worker may still be starting, so a job of the type must have waited for 10 s.
@@ -56,17 +60,18 @@ cross join lateral (
         select since, not exists (select from gaia.pause where scope in ('*', name)) and type not in (select scope from gaia.pause)
             and subject not in (
                 select subject from gaia.lane where subsystem = name and opens_at is not null order by opens_at limit 10000) as can_start
-        from gaia.backlog where subsystem = name and state = 'ready' order by subject, priority, type, roots, turn limit $1
+        from gaia.backlog where subsystem = name and state = 'ready' order by subject, priority, type, roots, turn limit @count_max
     ) entry
 ) ready
--- If the count above stopped at $1, it may have missed the oldest job. So we also look at the first jobs of the lanes (per-subject queues).
+-- If the count above stopped at @count_max, it may have missed the oldest job. So we also look at the first jobs of the lanes
+-- (per-subject queues).
 cross join lateral (
     select min(entry.since) as since
     from (
         select * from (
             select subject, priority, type, roots, head from gaia.lane
-            where ready.jobs = $1 and subsystem = name and head is not null and opens_at is null
-            order by type, generation desc, priority desc, pass limit $1
+            where ready.jobs = @count_max and subsystem = name and head is not null and opens_at is null
+            order by type, generation desc, priority desc, pass limit @count_max
         ) lane
         where not exists (select from gaia.pause where scope in ('*', name)) and type not in (select scope from gaia.pause)
         order by head limit 10
@@ -75,117 +80,130 @@ cross join lateral (
 where mode = 'fair' or exists (select from gaia.backlog_clock where subsystem = name)
 order by name;
 
--- name: backlogSubjects
+-- name: backlogSubjects :many
+-- returns: SubjectBacklog
+-- null: @subject
 -- Lists the subjects with the most jobs. An exact answer would read the whole backlog. So we count only likely subjects: those with the
 -- oldest ready jobs, and those with the most running or waiting jobs in a sample.
--- $1 subsystem, $2 one subject or null for all, $3 maximum number of subjects, $4 the number of rows at which each count stops
+-- @subject: null for all. Each count stops at @count_max.
 with sample as materialized (
     select subject, count(*) filter (where state = 'taken') as running, count(*) filter (where state = 'ready') as ready,
         count(*) filter (where state not in ('taken', 'ready')) as held, min(since) filter (where state <> 'taken') as since
     from (
-        (select subject, state, since from gaia.backlog where subsystem = $1::text and state = 'ready' order by subject limit $4::int8)
+        (select subject, state, since from gaia.backlog where subsystem = @subsystem::text and state = 'ready'
+            order by subject limit @count_max::int8)
         union all
-        select subject, state, since from gaia.taken_jobs($1, $4)
+        select subject, state, since from gaia.taken_jobs(@subsystem, @count_max)
         union all
-        select subject, state, since from gaia.unready_jobs($1, $4)
+        select subject, state, since from gaia.unready_jobs(@subsystem, @count_max)
     ) entry
     group by subject
 ), candidate as (
-    select $2::text as subject where $2 is not null
+    select @subject::text as subject where @subject is not null
     union
-    (select subject from sample where $2 is null order by ready + held desc limit $3::int8)
+    (select subject from sample where @subject is null order by ready + held desc limit @limit::int8)
     union
-    (select subject from sample where $2 is null and running > 0 order by running desc limit $3)
+    (select subject from sample where @subject is null and running > 0 order by running desc limit @limit)
     union
     (select subject from (
-        (select subject, head from gaia.lane where subsystem = $1 and head is not null and opens_at is null order by type limit 20 * $4)
+        (select subject, head from gaia.lane where subsystem = @subsystem and head is not null and opens_at is null
+            order by type limit 20 * @count_max)
         union all
-        (select subject, head from gaia.lane where subsystem = $1 and opens_at is not null order by opens_at limit $4)
-    ) lane where $2 is null order by head limit $3)
+        (select subject, head from gaia.lane where subsystem = @subsystem and opens_at is not null order by opens_at limit @count_max)
+    ) lane where @subject is null order by head limit @limit)
 )
 select *
 from (
-    select subject, least($4, counted.jobs + coalesce(sample.held, 0)) as waiting, coalesce(sample.running, 0) as running,
-        gaia.weight_of($1, subject) as weight,
+    select subject, least(@count_max, counted.jobs + coalesce(sample.held, 0)) as waiting, coalesce(sample.running, 0) as running,
+        gaia.weight_of(@subsystem, subject) as weight,
         coalesce(greatest(0, date_part('epoch', now() - least(counted.since, sample.since))), 0) as oldest_seconds
     from candidate
     left join sample using (subject)
     cross join lateral (
         select count(*) as jobs, min(since) as since
         from (
-            select since from gaia.backlog where subsystem = $1 and subject = candidate.subject and state = 'ready'
-            order by priority, type, roots, turn limit $4) entry
+            select since from gaia.backlog where subsystem = @subsystem and subject = candidate.subject and state = 'ready'
+            order by priority, type, roots, turn limit @count_max) entry
     ) counted
 ) listed
-where waiting + running > 0 or $2 is not null
+where waiting + running > 0 or @subject is not null
 order by waiting + running desc, subject
-limit $3;
+limit @limit;
 
--- name: backlogBlocked
+-- name: backlogBlocked :many
+-- returns: BlockedGroup
+-- null: group
 -- Lists the groups that a failed job blocks, the oldest first.
--- $1 subsystem, $2 maximum number of groups, $3 the number at which we stop counting a group's waiting jobs
+-- We stop counting a group's waiting jobs at @count_max.
 select entry.group_name as group, entry.key, job.state, job.token, job.finished_at as since,
-    (select count(*) from gaia.waiting_in_group($1, entry.group_name, $3)) as waiting
-from gaia.blocked_jobs($1, $2) entry, gaia.job_by_key(entry.subsystem, entry.key) job
+    (select count(*) from gaia.waiting_in_group(@subsystem, entry.group_name, @count_max)) as waiting
+from gaia.blocked_jobs(@subsystem, @limit) entry, gaia.job_by_key(entry.subsystem, entry.key) job
 where job.finished_at is not null
 order by entry.position;
 
--- name: backlogPlace
+-- name: backlogPlace :optional
+-- returns: BacklogPlace
+-- null: group, not_before, worker, first_key, replacing_key, limit
 -- Returns what a job in the backlog waits for, and how many jobs are ahead of it.
--- $1 subsystem, $2 key, $3 the number of rows at which each count stops
+-- Each count stops at @count_max.
 select entry.state, entry.group_name as group, entry.subject <> '' as has_subject,
     case when entry.not_before > now() then entry.not_before end as not_before,
-    (select debounce is not null and claimed_at is null from gaia.job_by_key($1, $2)) is true as is_debounced,
+    (select debounce is not null and claimed_at is null from gaia.job_by_key(@subsystem, @key)) is true as is_debounced,
     (select name from gaia.worker where id = entry.worker) as worker,
     case when entry.state in ('new', 'behind') then (first.state not in ('new', 'behind'))::int
-            + (select count(*) from gaia.waiting_in_group($1, entry.group_name, $3) where position < entry.position)
+            + (select count(*) from gaia.waiting_in_group(@subsystem, entry.group_name, @count_max) where position < entry.position)
         when entry.state = 'ready' then (
-            select count(*) from gaia.lane_jobs($1, entry.subject, entry.priority, entry.type, entry.roots, 0, $3) where turn < entry.turn)
+            select count(*) from gaia.lane_jobs(@subsystem, entry.subject, entry.priority, entry.type, entry.roots, 0, @count_max)
+            where turn < entry.turn)
         else 0 end as ahead,
-    (select count(*) from gaia.waiting_in_group($1, entry.group_name, $3) where entry.state = 'blocked') as behind,
+    (select count(*) from gaia.waiting_in_group(@subsystem, entry.group_name, @count_max) where entry.state = 'blocked') as behind,
     first.key as first_key,
     case when entry.state = 'replaced' then coalesce(entry.replaced_by,
-        (select key from gaia.backlog where group_name = entry.group_name and subsystem = $1 and is_replaceable and turn = entry.turn
-            limit 1),
+        (select key from gaia.backlog where group_name = entry.group_name and subsystem = @subsystem and is_replaceable
+            and turn = entry.turn limit 1),
         case when first.turn = entry.turn then first.key end) end as replacing_key,
     case entry.state when 'limited' then entry.limit_name when 'ready' then (
-        select gaia.limit_name($1, type, subject)
+        select gaia.limit_name(@subsystem, type, subject)
         from (values (null, null), (entry.type, null), (null, entry.subject)) as scope (type, subject)
-        where (select room from gaia.limit_room($1, type, subject)) = 0
+        where (select room from gaia.limit_room(@subsystem, type, subject)) = 0
         limit 1) end as limit,
     gaia.is_served(entry.type) as is_served, entry.roots, gaia.is_served(entry.type, entry.roots) as has_roots,
     (select count(*) from (
-        select from gaia.backlog where entry.state = 'ready' and subsystem = $1 and subject = entry.subject and state = 'ready'
-        order by priority limit $3) ready) as subject_waiting,
-    taken.subject_running, taken.running, gaia.weight_of($1, entry.subject) as weight,
+        select from gaia.backlog where entry.state = 'ready' and subsystem = @subsystem and subject = entry.subject and state = 'ready'
+        order by priority limit @count_max) ready) as subject_waiting,
+    taken.subject_running, taken.running, gaia.weight_of(@subsystem, entry.subject) as weight,
     coalesce(lanes.has_higher, false) as has_higher, coalesce(lanes.has_others, false) as has_others
-from gaia.backlog_by_key($1, $2) entry
+from gaia.backlog_by_key(@subsystem, @key) entry
 left join lateral (
-    select key, state, turn from gaia.first_in_group($1, entry.group_name)
+    select key, state, turn from gaia.first_in_group(@subsystem, entry.group_name)
     union all
-    select key, state, turn from gaia.waiting_in_group($1, entry.group_name, 1)
+    select key, state, turn from gaia.waiting_in_group(@subsystem, entry.group_name, 1)
     limit 1
 ) first on true
 cross join lateral (
-    select count(*) as running, count(*) filter (where subject = entry.subject) as subject_running from gaia.taken_jobs($1, $3)
+    select count(*) as running, count(*) filter (where subject = entry.subject) as subject_running
+    from gaia.taken_jobs(@subsystem, @count_max)
 ) taken
 cross join lateral (
     select bool_or(priority > entry.priority) as has_higher, bool_or(priority = entry.priority and subject <> entry.subject) as has_others
-    from gaia.open_types($1) as open (type), gaia.best_lanes($1, open.type, 2)
-    where entry.state = 'ready' and not exists (select from gaia.pause where scope = open.type) and gaia.is_served(open.type, best_lanes.roots)
+    from gaia.open_types(@subsystem) as open (type), gaia.best_lanes(@subsystem, open.type, 2)
+    where entry.state = 'ready' and not exists (select from gaia.pause where scope = open.type)
+      and gaia.is_served(open.type, best_lanes.roots)
 ) lanes;
 
--- name: measureDemand
+-- name: measureDemand :optional
+-- returns: Demand
+-- null: @messages, @consumers
 -- Counts a subsystem's ready and running jobs, workers and slots. Returns no row if its jobs wait in a broker that does not answer.
--- $1 subsystem, $2 messages and $3 consumers of its queue (null if unknown), $4 the number at which each count stops
+-- @messages and @consumers are those of its queue, or null if they are unknown. Each count stops at @count_max.
 select name as subsystem, demand.*, serving.*
-from gaia.subsystem, gaia.measure_demand(subsystem, $2::int8, $3::int8, $4::int4) demand, (
+from gaia.subsystem, gaia.measure_demand(subsystem, @messages::int8, @consumers::int8, @count_max::int4) demand, (
     select count(*) as workers, coalesce(sum(slots), 0)::int8 as slots
     from (
-        select (load -> $1::text -> 'slots')::int8 as slots from gaia.worker
-        where state <> 'gone' and mode = 'push' and $1 = any (subsystems)
+        select (load -> @subsystem::text -> 'slots')::int8 as slots from gaia.worker
+        where state <> 'gone' and mode = 'push' and @subsystem = any (subsystems)
         union all
-        select slots from gaia.remote_load where subsystem = $1
+        select slots from gaia.remote_load where subsystem = @subsystem
     ) workers
 ) serving
-where name = $1 and ($2 is not null or gaia.uses_backlog(name));
+where name = @subsystem and (@messages is not null or gaia.uses_backlog(name));

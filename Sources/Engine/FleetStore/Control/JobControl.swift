@@ -38,7 +38,7 @@ extension FleetStore {
     ///
     /// - Returns: how many jobs it has looked at.
     package func expireJobs(term: Int64, atMost limit: Int) async throws -> Int {
-        try await pool.execute(SQL.expireJobs, [.int64(term), .int32(Int32(limit))]).first?.get(0, as: Int.self) ?? 0
+        try await pool.execute(SQL.expireJobs(limit: limit, term: term)) ?? 0
     }
 
     /// - Parameter step: the step that the decision is about, or nil for the whole job.
@@ -75,13 +75,16 @@ extension FleetStore {
     ///
     /// - Returns: false if the token no longer owns the job.
     package func runAlone(_ identity: JobIdentity, token: Int64) async throws -> Bool {
-        try await !pool.execute(SQL.runAlone, identity.values + [.int64(token)]).isEmpty
+        try await pool.execute(SQL.runAlone(subsystem: identity.subsystem, key: identity.key, token: token)) > 0
     }
 
     /// Stores the progress of running jobs.
     package func note(_ progress: [(identity: JobIdentity, token: Int64, progress: JobProgress)]) async throws {
         if progress.isEmpty { return }
         let claims = progress.map { ClaimID($0.identity, token: $0.token) }
-        try await pool.execute(SQL.progress, claims.values + [.textArray(progress.map { $0.progress.document })])
+        try await pool.execute(
+            SQL.progress(
+                subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens,
+                documents: progress.map { $0.progress.document }))
     }
 }

@@ -39,7 +39,7 @@ package final class DatabaseRecord: Sendable {
         do {
             // The ping would wait for a connection for longer than a health check can take, and so hide the reason.
             if let refusal = pool.status.refusal { throw refusal }
-            try await pool.execute(Self.ping)
+            try await pool.execute(SQL.ping())
         } catch {
             health.worsen(
                 .fail, "the database does not answer: \(error); check that it is running, and check database.url")
@@ -51,8 +51,6 @@ package final class DatabaseRecord: Sendable {
         health.lastSuccess = state.withLock { $0.lastSuccess }
         return health
     }
-
-    private static let ping = PostgresStatement(name: "gaia-ping", sql: "select 1")
 
     /// For `MetricsRegistry.collect(_:)`.
     package func samples(_ pool: PostgresPool) -> [MetricSample] {

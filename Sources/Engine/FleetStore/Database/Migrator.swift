@@ -34,7 +34,7 @@ extension FleetStore {
                 }
                 if !history.isEmpty, !due.isEmpty {
                     progress("locking the tables")
-                    try await session.script(SQL.migrationLockTables.sql)
+                    try await session.script(SQL.migrationLockTables)
                     try await refuseOldWorkers(for: due.map(\.0), in: session)
                 }
                 for (schema, state) in due {
@@ -43,7 +43,7 @@ extension FleetStore {
                 return due.map { $0.0.name }
             }
         }
-        let validations = try await pool.execute(SQL.migrationValidations).map { try $0.get(0, as: String.self) }
+        let validations = try await pool.execute(SQL.migrationValidations())
         if !validations.isEmpty { progress("validating constraints") }
         for validation in validations { try await pool.script(validation) }
         return applied ?? []
@@ -61,11 +61,11 @@ extension FleetStore {
         while true {
             var isLocked = false
             let applied: [String]? = try await pool.withTransaction { session in
-                isLocked = try await session.execute(SQL.migrationLock, [.int64(Self.migrationLock)]).single().get(0)
+                isLocked = try await session.execute(SQL.migrationLock(lock: Self.migrationLock))
                 guard isLocked else { return nil }
-                try await session.script(SQL.migrationBegin.sql)
-                let applied = try await body(session, SchemaHistory(session.execute(SQL.migrationHistory)))
-                try await session.script(SQL.migrationProtect.sql)
+                try await session.script(SQL.migrationBegin)
+                let applied = try await body(session, SchemaHistory(session.execute(SQL.migrationHistory())))
+                try await session.script(SQL.migrationProtect)
                 return applied
             }
             if isLocked { return applied }
@@ -77,9 +77,9 @@ extension FleetStore {
 
     /// A worker checks the schema only when it gets a lease. So the migration must look for live workers that it would break.
     private func refuseOldWorkers(for schemas: [Schema], in session: PostgresSession) async throws {
-        guard try await session.execute(SQL.migrationTableExists, [.text("worker")]).single().get(0) else { return }
-        for row in try await session.execute(SQL.migrationWorkers) {
-            let (name, release): (String, String) = try (row.get("name"), row.get("version"))
+        guard try await session.execute(SQL.migrationTableExists(name: "worker")) else { return }
+        for row in try await session.execute(SQL.migrationWorkers()) {
+            let (name, release) = (row.name, row.version)
             let needed = schemas.map(\.oldestRelease).first { SchemaHistory.isOlder(release, than: $0) }
             guard let needed else { continue }
             let advice = "first stop or upgrade all processes that are older than \(needed)"
@@ -89,45 +89,43 @@ extension FleetStore {
 
     private func apply(migration number: Int, of schema: Schema, in session: PostgresSession) async throws {
         let script = schema.migrations[number - 2]
-        if let index = try await session.execute(SQL.migrationIndex, [.text(schema.namespace), .text(script)]).first {
+        if let index = try await session.execute(SQL.migrationIndex(namespace: schema.namespace, migration: script)) {
             // In another transaction, because the removal of an index on the table of workers would wait for ours forever.
             try await pool.withTransaction { try await refuseOldWorkers(for: [schema], in: $0) }
             // The build runs on a second connection, while this one keeps the lock. It would wait for the snapshot of our last
             // statement, which stays open until we send a script.
             try await session.script("set local idle_in_transaction_session_timeout = 0")
             // A crash can leave a finished index or an invalid one.
-            if try !index.get("is_valid", as: Bool.self) {
-                if let removal = try index.get("removal", as: String?.self) { try await pool.script(removal) }
+            if !index.isValid {
+                if let removal = index.removal { try await pool.script(removal) }
                 try await pool.script(script)
             }
         } else {
-            try await session.script(SQL.migrationLockTables.sql)
+            try await session.script(SQL.migrationLockTables)
             try await refuseOldWorkers(for: [schema], in: session)
             // The whole fleet waits now. So a migration must fail if it reads or rewrites a large table.
             try await session.script("set local statement_timeout = '5s'")
             try await session.script(script)
         }
-        try await session.execute(SQL.migrationRecord, schema.record(version: number) + [.null, .null])
+        try await session.execute(schema.recording(version: number, hasFunctions: false))
     }
 
     private func applyFunctions(of schema: Schema, isNew: Bool, in session: PostgresSession) async throws {
         if isNew {
-            let exists: Bool = try await session.execute(SQL.migrationSchemaExists, [.text(schema.namespace)]).single()
-                .get(0)
+            let exists = try await session.execute(SQL.migrationSchemaExists(schema: schema.namespace))
             try await session.script((exists ? "" : "create schema \(schema.namespace);\n") + schema.tables)
         }
-        let functions: [PostgresValue] = [.int64(schema.functionsHash), .text(schema.functions)]
-        let drops = try await session.execute(SQL.migrationRecord, schema.record(version: schema.version) + functions)
-        for drop in drops { try await session.script(try drop.get(0, as: String.self)) }
+        let drops = try await session.execute(schema.recording(version: schema.version, hasFunctions: true))
+        for drop in drops { try await session.script(drop) }
         if !schema.functions.isEmpty { try await session.script(schema.functions) }
     }
 
     /// - Throws: ``NotReady`` if this program is too old for the database.
     package func schemaStatus(_ schemas: [Schema] = [.engine]) async throws -> SchemaStatus {
-        guard try await pool.execute(SQL.migrationTableExists, [.text("migration")]).single().get(0) else {
+        guard try await pool.execute(SQL.migrationTableExists(name: "migration")) else {
             return .empty
         }
-        let history = try SchemaHistory(await pool.execute(SQL.migrationHistory))
+        let history = try SchemaHistory(await pool.execute(SQL.migrationHistory()))
         let behind = try schemas.filter { try ![.current, .replaced].contains(history.state(of: $0)) }
         if !behind.isEmpty { return .behind(behind.map(\.name)) }
         let ahead = try schemas.filter { try history.state(of: $0) == .replaced }
@@ -136,9 +134,11 @@ extension FleetStore {
 }
 
 extension Schema {
-    /// The first parameters of `SQL.migrationRecord`.
-    fileprivate func record(version: Int) -> [PostgresValue] {
-        [.text(name), .text(namespace), .int64(Int64(version)), .text(release), .text(oldestRelease)]
+    /// Adds a row to `gaia.migration`, and returns the statements that drop the functions that are gone.
+    fileprivate func recording(version: Int, hasFunctions: Bool) -> PostgresQuery<[String]> {
+        SQL.migrationRecord(
+            name: name, namespace: namespace, version: version, release: release, oldestRelease: oldestRelease,
+            functionsHash: hasFunctions ? functionsHash : nil, functions: hasFunctions ? functions : nil)
     }
 }
 
@@ -154,16 +154,11 @@ private struct SchemaHistory {
         case replaced
     }
 
-    private var rows: [String: [(version: Int, release: String, oldestRelease: String, functions: Int64?)]] = [:]
+    private let rows: [String: [SQL.MigrationHistoryRow]]
 
     var isEmpty: Bool { rows.isEmpty }
 
-    init(_ found: PostgresRows) throws {
-        for row in found {
-            rows[try row.get("name"), default: []].append(
-                try (row.get("version"), row.get("release"), row.get("oldest_release"), row.get("functions_hash")))
-        }
-    }
+    init(_ found: [SQL.MigrationHistoryRow]) { rows = Dictionary(grouping: found, by: \.name) }
 
     func state(of schema: Schema) throws -> State {
         guard let applied = rows[schema.name], let last = applied.last else { return .missing }
@@ -173,12 +168,12 @@ private struct SchemaHistory {
                     + "'\(schema.name)'; install \(row.oldestRelease) or later")
         }
         if last.version < schema.version { return .migrating(last.version + 1) }
-        if last.functions == schema.functionsHash { return .current }
+        if last.functionsHash == schema.functionsHash { return .current }
         if Self.isOlder(last.release, than: schema.release) { return .outdated }
         if Self.isOlder(schema.release, than: last.release) || last.version > schema.version { return .replaced }
         // Two builds of one release have different functions. The build that came to the database first counts as the older one.
-        let wasApplied = applied.contains { $0.functions == schema.functionsHash }
-        return wasApplied && last.functions != nil ? .replaced : .outdated
+        let wasApplied = applied.contains { $0.functionsHash == schema.functionsHash }
+        return wasApplied && last.functionsHash != nil ? .replaced : .outdated
     }
 
     /// Compares versions such as 0.10.2, without a suffix such as `-rc.1`.

@@ -16,25 +16,24 @@ extension FleetStore {
 
     /// The oldest events; none if the term has ended.
     package func outbox(atMost limit: Int, term: Int64) async throws -> [OutboxEvent] {
-        try await pool.execute(SQL.outboxRead, [.int64(term), .limit(limit)]).map { row in
-            let (id, type): (Int64, String) = try (row.get("id"), row.get("type"))
-            let data = try RawJSON(row.get("data", as: String.self)).members ?? []
-            let time: String = try row.get("at")
-            return try OutboxEvent(
-                id: id, topic: row.get("topic"), type: type, isMandatory: row.get("is_mandatory"),
+        try await pool.execute(SQL.outboxRead(term: term, limit: limit)).map { row in
+            let data = try RawJSON(row.data).members ?? []
+            let time = row.at.iso8601
+            return OutboxEvent(
+                id: row.id, topic: row.topic, type: row.type, isMandatory: row.isMandatory,
                 document: CloudEvent.document(
                     // The number alone is issued again after a restore.
-                    id: "\(id)/\(time)", source: "outbox", type: type, subject: row.get("subject"), time: time
+                    id: "\(row.id)/\(time)", source: "outbox", type: row.type, subject: row.subject, time: time
                 ) { json in for (name, value) in data { json.member(named: name, json: value.text) } })
         }
     }
 
     /// Lets later events overtake these, which the broker has refused.
     package func postpone(_ events: [OutboxEvent]) async throws {
-        if !events.isEmpty { try await pool.execute(SQL.outboxPostpone, [.int64Array(events.map(\.id))]) }
+        if !events.isEmpty { try await pool.execute(SQL.outboxPostpone(ids: events.map(\.id))) }
     }
 
     package func published(_ events: [OutboxEvent]) async throws {
-        if !events.isEmpty { try await pool.execute(SQL.outboxDelete, [.int64Array(events.map(\.id))]) }
+        if !events.isEmpty { try await pool.execute(SQL.outboxDelete(ids: events.map(\.id))) }
     }
 }

@@ -37,8 +37,7 @@ extension FleetStore {
     }
 
     private func checkReady(_ configuration: PostgresConfiguration, schemas: [Schema], logger: Logger) async throws {
-        guard try await PostgresDedicated.probe(configuration, with: SQL.writable, logger: logger).single().get(0)
-        else {
+        guard try await PostgresDedicated.probe(configuration, with: SQL.writable(), logger: logger) else {
             throw PostgresError(
                 kind: .server(sqlState: "25006"),
                 message: "it is read-only; switch default_transaction_read_only off, or connect to the primary")
@@ -61,9 +60,9 @@ extension FleetStore {
         do {
             let session = try await connection.connect()
             guard connection.hasDirectURL else { return session }
-            let mark = PostgresValue.int64(.random(in: .min ... .max))
-            try await session.execute(SQL.markSession, [mark])
-            if try await pool.execute(SQL.findSession, [mark]).single().get(0) { return session }
+            let mark = Int64.random(in: .min ... .max)
+            try await session.execute(SQL.markSession(mark: mark))
+            if try await pool.execute(SQL.findSession(mark: mark)) { return session }
             throw PostgresError(
                 kind: .invalidConfiguration,
                 message: "the direct URL leads to another database or server than database.url")

@@ -1,17 +1,16 @@
 -- Applies schemas and records them: see Migrator.swift.
 
--- name: migrationLock
+-- name: migrationLock :one
 -- If a migration was killed while it built an index, the server can still build it, or wait to begin. That counts as a taken lock.
-select pg_try_advisory_xact_lock($1::int8) and not exists (
+select pg_try_advisory_xact_lock(@lock::int8) and not exists (
     select from pg_stat_activity
     where datname = current_database() and application_name = current_setting('application_name')
         and (pid in (select pid from pg_stat_progress_create_index) or state = 'active' and query ~ '(?n)^[a-z ]+ index concurrently '));
 
--- name: migrationSchemaExists
--- $1 schema
-select to_regnamespace($1::text) is not null;
+-- name: migrationSchemaExists :one
+select to_regnamespace(@schema::text) is not null;
 
--- name: migrationBegin
+-- name: migrationBegin :script
 set local client_min_messages = warning;
 -- Otherwise a role that can create functions in the schema public could have one of them called with the owner's rights.
 set local search_path = pg_catalog, pg_temp;
@@ -48,7 +47,7 @@ begin
         where pg_class.oid = 'gaia.migration'::regclass and grantee <> relowner and privilege_type <> 'SELECT');
 end $$;
 
--- name: migrationProtect
+-- name: migrationProtect :script
 -- The functions belong to the engine's schema, which the database may not have yet.
 do $$
 begin
@@ -60,48 +59,49 @@ begin
     end if;
 end $$;
 
--- name: migrationTableExists
-select to_regclass('gaia.' || $1) is not null;
+-- name: migrationTableExists :one
+select to_regclass('gaia.' || @name) is not null;
 
--- name: migrationHistory
+-- name: migrationHistory :many
 select name, version, release, oldest_release, functions_hash from gaia.migration order by id;
 
--- name: migrationWorkers
+-- name: migrationWorkers :many
 select name, version from gaia.worker where state <> 'gone' and lease_until > now() and mode <> 'remote' order by name;
 
--- name: migrationIndex
+-- name: migrationIndex :optional
+-- null: removal
 -- Returns a row if a migration builds an index concurrently.
--- $1 namespace, $2 the migration
 select case when to_regclass(index) is not null then 'drop index concurrently ' || index end as removal,
     exists (select from pg_index where indexrelid = to_regclass(index) and indisvalid) as is_valid
-from (select $1::text || '.' || substring($2::text from '(?n)^create (?:unique )?index concurrently (\w+)')) named (index)
+from (select @namespace::text || '.' || substring(@migration::text from '(?n)^create (?:unique )?index concurrently (\w+)')) named (index)
 where index is not null;
 
--- name: migrationRecord
+-- name: migrationRecord :many
+-- null: @functions_hash, @functions
 -- Records a migration, or that functions were applied. For functions, it returns `drop` statements for those that are gone or have a new
 -- signature, and also for such views and triggers. All others are replaced in place, so they keep their privileges, and running calls do
 -- not fail.
--- $1 name, $2 namespace, $3 version, $4 release, $5 oldest release, $6 hash of the functions, $7 the functions
 with recorded as (
     insert into gaia.migration (id, name, namespace, version, release, oldest_release, functions_hash, signatures)
     values ((select coalesce(max(id), 0) + 1 from gaia.migration),
-        $1, $2, greatest($3::int8, (select max(version) from gaia.migration where name = $1)), $4, $5, $6, array(
+        @name, @namespace, greatest(@version::int4, (select max(version) from gaia.migration where name = @name)),
+        @release, @oldest_release, @functions_hash, array(
         select regexp_replace(coalesce(
                 'function ' || substring(definition from '^function (.*?)\slanguage\s'),
                 substring(definition from '^(?:recursive )?(view [\w.]+)'),
                 substring(definition from 'trigger \w+') || substring(definition from '\son\s+\w+\.\w+')),
             '\s+', ' ', 'g')
-        from regexp_split_to_table(regexp_replace(e'\n' || $7::text, '--[^\n]*', '', 'g'), '\ncreate (or replace )?') definition
+        from regexp_split_to_table(regexp_replace(e'\n' || @functions::text, '--[^\n]*', '', 'g'), '\ncreate (or replace )?') definition
         where definition ~ '^(function|(recursive )?view|(constraint )?trigger) '))
     returning signatures
 )
 select regexp_replace(signature, '^(\w+) ([^(]*).*', 'drop \1 if exists \2')
-from unnest((select signatures from gaia.migration where name = $1 and functions_hash is not null order by id desc limit 1))
+from unnest((select signatures from gaia.migration where name = @name and functions_hash is not null order by id desc limit 1))
     with ordinality as previous (signature, place), recorded
-where $7::text is not null and signature <> all (recorded.signatures)
+where @functions::text is not null and signature <> all (recorded.signatures)
 order by place desc;
 
--- name: migrationValidations
+-- name: migrationValidations :many
 -- Returns one statement for each table that has unvalidated constraints. It validates all of them in one scan.
 select format('alter table %s %s', conrelid::regclass,
     string_agg(format('validate constraint %I', conname), ', ' order by conname))
@@ -109,7 +109,7 @@ from pg_constraint
 where connamespace in (select to_regnamespace(namespace) from gaia.migration) and not convalidated
 group by conrelid;
 
--- name: migrationLockTables
+-- name: migrationLockTables :script
 -- Locks all views and tables before a migration changes them. Locking them one by one as needed could deadlock with the running fleet.
 -- While we wait for a lock, all other statements on that table queue up behind us. So each try waits at most 200 ms for a lock, and
 -- then we pause to let them continue.

@@ -205,5 +205,5 @@ extension FleetStore {
     }
 
     /// The time of the database.
-    package func now() async throws -> PostgresTimestamp { try await pool.execute(SQL.now).single().get(0) }
+    package func now() async throws -> PostgresTimestamp { try await pool.execute(SQL.now()) }
 }

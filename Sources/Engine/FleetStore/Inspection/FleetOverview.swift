@@ -71,7 +71,7 @@ extension FleetStore {
         overview.timelineChange = try await pool.execute(SQL.timelineChange).records(TimelineChange.self).first
         overview.tableLock = try await tableLock()
         overview.oldestJobWriter = try await pool.execute(SQL.oldestJobWriter).records(DatabaseSession.self).first
-        overview.vanished = try await pool.execute(SQL.vanished).map { try $0.get(0) }
+        overview.vanished = try await pool.execute(SQL.vanished())
         overview.unpublished = try await unpublishedGroups()
         overview.schedules = try await scheduleProblems()
         return overview

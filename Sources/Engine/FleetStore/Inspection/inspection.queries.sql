@@ -155,7 +155,7 @@ lateral (
 where ended > began or ended = began and name is not null
 order by position, began, step;
 
--- name: jobPages
+-- name: jobPages :one
 -- The number of pages in the job table.
 select pg_relation_size('gaia.job') / current_setting('block_size')::int8;
 

@@ -1,5 +1,4 @@
 import FleetModel
-import PostgresClient
 
 /// Names one claim of a job.
 package struct ClaimID: Sendable, Hashable {
@@ -8,13 +7,19 @@ package struct ClaimID: Sendable, Hashable {
 
     package init(_ identity: JobIdentity, token: Int64) { (self.identity, self.token) = (identity, token) }
 
-    /// From the columns subsystem, key and token.
-    package init(_ row: PostgresRow) throws { try self.init(row.identity(), token: row.get(2)) }
+    package init(subsystem: String, key: String, token: Int64) {
+        self.init(JobIdentity(subsystem: subsystem, key: key), token: token)
+    }
 }
 
+/// Statements take a batch as one array per column.
 extension [ClaimID] {
-    /// Subsystems, keys and tokens.
-    package var values: [PostgresValue] {
-        [.textArray(map(\.identity.subsystem)), .textArray(map(\.identity.key)), .int64Array(map(\.token))]
-    }
+    package var subsystems: [String] { map(\.identity.subsystem) }
+    package var keys: [String] { map(\.identity.key) }
+    package var tokens: [Int64] { map(\.token) }
+}
+
+extension [JobIdentity] {
+    package var subsystems: [String] { map(\.subsystem) }
+    package var keys: [String] { map(\.key) }
 }

@@ -145,20 +145,32 @@ extension FleetStore {
 
     /// Runs `SQL.claimNew` once. A job that was not claimed gets nil.
     private func claimNew(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer?] {
-        let rows = try await lockingJobs(SQL.claimNew, owner.values + Self.plainColumns(requests))
-        return try Self.answers(to: requests, in: rows) { row, request in
-            if let end = try row.get(3, as: PostgresTimestamp?.self) {
+        let rows = try await lockingJobs(Self.claimingNew(requests, by: owner))
+        return Self.answers(to: requests, in: rows) { row, request in
+            if let end = row.finishedAt {
                 let job = request.job
                 return .ended(
                     JobResult(
                         identity: job.identity, type: job.type.name, state: .cancelled, attempt: 0,
-                        finishedAt: end.iso8601, output: nil, error: try row.get(4)))
+                        finishedAt: end.iso8601, output: nil, error: row.error))
             }
             return .claimed(
                 Ownership(
-                    token: try row.get(2), attempt: 1, attemptsMax: request.attemptsMax, remaining: nil,
-                    wait: try row.get(5, as: Int64?.self).map { .microseconds($0) }))
+                    token: row.token, attempt: 1, attemptsMax: request.attemptsMax, remaining: nil,
+                    wait: row.waitUs.map { .microseconds($0) }))
         }
+    }
+
+    static func claimingNew(_ requests: [ClaimRequest], by owner: WorkerEpoch) -> PostgresQuery<[SQL.ClaimNewRow]> {
+        SQL.claimNew(
+            worker: owner.worker, epoch: owner.epoch,
+            subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
+            types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
+            replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
+            subjects: requests.map { $0.job.subject }, traceparents: requests.map { $0.job.traceparent },
+            producers: requests.map { $0.job.producer }, attemptsMax: requests.map { $0.attemptsMax },
+            repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
+            publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) })
     }
 
     /// Runs `SQL.claim` once. A job that was not claimed gets nil.
@@ -167,21 +179,29 @@ extension FleetStore {
     package func claim(_ requests: [ClaimRequest], by owner: WorkerEpoch, replacing unanswered: [ClaimID]) async throws
         -> [ClaimAnswer?]
     {
-        let replaced = PostgresValue.textArray(unanswered.map { "\($0.token)/\($0.identity)" })
-        let rows = try await lockingJobs(SQL.claim, owner.values + Self.columns(requests) + [replaced])
-        return try Self.answers(to: requests, in: rows) { try Self.claimed($0, $1.job) }
+        let query = SQL.claim(
+            subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
+            types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
+            replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
+            subjects: requests.map { $0.job.subject }, traceparents: requests.map { $0.job.traceparent },
+            producers: requests.map { $0.job.producer }, attemptsMax: requests.map { $0.attemptsMax },
+            repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
+            publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) },
+            deadlines: requests.map { $0.job.deadline }, runs: requests.map { $0.job.run },
+            worker: owner.worker, epoch: owner.epoch, unanswered: unanswered.map { "\($0.token)/\($0.identity)" })
+        return Self.answers(to: requests, in: try await lockingJobs(query)) { try Self.claimed($0, $1.job) }
     }
 
-    /// Reads rows that begin with a subsystem and a key. A row that cannot be read affects only its own job.
+    /// Matches rows to their requests. A row that cannot be read affects only its own job.
     ///
     /// - Returns: an answer for each request, or nil if it has no row.
-    private static func answers(
-        to requests: [ClaimRequest], in rows: PostgresRows, read: (PostgresRow, ClaimRequest) throws -> ClaimAnswer
-    ) throws -> [ClaimAnswer?] {
+    private static func answers<Row: JobRow>(
+        to requests: [ClaimRequest], in rows: [Row], read: (Row, ClaimRequest) throws -> ClaimAnswer
+    ) -> [ClaimAnswer?] {
         var answers = [ClaimAnswer?](repeating: nil, count: requests.count)
         let positions = positions(of: requests)
         for row in rows {
-            guard let position = positions[try row.identity()] else { continue }
+            guard let position = positions[row.identity] else { continue }
             do {
                 answers[position] = try read(row, requests[position])
             } catch {
@@ -191,38 +211,34 @@ extension FleetStore {
         return answers
     }
 
-    private static func claimed(_ row: PostgresRow, _ job: Job) throws -> ClaimAnswer {
-        let state = try row.get(6, as: String.self)
-        if state != JobState.running.rawValue {
+    private static func claimed(_ row: SQL.ClaimRow, _ job: Job) throws -> ClaimAnswer {
+        if row.state != JobState.running.rawValue {
             return .ended(
-                JobResult(
-                    identity: job.identity, type: job.type.name, state: try JobState(final: state),
-                    attempt: try row.get(2),
-                    finishedAt: try row.get(9), output: nil,
-                    error: try row.get(10)))
+                try JobResult(
+                    ended: job.identity, type: job.type.name, state: row.state, attempt: row.attempt,
+                    finishedAt: row.finishedAt, output: nil, error: row.error))
         }
-        let remaining = try row.get(5, as: Int64?.self)
         return .claimed(
             Ownership(
-                token: try row.get(4), attempt: try row.get(2), attemptsMax: try row.get(3),
-                remaining: remaining.map { .milliseconds($0) },
-                age: .milliseconds(try row.get(7, as: Int64.self)),
-                crashes: try row.get(8), hasSteps: try row.get(11), run: try row.get(12),
-                wait: try row.get(13, as: Int64?.self).map { .microseconds($0) },
-                revisions: try row.get("revisions", as: String?.self).map { try RawJSON($0) },
-                undoReason: try row.get("undo_reason", as: String?.self)))
+                token: row.token, attempt: row.attempt, attemptsMax: row.attemptsMax, remaining: row.deadline,
+                age: row.age, crashes: row.crashes, hasSteps: row.hasSteps, run: row.run,
+                wait: row.waitUs.map { .microseconds($0) }, revisions: try row.revisions.map { try RawJSON($0) },
+                undoReason: row.undoReason))
     }
 
     /// Like ``classify(_:by:)``, but compares only the text of payloads.
     package func classifyByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer]
     {
         if requests.isEmpty { return [] }
-        let columns = Array(Self.plainColumns(requests).prefix(6))
-        let rows = try await lockingJobs(SQL.classify, owner.values + columns + [.milliseconds(Self.recheckAfter)])
-        return try Self.answers(to: requests, in: rows) { row, request in
-            switch try row.get(2, as: String.self) {
-            case "conflict": .conflict(type: try row.get(3))
-            case "finished": .finished(try row.result(of: request.job.identity))
+        let query = SQL.classify(
+            subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
+            types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
+            replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
+            worker: owner.worker, epoch: owner.epoch, recheck: Self.recheckAfter)
+        return Self.answers(to: requests, in: try await lockingJobs(query)) { row, _ in
+            switch row.verdict {
+            case "conflict": .conflict(type: row.type ?? "")
+            case "finished": .finished(try row.result())
             case "running", "waiting": .parked
             case "fenced": .fenced
             default: .again
@@ -236,7 +252,7 @@ extension FleetStore {
     @discardableResult
     func freeKeys(of identities: [JobIdentity]) async throws -> Int {
         if identities.isEmpty { return 0 }
-        return try await lockingJobs(SQL.freeKeys, identities.values).single().get(0)
+        return try await lockingJobs(SQL.freeKeys(subsystems: identities.subsystems, keys: identities.keys))
     }
 
     private static func positions(of requests: [ClaimRequest]) -> [JobIdentity: Int] {
@@ -247,26 +263,6 @@ extension FleetStore {
             precondition(previous == nil, "the batch contains a job twice: \(request.job.identity)")
         }
         return positions
-    }
-
-    /// One array per column, as `SQL.claimNew` expects them.
-    private static func plainColumns(_ requests: [ClaimRequest]) -> [PostgresValue] {
-        [
-            .textArray(requests.map { $0.job.type.subsystem }), .textArray(requests.map { $0.job.key }),
-            .textArray(requests.map { $0.job.type.name }), .textArray(requests.map { $0.payload }),
-            .textArray(requests.map { $0.job.replyTo }), .textArray(requests.map { $0.job.correlationID }),
-            .textArray(requests.map { $0.job.subject }), .textArray(requests.map { $0.job.traceparent }),
-            .textArray(requests.map { $0.job.producer }), .int32Array(requests.map { Int32($0.attemptsMax) }),
-            .boolArray(requests.map { $0.isRepeatable }), .textArray(requests.map { $0.job.backoff?.description }),
-            .timestampArray(requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) }),
-        ]
-    }
-
-    /// The same with deadlines and runs, as `SQL.claim` and `SQL.storeJobs` expect them.
-    package static func columns(_ requests: [ClaimRequest]) -> [PostgresValue] {
-        plainColumns(requests) + [
-            .int64Array(requests.map { $0.job.deadline?.milliseconds }), .textArray(requests.map { $0.job.run }),
-        ]
     }
 }
 

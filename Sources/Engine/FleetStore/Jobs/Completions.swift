@@ -72,6 +72,13 @@ package enum CompletionAnswer: Sendable, Equatable {
     case fenced
 }
 
+/// A job whose completion was written.
+struct CompletedJob: JobRow, Sendable {
+    let subsystem, key: String
+    let attempt: Int
+    let finishedAt: PostgresTimestamp?
+}
+
 /// A repeat that was parked.
 package struct Waiter: Sendable, Hashable {
     package let identity: JobIdentity
@@ -85,7 +92,9 @@ package struct Waiter: Sendable, Hashable {
         self.correlationID = correlationID
     }
 
-    var values: [PostgresValue] { identity.values + [.optional(replyTo), .text(correlationID)] }
+    init(subsystem: String, key: String, replyTo: String?, correlationID: String) {
+        self.init(identity: JobIdentity(subsystem: subsystem, key: key), replyTo: replyTo, correlationID: correlationID)
+    }
 
     package static func == (left: Waiter, right: Waiter) -> Bool {
         left.identity == right.identity && left.replyTo.map(ExactText.init) == right.replyTo.map(ExactText.init)
@@ -102,7 +111,7 @@ extension FleetStore {
     /// Like ``complete(_:worker:then:)``, for attempts with steps or children. Afterwards each completion has the settlement that was written.
     package func complete(
         deciding completions: inout [Completion], worker: String,
-        then statements: [(PostgresStatement, [PostgresValue])] = []
+        then statements: PostgresQuery<Void> = .skipped(())
     ) async throws -> [CompletionAnswer] {
         func write(_ indices: some Collection<Int>) async throws -> [CompletionAnswer] {
             while true {
@@ -110,7 +119,7 @@ extension FleetStore {
                 do {
                     return try await complete(
                         indices.map { completions[$0] }, worker: worker,
-                        then: statements + (servers.isEmpty ? [] : [Self.requiring(servers: servers)]))
+                        then: servers.isEmpty ? statements : statements.before(Self.requiring(servers: servers)))
                 } catch  where DatabaseFault.isOtherServer(error) {
                     let current = try await server()
                     for index in indices { completions[index].assume(server: current) }
@@ -135,38 +144,39 @@ extension FleetStore {
     /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again: completions that the lost commit wrote are
     ///   found by their tokens.
     package func complete(
-        _ completions: [Completion], worker: String, then statements: [(PostgresStatement, [PostgresValue])] = []
+        _ completions: [Completion], worker: String, then statements: PostgresQuery<Void> = .skipped(())
     ) async throws -> [CompletionAnswer] {
         if completions.isEmpty { return [] }
         var positions = [JobIdentity: Int](minimumCapacity: completions.count)
         for (index, completion) in completions.enumerated() { positions[completion.identity] = index }
         precondition(positions.count == completions.count, "the batch contains a job twice")
-        let keys = PostgresValue.textArray(completions.map { $0.identity.key })
-        let write = Self.succeeding(completions) ?? Self.completing(completions, worker: worker)
-        let waits = Self.suspending(completions) + Self.awaitingLimits(completions)
-        let results = try await lockingJobs([write, (SQL.waiters, [keys])] + statements + waits)
-        let waiters = try Self.waiters(in: results[1])
+        let write = Self.succeeding(completions) ?? Self.writing(completions, worker: worker)
+        let waits = Self.suspending(completions).before(Self.awaitingLimits(completions))
+        let (completed, parked) = try await lockingJobs(
+            write.and(SQL.waiters(keys: completions.keys)).before(statements).before(waits))
+        let waiters = Self.byJob(parked)
 
         var answers = [CompletionAnswer](repeating: .fenced, count: completions.count)
         var written = 0
-        func note(_ row: PostgresRow, attempt: Int32, finishedAt: PostgresTimestamp?) throws {
-            let identity = try row.identity()
+        func note(_ identity: JobIdentity, attempt: Int, finishedAt: PostgresTimestamp?) {
             guard let position = positions[identity] else { return }
             let isFinal = completions[position].settlement.state.isFinal
             answers[position] = .settled(
-                finishedAt: finishedAt, attempt: Int(attempt), waiters: isFinal ? waiters[identity] ?? [] : [])
+                finishedAt: finishedAt, attempt: attempt, waiters: isFinal ? waiters[identity] ?? [] : [])
             written += 1
         }
-        for row in results[0] { try note(row, attempt: row.get(2), finishedAt: row.get(3)) }
+        for job in completed { note(job.identity, attempt: job.attempt, finishedAt: job.finishedAt) }
         if written < completions.count {
             let open = zip(completions, answers).filter { $1 == .fenced }.map(\.0)
-            for row in try await pool.execute(SQL.readBack, open.claimValues + open.ownerValues) {
+            let query = SQL.readBack(
+                subsystems: open.subsystems, keys: open.keys, tokens: open.tokens, workers: open.workers,
+                epochs: open.epochs)
+            for row in try await pool.execute(query) {
                 // If the state is the one that we want to write, an earlier call wrote it and its answer was lost.
-                let identity = try row.identity()
-                guard let position = positions[identity],
-                    completions[position].settlement.state.rawValue == (try row.get(2, as: String.self))
+                guard let position = positions[row.identity],
+                    completions[position].settlement.state.rawValue == row.state
                 else { continue }
-                try note(row, attempt: row.get(3), finishedAt: row.get(4))
+                note(row.identity, attempt: row.attempt, finishedAt: row.finishedAt)
             }
         }
         return answers
@@ -179,47 +189,45 @@ extension FleetStore {
 
     /// Asks the leader to publish the results of these jobs. Unfinished jobs are skipped.
     package func publishResults(of identities: [JobIdentity]) async throws {
-        try await pool.execute(SQL.publishResults, identities.values)
+        try await pool.execute(SQL.publishResults(subsystems: identities.subsystems, keys: identities.keys))
     }
 
     /// The claims that an epoch has on these jobs.
     package func claims(of identities: [JobIdentity], by owner: WorkerEpoch) async throws -> [ClaimID] {
-        try await pool.execute(SQL.owned, owner.values + identities.values).map(ClaimID.init)
+        try await pool.execute(
+            SQL.owned(
+                subsystems: identities.subsystems, keys: identities.keys, worker: owner.worker, epoch: owner.epoch))
     }
 
     /// The write names tokens, because it can reach the database late, after this epoch has claimed and started the jobs again.
     package func disown(_ claims: [ClaimID]) async throws {
         if claims.isEmpty { return }
-        try await pool.execute(SQL.disown, claims.values)
+        try await pool.execute(SQL.disown(subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens))
     }
 
     /// Deletes waiters that got their result.
     package func answered(_ waiters: [Waiter]) async throws {
         if waiters.isEmpty { return }
-        let replies: [PostgresValue] = [.textArray(waiters.map(\.replyTo)), .textArray(waiters.map(\.correlationID))]
-        try await pool.execute(SQL.answered, waiters.map(\.identity).values + replies)
+        try await pool.execute(
+            SQL.answered(
+                subsystems: waiters.map(\.identity.subsystem), keys: waiters.map(\.identity.key),
+                replyTos: waiters.map(\.replyTo), correlationIDs: waiters.map(\.correlationID)))
     }
 
     /// The waiters of jobs that have ended.
     package func waiters(of identities: [JobIdentity]) async throws -> [Waiter] {
         if identities.isEmpty { return [] }
-        var waiters = try Self.waiters(in: try await pool.execute(SQL.waiters, [.textArray(identities.map(\.key))]))
+        var waiters = Self.byJob(try await pool.execute(SQL.waiters(keys: identities.keys)))
         return identities.flatMap { waiters.removeValue(forKey: $0) ?? [] }
     }
 
-    /// Reads the rows of `SQL.waiters`. A recheck is listed only if its job has no waiter, because it is deleted with the waiters.
-    private static func waiters(in rows: PostgresRows) throws -> [JobIdentity: [Waiter]] {
-        var waiters: [JobIdentity: [Waiter]] = [:]
-        for row in rows {
-            let identity = try row.identity()
-            waiters[identity, default: []].append(
-                Waiter(identity: identity, replyTo: try row.get(2), correlationID: try row.get(3)))
-        }
-        return waiters.mapValues { $0.count == 1 ? $0 : $0.filter { $0.replyTo != nil } }
+    /// Groups the rows of `SQL.waiters`. A recheck is listed only if its job has no waiter, because it is deleted with the waiters.
+    private static func byJob(_ waiters: [Waiter]) -> [JobIdentity: [Waiter]] {
+        Dictionary(grouping: waiters, by: \.identity).mapValues { $0.count == 1 ? $0 : $0.filter { $0.replyTo != nil } }
     }
 
     /// The short statement for a batch of successes. Nil if any attempt has ended in another way.
-    private static func succeeding(_ completions: [Completion]) -> (PostgresStatement, [PostgresValue])? {
+    private static func succeeding(_ completions: [Completion]) -> PostgresQuery<[CompletedJob]>? {
         var outputs: [String?] = []
         for completion in completions {
             guard case .succeed(let output) = completion.settlement, completion.ifStepsFinished == nil else {
@@ -227,46 +235,55 @@ extension FleetStore {
             }
             outputs.append(output)
         }
-        return (SQL.succeed, completions.claimValues + [PostgresValue.textArray(outputs)] + completions.ownerValues)
+        return SQL.succeed(
+            subsystems: completions.subsystems, keys: completions.keys, tokens: completions.tokens, outputs: outputs,
+            workers: completions.workers, epochs: completions.epochs)
     }
 
     /// The statement that makes jobs wait in their steps, if any of them does. It must follow the completion, in its transaction.
-    private static func suspending(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
+    private static func suspending(_ completions: [Completion]) -> PostgresQuery<Void> {
         let suspended = completions.filter { $0.settlement == .suspend }
-        return suspended.isEmpty ? [] : [(SQL.suspend, suspended.claimValues)]
+        if suspended.isEmpty { return .skipped(()) }
+        return SQL.suspend(subsystems: suspended.subsystems, keys: suspended.keys, tokens: suspended.tokens).map { _ in
+        }
     }
 
     /// The statement that makes jobs wait for their limits, if any of them does. It must follow the completion, in its transaction.
-    package static func awaitingLimits(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
+    package static func awaitingLimits(_ completions: [Completion]) -> PostgresQuery<Void> {
         let waits = completions.compactMap { completion -> (job: JobIdentity, wait: LimitWait)? in
             if case .awaitLimit(let wait) = completion.settlement { (completion.identity, wait) } else { nil }
         }
-        if waits.isEmpty { return [] }
-        let values: [PostgresValue] = [
-            .textArray(waits.map(\.job.subsystem)), .textArray(waits.map(\.job.key)),
-            .textArray(waits.map(\.wait.name)),
-            .int64Array(waits.map { Int64($0.wait.units) }), .int64Array(waits.map(\.wait.pause.milliseconds)),
-        ]
-        return [(SQL.awaitLimits, values)]
+        if waits.isEmpty { return .skipped(()) }
+        return SQL.awaitLimits(
+            subsystems: waits.map(\.job.subsystem), keys: waits.map(\.job.key), limits: waits.map(\.wait.name),
+            units: waits.map { Int64($0.wait.units) }, pauses: waits.map(\.wait.pause)
+        ).map { _ in }
     }
 
     /// The statements that claim and complete plain jobs, for a benchmark that runs them from C.
-    package static var claimAndCompleteSQL: (claim: String, complete: String) { (SQL.claimNew.sql, SQL.succeed.sql) }
+    package static var claimAndCompleteSQL: (claim: String, complete: String) {
+        let claim = claimingNew([], by: WorkerEpoch(worker: 0, epoch: 0))
+        let complete = SQL.succeed(subsystems: [], keys: [], tokens: [], outputs: [], workers: [], epochs: [])
+        return (claim.sql, complete.sql)
+    }
 
-    /// The statement that writes any settlement, also for a transaction that does more than complete jobs.
-    package static func completing(_ completions: [Completion], worker: String) -> (PostgresStatement, [PostgresValue])
-    {
+    /// The statement that writes any settlement, for a transaction that does more than complete jobs.
+    package static func completing(_ completions: [Completion], worker: String) -> PostgresQuery<Void> {
+        writing(completions, worker: worker).map { _ in }
+    }
+
+    private static func writing(_ completions: [Completion], worker: String) -> PostgresQuery<[CompletedJob]> {
         var outputs: [String?] = []
         var errors: [String?] = []
-        var delays: [Int64?] = []
-        var spends: [Bool?] = []
+        var delays: [Duration?] = []
+        var spends: [Bool] = []
         for completion in completions {
-            var (output, failure, delay, spent) = (String?.none, JobFailure?.none, Int64?.none, true)
+            var (output, failure, delay, spent) = (String?.none, JobFailure?.none, Duration?.none, true)
             switch completion.settlement {
             case .succeed(let value): output = value
             case .retry(let error, let pause, let spendsAttempt):
-                (failure, delay, spent) = (error, pause.milliseconds, spendsAttempt)
-            case .snooze(let pause): (delay, spent) = (pause.milliseconds, false)
+                (failure, delay, spent) = (error, pause, spendsAttempt)
+            case .snooze(let pause): (delay, spent) = (pause, false)
             case .discard(let error), .markIndeterminate(let error), .cancel(let error): failure = error
             case .suspend, .handBack, .awaitLimit: spent = false
             }
@@ -275,20 +292,18 @@ extension FleetStore {
             delays.append(delay)
             spends.append(spent)
         }
-        let outcomes: [PostgresValue] = [
-            .textArray(completions.map { $0.settlement.state.rawValue }), .textArray(outputs), .textArray(errors),
-            .int64Array(delays), .boolArray(spends),
-        ]
-        let needsStep = PostgresValue.boolArray(completions.map { $0.ifStepsFinished != nil })
-        return (SQL.complete, completions.claimValues + outcomes + completions.ownerValues + [needsStep])
+        return SQL.complete(
+            subsystems: completions.subsystems, keys: completions.keys, tokens: completions.tokens,
+            states: completions.map { $0.settlement.state.rawValue }, outputs: outputs, errors: errors, delays: delays,
+            spendsAttempt: spends, workers: completions.workers, epochs: completions.epochs,
+            needsStartedStep: completions.map { $0.ifStepsFinished != nil })
     }
 }
 
 extension [Completion] {
-    /// Subsystems, keys and tokens.
-    fileprivate var claimValues: [PostgresValue] { map { ClaimID($0.identity, token: $0.token) }.values }
-    /// Workers and epochs.
-    fileprivate var ownerValues: [PostgresValue] {
-        [.int64Array(map { $0.owner.worker }), .integerArray(map { $0.owner.epoch })]
-    }
+    fileprivate var subsystems: [String] { map { $0.identity.subsystem } }
+    fileprivate var keys: [String] { map { $0.identity.key } }
+    fileprivate var tokens: [Int64] { map { $0.token } }
+    fileprivate var workers: [Int64] { map { $0.owner.worker } }
+    fileprivate var epochs: [Int] { map { $0.owner.epoch } }
 }

@@ -71,17 +71,17 @@ extension FleetStore {
     func existingJobs(_ jobs: [(job: Job, payload: String)]) async throws -> [ExistingJob?] {
         if jobs.isEmpty { return [] }
         var existing = [ExistingJob?](repeating: nil, count: jobs.count)
-        let contents: [PostgresValue] = [.textArray(jobs.map { $0.job.type.name }), .textArray(jobs.map(\.payload))]
-        for row in try await pool.execute(SQL.compare, jobs.map { $0.job.identity }.values + contents) {
-            let index = try row.get(0, as: Int.self) - 1
-            let payload: String? = try row.get(3)
-            let repeatsErased: Bool = try row.get(6)
+        let query = SQL.compare(
+            subsystems: jobs.map { $0.job.type.subsystem }, keys: jobs.map { $0.job.key },
+            types: jobs.map { $0.job.type.name }, payloads: jobs.map(\.payload))
+        for row in try await pool.execute(query) {
+            let index = Int(row.position) - 1
             let isSame =
-                try row.get(2, as: Bool.self)
-                && (repeatsErased || payload.map { RawJSON.areSame($0, jobs[index].payload) } ?? true)
-            existing[index] = try ExistingJob(
-                state: JobState(stored: row.get(1)), isSame: isSame, payload: payload, isFree: row.get(4),
-                isSound: row.get(5))
+                row.sameType
+                && (row.repeatsErased || row.payload.map { RawJSON.areSame($0, jobs[index].payload) } ?? true)
+            existing[index] = ExistingJob(
+                state: try JobState(stored: row.state), isSame: isSame, payload: row.payload, isFree: row.isFree,
+                isSound: row.isSound)
         }
         return existing
     }

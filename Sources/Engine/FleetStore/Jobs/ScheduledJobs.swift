@@ -14,6 +14,11 @@ package struct DueDelivery: Sendable {
     let flaw: JobFlaw?
 }
 
+extension [DueDelivery] {
+    fileprivate var subsystems: [String] { map { $0.job.type.subsystem } }
+    fileprivate var keys: [String] { map { $0.job.key } }
+}
+
 /// Why a job cannot run as given.
 struct JobFlaw: Sendable {
     /// One of the codes in the documentation, such as `malformed`.
@@ -63,27 +68,22 @@ extension FleetStore {
     ) async throws -> (deliveries: [DueDelivery], unreadable: [UnreadableDelivery]) {
         var deliveries: [DueDelivery] = []
         var unreadable: [UnreadableDelivery] = []
-        let values: [PostgresValue] = [.int32(Int32(limit)), .limit(payloadBytesMax), .bool(isBacklogOnly)]
-        for row in try await pool.execute(SQL.due, values) {
-            let identity = try row.identity()
+        let query = SQL.due(isBacklogOnly: isBacklogOnly, limit: limit, payloadBytesMax: Int64(payloadBytesMax))
+        for row in try await pool.execute(query) {
             do {
-                deliveries.append(try Self.delivery(row, identity, payloadBytesMax))
+                deliveries.append(try Self.delivery(row, payloadBytesMax))
             } catch {
-                unreadable.append(
-                    UnreadableDelivery(identity: identity, dueAt: try row.get(2), reason: "\(error)"))
+                unreadable.append(UnreadableDelivery(identity: row.identity, dueAt: row.dueAt, reason: "\(error)"))
             }
         }
         return (deliveries, unreadable)
     }
 
-    private struct InvalidRow: Error, CustomStringConvertible {
-        let description: String
-    }
-
-    private static func delivery(
-        _ row: PostgresRow, _ identity: JobIdentity, _ payloadBytesMax: Int
-    ) throws -> DueDelivery {
-        guard let name = try row.get(4, as: String?.self) else {
+    private static func delivery(_ row: SQL.DueRow, _ payloadBytesMax: Int) throws -> DueDelivery {
+        let identity = row.identity
+        guard let name = row.type, var payload = row.payload, let needsNormalising = row.needsNormalising,
+            let bytes = row.bytes
+        else {
             throw InvalidRow(description: "there is no such job")
         }
         let type = try JobType(validating: name)
@@ -91,11 +91,8 @@ extension FleetStore {
             throw InvalidRow(description: "its type \(type) does not belong to the subsystem \(identity.subsystem)")
         }
         if let flaw = Job.flaw(inKey: identity.key) { throw InvalidRow(description: flaw) }
-        let needsNormalising: Bool = try row.get(12)
-        var payload: String = try row.get(5)
         // A flaw in one job must not hold up the others: `normalise` discards that job.
-        var (backoff, flaw) = Self.backoff(try row.get(11))
-        let bytes: Int64 = try row.get(13)
+        var (backoff, flaw) = Self.backoff(row.backoff)
         if needsNormalising, bytes > payloadBytesMax {
             flaw = JobFlaw(
                 code: "too-large",
@@ -107,10 +104,10 @@ extension FleetStore {
         }
         return DueDelivery(
             job: Job(
-                type: type, key: identity.key, payload: Array(payload.utf8), replyTo: try row.get(6),
-                correlationID: try row.get(7), subject: try row.get(8), traceparent: try row.get(9),
-                backoff: backoff, run: try row.get(15), producer: try row.get(10)),
-            dueAt: try row.get(2), reason: try row.get(3), isForBacklog: try row.get(14),
+                type: type, key: identity.key, payload: Array(payload.utf8), replyTo: row.replyTo,
+                correlationID: row.correlationID, subject: row.subject, traceparent: row.traceparent,
+                backoff: backoff, run: row.run, producer: row.producer),
+            dueAt: row.dueAt, reason: row.reason, isForBacklog: row.isForBacklog,
             needsNormalising: needsNormalising, flaw: flaw)
     }
 
@@ -137,14 +134,11 @@ extension FleetStore {
                 return (nil, JobFlaw(code: "invalid-json", text: error.description))
             }
         }
-        let values: [PostgresValue] = [
-            .textArray(normalised.map(\.payload)), .textArray(normalised.map(\.flaw?.code)),
-            .textArray(normalised.map(\.flaw?.text)), .int64(term),
-        ]
+        let query = SQL.normalise(
+            subsystems: open.subsystems, keys: open.keys, payloads: normalised.map(\.payload),
+            codes: normalised.map(\.flaw?.code), flaws: normalised.map(\.flaw?.text), term: term)
         var payloads: [JobIdentity: String] = [:]
-        for row in try await pool.execute(SQL.normalise, open.map(\.job.identity).values + values) {
-            payloads[try row.identity()] = try row.get(2, as: String?.self)
-        }
+        for row in try await pool.execute(query) { payloads[row.identity] = row.payload }
         return due.compactMap { delivery in
             guard delivery.needsNormalising else { return delivery }
             guard let payload = payloads[delivery.job.identity] else { return nil }
@@ -158,23 +152,21 @@ extension FleetStore {
     /// Deletes scheduled rows that cannot become a message, and discards their jobs if they exist.
     package func discardUnreadable(_ deliveries: [UnreadableDelivery], term: Int64) async throws {
         if deliveries.isEmpty { return }
-        let jobs = deliveries.map(\.identity).values
-        let flaws: [PostgresValue] = [
-            .textArray(deliveries.map { _ in nil }), .textArray(deliveries.map { _ in "malformed" }),
-            .textArray(deliveries.map(\.reason)), .int64(term),
-        ]
-        let rows: [PostgresValue] = [.int64(term), jobs[0], jobs[1], .timestampArray(deliveries.map(\.dueAt))]
-        try await pool.pipeline([(SQL.normalise, jobs + flaws), (SQL.staged, rows)])
-        try await settleEnded(deliveries.map(\.identity), term: term)
+        let jobs = deliveries.map(\.identity)
+        let discard = SQL.normalise(
+            subsystems: jobs.subsystems, keys: jobs.keys, payloads: jobs.map { _ in nil },
+            codes: jobs.map { _ in "malformed" }, flaws: deliveries.map(\.reason), term: term)
+        let delete = SQL.staged(
+            subsystems: jobs.subsystems, keys: jobs.keys, dueAts: deliveries.map(\.dueAt), term: term)
+        try await pool.execute(discard.before(delete))
+        try await settleEnded(jobs, term: term)
     }
 
     /// The time until the next scheduled job is due. Nil if there is none.
     ///
     /// - Parameter afterSkipping: the last read found no job. So those that are due are locked, and can wait a moment.
     package func nextDue(afterSkipping: Bool = false) async throws -> Duration? {
-        try await pool.execute(SQL.nextDue, [.bool(afterSkipping)]).single().get(0, as: Int64?.self).map {
-            .milliseconds(max($0, 0))
-        }
+        try await pool.execute(SQL.nextDue(hasSkipped: afterSkipping)).map { max($0, .zero) }
     }
 
     /// Deletes the scheduled rows of messages that the broker has confirmed.
@@ -183,9 +175,9 @@ extension FleetStore {
     @discardableResult
     package func staged(_ deliveries: [DueDelivery], term: Int64) async throws -> Int {
         if deliveries.isEmpty { return 0 }
-        let jobs = deliveries.map(\.job.identity).values
-        let values: [PostgresValue] = [.int64(term), jobs[0], jobs[1], .timestampArray(deliveries.map(\.dueAt))]
-        return try await pool.execute(SQL.staged, values).single().get(0)
+        let query = SQL.staged(
+            subsystems: deliveries.subsystems, keys: deliveries.keys, dueAts: deliveries.map(\.dueAt), term: term)
+        return Int(try await pool.execute(query))
     }
 
     /// Puts due jobs of one subsystem into the backlog, in this order, and deletes their scheduled rows.
@@ -194,11 +186,10 @@ extension FleetStore {
     @discardableResult
     package func stageInBacklog(_ deliveries: [DueDelivery], term: Int64) async throws -> Int {
         guard let subsystem = deliveries.first?.job.type.subsystem else { return 0 }
-        let values: [PostgresValue] = [
-            .int64(term), .text(subsystem), .textArray(deliveries.map(\.job.key)),
-            .timestampArray(deliveries.map(\.dueAt)), .int64(Self.recheckAfter.milliseconds),
-        ]
-        return try await pool.execute(SQL.stageInBacklog, values).first?.get(0, as: Int.self) ?? 0
+        let query = SQL.stageInBacklog(
+            subsystem: subsystem, keys: deliveries.keys, dueAts: deliveries.map(\.dueAt), recheck: Self.recheckAfter,
+            term: term)
+        return try await pool.execute(query) ?? 0
     }
 
     /// Makes the due jobs of a subsystem due later, so that its full queue does not hold up other subsystems.
@@ -206,10 +197,8 @@ extension FleetStore {
     /// - Parameter key: the key of one job; nil for all jobs of the subsystem.
     package func postpone(_ subsystem: String, key: String? = nil, by pause: Duration, term: Int64) async throws {
         let batch = 10_000
-        let values: [PostgresValue] = [
-            .int64(term), .text(subsystem), .optional(key), .double(pause / .seconds(1)), .limit(batch),
-        ]
-        while try await pool.execute(SQL.postpone, values).affectedRows == batch {}
+        let query = SQL.postpone(subsystem: subsystem, key: key, limit: batch, seconds: pause / .seconds(1), term: term)
+        while try await pool.execute(query) == batch {}
     }
 
     /// Adds jobs. Those that are due now join their groups in this order. A batch can contain a key twice: the second job is a
@@ -247,9 +236,13 @@ extension FleetStore {
             ![.conflict, .needsFairMode, .expiresInDelay].contains(answers[$0]) && !requests[$0].after.isEmpty
         }
         if !repeats.isEmpty {
-            let rows = try await pool.execute(
-                SQL.hasDependencies, Self.dependencyArguments(repeats.map { requests[$0] }))
-            for (index, row) in zip(repeats, rows) where try !row.get(0, as: Bool.self) { answers[index] = .conflict }
+            let asked = repeats.map { requests[$0] }
+            let query = SQL.hasDependencies(
+                subsystems: asked.map(\.job.type.subsystem), keys: asked.map(\.job.key),
+                afters: asked.map(\.after.document))
+            for (index, waits) in zip(repeats, try await pool.execute(query)) where !waits {
+                answers[index] = .conflict
+            }
         }
         return answers
     }
@@ -259,22 +252,26 @@ extension FleetStore {
     private func write(
         _ requests: [JobDocument], _ undone: inout [JobIdentity: ScheduleAnswer]
     ) async throws -> Set<JobIdentity> {
-        var statements = [(SQL.schedule, Self.scheduleArguments(requests))]
         let waiting = requests.filter { !$0.after.isEmpty }
-        if !waiting.isEmpty { statements.append((SQL.makeWait, Self.dependencyArguments(waiting))) }
         let named = Set(waiting.flatMap(\.after).compactMap { JobIdentity($0.job) })
         let upstream = requests.map(\.job.identity).filter(named.contains)
-        if !upstream.isEmpty { statements.append((SQL.withdrawDependents, upstream.values)) }
-        let listCount = statements.count
         let grouped = requests.filter { $0.job.group != nil }.map(\.job.identity)
-        if !grouped.isEmpty { statements.append((SQL.reservePlaces, grouped.values)) }
-        let jobs = try await lockingJobs(statements).prefix(listCount).map { rows in
-            try rows.map { try $0.identity() }
-        }
-        for (deleted, answer) in zip(jobs.dropFirst(), [ScheduleAnswer.cycle, .upstreamNotAdded]) {
-            for job in deleted { undone[job] = answer }
-        }
-        return Set(jobs[0]).subtracting(undone.keys)
+        let wait: PostgresQuery<[JobIdentity]> =
+            waiting.isEmpty
+            ? .skipped([])
+            : SQL.makeWait(
+                subsystems: waiting.map(\.job.type.subsystem), keys: waiting.map(\.job.key),
+                afters: waiting.map(\.after.document))
+        let withdraw: PostgresQuery<[JobIdentity]> =
+            upstream.isEmpty
+            ? .skipped([]) : SQL.withdrawDependents(subsystems: upstream.subsystems, keys: upstream.keys)
+        let reserve: PostgresQuery<Int> =
+            grouped.isEmpty ? .skipped(0) : SQL.reservePlaces(subsystems: grouped.subsystems, keys: grouped.keys)
+        let (added, cyclic, withdrawn) = try await lockingJobs(
+            Self.scheduling(requests).and(wait, withdraw).before(reserve))
+        for job in cyclic { undone[job] = .cycle }
+        for job in withdrawn { undone[job] = .upstreamNotAdded }
+        return Set(added).subtracting(undone.keys)
     }
 
     /// Compares these jobs with the stored ones, without writing anything: duplicate, conflict, or nil if the key is free. A key
@@ -287,37 +284,20 @@ extension FleetStore {
         }
     }
 
-    private static func scheduleArguments(_ requests: [JobDocument]) -> [PostgresValue] {
-        [
-            .textArray(requests.map { $0.job.type.subsystem }), .textArray(requests.map { $0.job.key }),
-            .textArray(requests.map { $0.job.type.name }), .textArray(requests.map { $0.payload }),
-            .textArray(requests.map { $0.job.replyTo }), .textArray(requests.map { $0.job.correlationID }),
-            .textArray(requests.map { $0.job.subject }), .textArray(requests.map { $0.job.traceparent }),
-            .textArray(requests.map { $0.job.producer }), .int32Array(requests.map { Int32($0.job.attemptsMax ?? 0) }),
-            .int64Array(requests.map { ($0.delay ?? .zero).milliseconds }),
-            .int64Array(requests.map { $0.job.deadline?.milliseconds }),
-            .textArray(requests.map { $0.job.backoff?.description }),
-            .int32Array(requests.map { Int32(clamping: $0.job.priority) }),
-            .textArray(requests.map { $0.job.group?.name }),
-            .boolArray(requests.map { $0.job.group?.onFailure == .skip }),
-            .int64Array(requests.map { $0.job.group?.debounce?.quietTime.milliseconds }),
-            .int64Array(requests.map { $0.job.group?.debounce?.delayMax.milliseconds }),
-            .textArray(requests.map { $0.job.run }),
-            .timestampArray(requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } }),
-            .boolArray(requests.map(\.expiresInDelay)),
-        ]
-    }
-}
-
-extension JobGroup {
-    /// Reads the columns `group_name`, `group_skips`, `debounce_ms` and `debounce_max_ms`. Nil if the row has no group.
-    init?(_ row: PostgresRow) throws {
-        guard let name = try row.get("group_name", as: String?.self) else { return nil }
-        let delayMax = try row.get("debounce_max_ms", as: Int64?.self).map { Duration.milliseconds($0) }
-        self.init(
-            name, onFailure: try row.get("group_skips", as: Bool.self) ? .skip : .block,
-            debounce: try row.get("debounce_ms", as: Int64?.self).map {
-                Debounce(quietTime: .milliseconds($0), delayMax: delayMax)
-            })
+    private static func scheduling(_ requests: [JobDocument]) -> PostgresQuery<[JobIdentity]> {
+        SQL.schedule(
+            subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
+            types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
+            replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
+            subjects: requests.map { $0.job.subject }, traceparents: requests.map { $0.job.traceparent },
+            producers: requests.map { $0.job.producer }, attemptsMax: requests.map { $0.job.attemptsMax ?? 0 },
+            delays: requests.map { $0.delay ?? .zero }, deadlines: requests.map { $0.job.deadline },
+            backoffs: requests.map { $0.job.backoff?.description },
+            priorities: requests.map { Int(Int32(clamping: $0.job.priority)) },
+            groups: requests.map { $0.job.group?.name }, groupSkips: requests.map { $0.job.group?.onFailure == .skip },
+            debounces: requests.map { $0.job.group?.debounce?.quietTime },
+            debouncesMax: requests.map { $0.job.group?.debounce?.delayMax }, runs: requests.map { $0.job.run },
+            expiresAts: requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } },
+            expiresInDelay: requests.map(\.expiresInDelay))
     }
 }

@@ -58,33 +58,36 @@ extension FleetStore {
 
     /// Asks the leader to repeat these results. A repeat of the call changes nothing.
     package func keepUnpublished(_ results: [UnpublishedResult]) async throws {
-        if !results.isEmpty { try await pool.execute(SQL.unpublishedKeep, Self.columns(results)) }
+        if results.isEmpty { return }
+        try await pool.execute(
+            SQL.unpublishedKeep(
+                subsystems: results.map(\.identity.subsystem), keys: results.map(\.identity.key),
+                replyTos: results.map { $0.replyTo ?? "" }, correlationIDs: results.map(\.correlationID)))
     }
 
     /// The oldest that are due; none if the term has ended.
     package func dueRepeats(atMost limit: Int, term: Int64) async throws -> [DueRepeat] {
-        try await pool.execute(SQL.unpublishedDue, [.int64(term), .limit(limit)]).map { row in
-            let identity = try JobIdentity(subsystem: row.get("subsystem"), key: row.get("key"))
-            let queue: String = try row.get("reply_to")
-            return try DueRepeat(
+        try await pool.execute(SQL.unpublishedDue(term: term, limit: limit)).map { row in
+            DueRepeat(
                 name: UnpublishedResult(
-                    identity, replyTo: queue.isEmpty ? nil : queue,
-                    correlationID: row.get("correlation_id", as: String.self)),
-                result: row.storedResult(of: identity), hasJob: row.get("has_job"), traceparent: row.get("traceparent"))
+                    row.identity, replyTo: row.replyTo.isEmpty ? nil : row.replyTo, correlationID: row.correlationID),
+                result: row.storedResult, hasJob: row.hasJob, traceparent: row.traceparent)
         }
     }
 
     package func settle(_ repeats: [(name: UnpublishedResult, outcome: UnpublishedOutcome)], term: Int64) async throws {
         if repeats.isEmpty { return }
-        let outcomes = PostgresValue.textArray(repeats.map(\.outcome.rawValue))
+        let names = repeats.map(\.name)
         try await pool.execute(
-            SQL.unpublishedSettle,
-            [.int64(term), .int32(Int32(Self.repeatsMax))] + Self.columns(repeats.map(\.name)) + [outcomes])
+            SQL.unpublishedSettle(
+                subsystems: names.map(\.identity.subsystem), keys: names.map(\.identity.key),
+                replyTos: names.map { $0.replyTo ?? "" }, correlationIDs: names.map(\.correlationID),
+                outcomes: repeats.map(\.outcome.rawValue), term: term, triesMax: Self.repeatsMax))
     }
 
     /// The largest groups first. Together they count at most ``FleetOverview/countMax`` results.
     package func unpublishedGroups() async throws -> [UnpublishedGroup] {
-        try await pool.execute(SQL.unpublishedGroups, [.limit(FleetOverview.countMax)]).records(UnpublishedGroup.self)
+        try await pool.execute(SQL.unpublishedGroups(countMax: FleetOverview.countMax))
     }
 
     /// Lets the leader begin again with unpublished results, or deletes them.
@@ -92,12 +95,8 @@ extension FleetStore {
     /// - Parameter destination: a reply queue, or empty for `gaia.results`. Nil for all.
     /// - Returns: their number.
     package func decideUnpublished(for destination: String?, drops: Bool) async throws -> Int {
-        try await pool.execute(drops ? SQL.unpublishedDrop : SQL.unpublishedRetry, [.optional(destination)]).single()
-            .get(0)
-    }
-
-    private static func columns(_ results: [UnpublishedResult]) -> [PostgresValue] {
-        results.map(\.identity).values
-            + [.textArray(results.map { $0.replyTo ?? "" }), .textArray(results.map(\.correlationID))]
+        let query =
+            drops ? SQL.unpublishedDrop(destination: destination) : SQL.unpublishedRetry(destination: destination)
+        return Int(try await pool.execute(query))
     }
 }

@@ -14,10 +14,16 @@ extension FleetStore {
 
     /// Removes a waiter.
     package func removeWaiter(_ waiter: Waiter) async throws {
-        try await pool.execute(SQL.unwait, waiter.values)
+        try await pool.execute(
+            SQL.unwait(
+                subsystem: waiter.identity.subsystem, key: waiter.identity.key, replyTo: waiter.replyTo,
+                correlationID: waiter.correlationID))
     }
 
     private func note(_ waiter: Waiter) async throws -> JobState? {
-        try await pool.execute(SQL.wait, waiter.values).first.map { try JobState(stored: $0.get(0)) }
+        let query = SQL.wait(
+            subsystem: waiter.identity.subsystem, key: waiter.identity.key, replyTo: waiter.replyTo,
+            correlationID: waiter.correlationID)
+        return try await pool.execute(query).map { try JobState(stored: $0) }
     }
 }

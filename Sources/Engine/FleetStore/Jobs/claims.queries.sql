@@ -1,13 +1,15 @@
 -- Statements for a worker that could not claim a job, and for one that is running a job. The claim itself is in the folder States.
 
--- name: classify
+-- name: classify :many
+-- null: @reply_tos[], @correlation_ids[], type, state, attempt, finished_at, output, error
 -- Finds out why a worker could not claim these jobs. If a job already runs or still waits, we store the delivery's reply queue in
 -- gaia.waiter, and add a scheduled row that can deliver the job again. The worker can then acknowledge the delivery. We lock the job, so
 -- either its completion sees the new waiter, or we see the completion.
 -- The verdict 'conflict' is not final: the payloads may differ only in notation, or the key may be reusable. `SQL.compare` checks both.
--- $1 worker, $2 epoch; $3… one array per column; $9 ms until the leader checks a running job again
+-- @recheck_ms: when the leader checks a running job again.
 with arrived as (
-    select * from unnest($3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[])
+    select *
+    from unnest(@subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[])
         as given (subsystem, key, type, payload, reply_to, correlation_id)
 ), seen as (
     select job.subsystem, job.key, job.type, state, attempt, finished_at, output, errors, worker, epoch, not_before,
@@ -18,8 +20,8 @@ with arrived as (
                 else coalesce(payload_hash <> gaia.text_hash(arrived.payload), job.payload <> arrived.payload) end
             then 'conflict'
             when state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then 'finished'
-            when not gaia.epoch_lives($1, $2) then 'fenced'
-            when gaia.is_takeable(job) and gaia.backlog_allows(job.subsystem, job.key, group_name, $1, $2) then 'takeable'
+            when not gaia.epoch_lives(@worker, @epoch) then 'fenced'
+            when gaia.is_takeable(job) and gaia.backlog_allows(job.subsystem, job.key, group_name, @worker, @epoch) then 'takeable'
             when state = 'running' and not gaia.is_takeable(job) then 'running'
             -- The job waits for its time, for its turn in the backlog, or for the dispatcher to normalise its payload.
             else 'waiting'
@@ -29,7 +31,7 @@ with arrived as (
     for share of job
 ), scheduled as (
     insert into gaia.scheduled_job as existing (subsystem, key, due_at, reason, worker, epoch)
-    select subsystem, key, case verdict when 'running' then now() + gaia.from_ms($9) else coalesce(not_before, now()) end,
+    select subsystem, key, case verdict when 'running' then now() + gaia.from_ms(@recheck_ms::int8) else coalesce(not_before, now()) end,
         case when verdict = 'running' then 'recheck' when state = 'retrying' then 'retry' else 'scheduled' end,
         case verdict when 'running' then worker end, case verdict when 'running' then epoch end
     from seen
@@ -55,46 +57,43 @@ with arrived as (
     order by subsystem, key, reply_to, coalesce(correlation_id, key)
     on conflict do nothing
 )
-select subsystem, key, coalesce(verdict, case when gaia.epoch_lives($1, $2) then 'takeable' else 'fenced' end) as verdict,
+select subsystem, key, coalesce(verdict, case when gaia.epoch_lives(@worker, @epoch) then 'takeable' else 'fenced' end) as verdict,
     seen.type, state, attempt, finished_at, output, gaia.result_error(errors)::text as error
 from arrived left join seen using (subsystem, key);
 
--- name: confirmClaim
+-- name: confirmClaim :count
 -- Whether an attempt still owns its job: it has the current token, and its epoch has not ended.
--- $1 subsystem, $2 key, $3 token, $4 worker, $5 epoch
 select from gaia.job
-where subsystem = $1 and key = $2 and token = $3 and state = 'running' and worker = $4 and epoch = $5 and gaia.epoch_lives(worker, epoch);
+where subsystem = @subsystem and key = @key and token = @token and state = 'running' and worker = @worker and epoch = @epoch
+  and gaia.epoch_lives(worker, epoch);
 
--- name: progress
+-- name: progress :count
 -- Stores the progress of running jobs, each only if the token still owns the job.
--- $1 subsystems, $2 keys, $3 tokens, $4 documents
 update gaia.job set progress = report.document::jsonb || jsonb_build_object('at', gaia.time_text(now()))
 from (
-    select * from unnest($1::text[], $2::text[], $3::int8[], $4::text[]) as given (subsystem, key, token, document)
+    select * from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @documents::text[]) as given (subsystem, key, token, document)
     order by subsystem, key
 ) report
 where job.subsystem = report.subsystem and job.key = report.key and job.token = report.token and job.state = 'running';
 
--- name: runAlone
+-- name: runAlone :count
 -- Records that the worker will run this job and nothing else. If the worker now crashes, we know that this job caused it.
--- $1 subsystem, $2 key, $3 token
 update gaia.job set alone = true
-where subsystem = $1 and key = $2 and token = $3 and state = 'running'
-returning key;
+where subsystem = @subsystem and key = @key and token = @token and state = 'running';
 
--- name: owned
+-- name: owned :many
+-- returns: ClaimID
 -- Returns those of the given jobs that run in this epoch, with their tokens.
--- $1 worker, $2 epoch, $3 subsystems, $4 keys
 select job.subsystem, job.key, job.token
-from unnest($3::text[], $4::text[]) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
-where job.state = 'running' and job.worker = $1 and job.epoch = $2;
+from unnest(@subsystems::text[], @keys::text[]) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
+where job.state = 'running' and job.worker = @worker and job.epoch = @epoch;
 
--- name: disown
+-- name: disown :count
 -- A worker lost its connection while it claimed jobs, and returned their messages to the broker. We take back any claims that succeeded.
 -- If a job has a 'recheck' row in gaia.scheduled_job, we make that row due, so that the leader publishes the job again.
--- $1 subsystems, $2 keys, $3 tokens from `SQL.owned`
+-- The tokens come from `SQL.owned`.
 with freed as materialized (
-    select * from gaia.unclaim_jobs($1, $2, $3) order by subsystem, key
+    select * from gaia.unclaim_jobs(@subsystems, @keys, @tokens) order by subsystem, key
 ), due as (
     update gaia.scheduled_job set due_at = now() from freed
     where scheduled_job.subsystem = freed.subsystem and scheduled_job.key = freed.key and reason = 'recheck'

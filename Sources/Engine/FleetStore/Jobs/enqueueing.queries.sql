@@ -1,17 +1,18 @@
 -- How programs store new jobs, and compare them with stored jobs that have the same keys.
 
--- name: schedule
+-- name: schedule :many
+-- returns: JobIdentity
+-- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @deadlines_ms[], @backoffs[], @groups[]
+-- null: @debounces_ms[], @debounces_max_ms[], @runs[], @expires_ats[]
 -- Stores new jobs, each with a row in gaia.scheduled_job. Skips a job if its key is taken, if it would expire during its delay, or if it
 -- has a priority or a group but its subsystem is not in the mode 'fair'.
--- One array per column: $1 subsystem, $2 key, $3 type, $4 payload, $5 reply-to, $6 correlation id, $7 subject,
--- $8 traceparent, $9 producer, $10 attempts at most (0: the type's own), $11 delay in ms, $12 deadline in ms,
--- $13 backoff, $14 priority, $15 group, $16 whether the group skips a failure, $17 debounce and $18 its longest delay in ms,
--- $19 run, $20 expiry, $21 whether it would expire during its delay
+-- A 0 in @attempts_max means the type's own limit.
 with wanted as (
     select * from unnest(
-        $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::int4[], $11::int8[], $12::int8[], $13::text[], $14::int4[], $15::text[], $16::bool[], $17::int8[], $18::int8[],
-        $19::text[], $20::timestamptz[], $21::bool[]
+        @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
+        @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @delays_ms::int8[], @deadlines_ms::int8[],
+        @backoffs::text[], @priorities::int4[], @groups::text[], @group_skips::bool[], @debounces_ms::int8[], @debounces_max_ms::int8[],
+        @runs::text[], @expires_ats::timestamptz[], @expires_in_delay::bool[]
     ) with ordinality as given (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, delay_ms, deadline_ms,
         backoff, priority, group_name, group_skips, debounce_ms, debounce_max_ms, run, expires_at, expires_in_delay, number)
@@ -34,7 +35,7 @@ with wanted as (
     select subsystem, key,
         coalesce(
             nullif(not_before, now()) + (number - 1) * interval '1 microsecond',
-            now() - (cardinality($2) - number) * interval '1 microsecond'),
+            now() - (cardinality(@keys) - number) * interval '1 microsecond'),
         -- A job for an erased person ends as soon as it is stored, and has no not_before. The leader then publishes its result.
         case when not_before is null then 'answer' else 'scheduled' end
     from (
@@ -48,20 +49,21 @@ with wanted as (
 )
 select subsystem, key from made;
 
--- name: reservePlaces
+-- name: reservePlaces :count
 -- Puts the jobs that `SQL.schedule` has just added at the end of their groups. Run it last in the same transaction.
--- $1 subsystems, $2 keys, in the order of their arrival
+-- Pass the jobs in the order of their arrival.
 select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number))
-from unnest($1::text[], $2::text[]) with ordinality as given (subsystem, key, number)
+from unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, number)
 where (select xmin = pg_current_xact_id()::xid from gaia.job where subsystem = given.subsystem and key = given.key);
 
--- name: noteRepeats
+-- name: noteRepeats :many
+-- null: @reply_tos[], @correlation_ids[], error
 -- Handles jobs that were enqueued again. If the stored job has ended, returns its result. Otherwise adds the repeat's reply queue to
 -- gaia.waiter. We lock each job, so that its completion cannot miss the waiter. A job that another transaction has locked is skipped.
--- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
 with seen as materialized (
     select given.number, given.reply_to as queue, coalesce(given.correlation_id, given.key) as reply_id, locked.*
-    from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as given (subsystem, key, reply_to, correlation_id, number),
+    from unnest(@subsystems::text[], @keys::text[], @reply_tos::text[], @correlation_ids::text[])
+        with ordinality as given (subsystem, key, reply_to, correlation_id, number),
     lateral (
         select subsystem, key, type, state, attempt, finished_at, output, errors, reply_to, correlation_id from gaia.job
         where subsystem = given.subsystem and key = given.key
@@ -75,14 +77,13 @@ with seen as materialized (
 )
 select number, type, state, attempt, finished_at, output, gaia.result_error(errors)::text as error from seen;
 
--- name: freeKeys
--- $1 subsystems, $2 keys
-select gaia.free_keys($1, $2) as freed;
+-- name: freeKeys :one
+select gaia.free_keys(@subsystems, @keys) as freed;
 
--- name: compare
+-- name: compare :many
+-- null: payload
 -- Compares new jobs with the stored jobs that have the same keys. If two payloads differ as text, we return the stored one, so that the
 -- caller can compare them as JSON. `is_free` means that the stored job was discarded before it ran, so its key can be reused.
--- $1 subsystems, $2 keys, $3 types, $4 payloads
 select given.position, job.state, job.type = given.type as same_type,
     case when details_removed then case when not gaia.repeats_removed(job.type, erased, payload_hash, given.payload) then '' end
         -- A job from SQL has no hash until its payload is normalised.
@@ -92,5 +93,6 @@ select given.position, job.state, job.type = given.type as same_type,
     -- False if somebody changed the payload by hand.
     details_removed or coalesce(payload_hash = gaia.text_hash(job.payload), true) as is_sound,
     case when erased and not details_removed then gaia.repeats_erased(job.type, job.payload, given.payload) else false end as repeats_erased
-from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as given (subsystem, key, type, payload, position),
+from unnest(@subsystems::text[], @keys::text[], @types::text[], @payloads::text[])
+    with ordinality as given (subsystem, key, type, payload, position),
     gaia.job_by_key(given.subsystem, given.key) job;

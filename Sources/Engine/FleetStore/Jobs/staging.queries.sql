@@ -1,54 +1,57 @@
 -- How the leader publishes the jobs that are due, and discards those that have expired.
 
--- name: normalise
+-- name: normalise :many
+-- null: @payloads[], @codes[], @flaws[], payload
 -- Stores the canonical payloads of jobs that were enqueued from SQL. If the leader passes an error code for a job, the job is invalid: we
 -- discard it unless it has ended meanwhile, and return it without a payload. We skip locked jobs until the leader's next round.
--- $1 subsystems, $2 keys, $3 normalised payloads, $4 error codes and $5 messages, or null; $6 term
 with normalised as (
     update gaia.job
     set payload = coalesce(given.payload, job.payload),
         payload_hash = gaia.text_hash(coalesce(given.payload, job.payload)),
         backoff = case when code is null then backoff end
     from (
-        select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[]) as given (subsystem, key, payload, code, flaw)
+        select * from unnest(@subsystems::text[], @keys::text[], @payloads::text[], @codes::text[], @flaws::text[])
+            as given (subsystem, key, payload, code, flaw)
         cross join lateral (select from gaia.job where subsystem = given.subsystem and key = given.key for no key update skip locked) locked
     ) given
     where job.subsystem = given.subsystem and job.key = given.key
       and (payload_hash is null or code is not null and state in ('scheduled', 'queued', 'retrying'))
-      and exists (select from gaia.leader where term = $6)
+      and exists (select from gaia.leader where term = @term)
     returning job.subsystem, job.key, job.payload, state, code, flaw, code is not null and finished_at is null as is_refused
 )
 select subsystem, key, case when state <> 'discarded' and not is_refused then payload end as payload,
     -- We need not publish the result: the job's scheduled row is still due, so a worker will get its message and publish the result.
     case when is_refused
-        then gaia.end_job(subsystem, key, 'discarded', gaia.new_error('permanent', code, flaw), publishes => false)::text end
+        then gaia.end_job(subsystem, key, 'discarded', gaia.new_error('permanent', code, flaw), publishes => false)::text end as _ended
 from normalised;
 
--- name: postpone
+-- name: postpone :count
+-- null: @key
 -- Postpones the due jobs of a subsystem whose queue is full, so that they do not hold up the jobs of other subsystems.
 -- We skip locked rows until the leader's next round.
--- $1 term; $2 subsystem; $3 the key of one job, or null for all due jobs; $4 for how many seconds; $5 rows at most
+-- @key: one job, or null for all due jobs.
 with named as (
     select key from gaia.scheduled_job
-    where subsystem = $2 and key = $3::text and due_at + interval '0' <= now() and reason <> 'answer'
+    where subsystem = @subsystem and key = @key::text and due_at + interval '0' <= now() and reason <> 'answer'
     for update skip locked
 ), due as (
     select key from gaia.scheduled_job
-    where $3 is null and subsystem = $2 and due_at <= now() and reason <> 'answer'
+    where @key is null and subsystem = @subsystem and due_at <= now() and reason <> 'answer'
     order by due_at
-    limit $5
+    limit @limit
     for update skip locked
 )
 update gaia.scheduled_job
-set due_at = now() + make_interval(secs => $4)
-where key = any (array(select key from named union all select key from due)) and subsystem = $2
-  and exists (select from gaia.leader where term = $1);
+set due_at = now() + make_interval(secs => @seconds)
+where key = any (array(select key from named union all select key from due)) and subsystem = @subsystem
+  and exists (select from gaia.leader where term = @term);
 
--- name: due
+-- name: due :many
+-- null: type, payload, reply_to, correlation_id, subject, traceparent, producer, backoff, needs_normalising, bytes, run
 -- Returns the scheduled jobs that are due, oldest first. That includes rows whose job is missing, or they would stay due for ever. We skip
 -- jobs that another transaction has locked: an application can hold such locks for long, and those jobs would fill every batch.
--- $1 rows at most; $2 the payload limit in bytes (of a longer payload from SQL we return only the beginning); $3 true to return only the
--- jobs that go to the backlog, and so need no broker
+-- @payload_bytes_max: of a longer payload from SQL we return only the beginning.
+-- @is_backlog_only: returns only the jobs that go to the backlog, and so need no broker.
 with modes as materialized (
     select array(select name from gaia.subsystem where gaia.uses_backlog(name)) as backlogged
 ), due as materialized (
@@ -63,7 +66,7 @@ with modes as materialized (
                 where finished_at is not null and claimed_at >= scheduled.due_at)
             as is_for_backlog
         offset 0) route
-    where due_at <= now() and reason <> 'answer' and (is_for_backlog or not $3::bool)
+    where due_at <= now() and reason <> 'answer' and (is_for_backlog or not @is_backlog_only::bool)
       and (exists (select from gaia.job where subsystem = scheduled.subsystem and key = scheduled.key for no key update skip locked)
         or not exists (select from gaia.job_by_key(scheduled.subsystem, scheduled.key)))
       -- Skip a row that has changed since this statement began. The lock would give us its new version, but we would still read the old
@@ -72,12 +75,12 @@ with modes as materialized (
       -- This statement writes nothing but its locks, so its commit need not wait for the disk.
       and (select set_config('synchronous_commit', 'off', true)) is not null
     order by due_at
-    limit $1
+    limit @limit
     for update of scheduled skip locked
 )
 select due.subsystem, due.key, due.due_at, due.reason, job.type,
     case when job.payload_hash is not null then case when due.is_for_backlog then '' else job.payload end
-        when octet_length(job.payload) > $2::int8 then left(job.payload, 200) else job.payload end as payload,
+        when octet_length(job.payload) > @payload_bytes_max::int8 then left(job.payload, 200) else job.payload end as payload,
     job.reply_to, job.correlation_id, job.subject, job.traceparent,
     -- After a restore, this message can store the job again. It must not become the job of a trusted sender then.
     case when starts_with(job.producer, 'cron ') then job.producer else coalesce(job.sender, job.producer) end as producer, job.backoff,
@@ -86,24 +89,23 @@ select due.subsystem, due.key, due.due_at, due.reason, job.type,
 from due left join gaia.job_by_key(due.subsystem, due.key) job on true
 order by due.due_at;
 
--- name: nextDue
+-- name: nextDue :one
+-- null: wait_ms
 -- Returns how long the leader can sleep before it looks for due jobs again, or null if none is scheduled. If the leader has just skipped
 -- due jobs, they are locked, and nothing tells us when a lock ends. So it sleeps for as long as the newest of them has been due. That
 -- doubles the pause with each try.
--- $1 whether the leader has just skipped the jobs that are due
 select gaia.to_ms(least(
     (select min(due_at) - now() from gaia.scheduled_job where reason <> 'answer' and due_at > now() and due_at < 'infinity'),
-    (select case when $1 then now() - max(due_at) when max(due_at) is not null then interval '0' end
+    (select case when @has_skipped then now() - max(due_at) when max(due_at) is not null then interval '0' end
      from gaia.scheduled_job where reason <> 'answer' and due_at <= now())
 )) as wait_ms;
 
--- name: staged
+-- name: staged :one
 -- Makes jobs 'queued' once the broker has confirmed their messages, and deletes their scheduled rows unless the due time has changed.
 -- A locked job keeps its state, but a worker can still claim it. A locked scheduled row stays, so the leader publishes its job again.
--- $1 term; $2 subsystems, $3 keys, $4 due times
 with published as materialized (
-    select * from unnest($2::text[], $3::text[], $4::timestamptz[]) as given (subsystem, key, due_at)
-    where exists (select from gaia.leader where term = $1)
+    select * from unnest(@subsystems::text[], @keys::text[], @due_ats::timestamptz[]) as given (subsystem, key, due_at)
+    where exists (select from gaia.leader where term = @term)
 ), startable as materialized (
     select published.* from published, lateral (
         select from gaia.job
@@ -125,7 +127,6 @@ with published as materialized (
 )
 select (select count(*) from done) as done from queued;
 
--- name: expireJobs
+-- name: expireJobs :optional
 -- Discards the jobs whose expiry or deadline has passed. Returns no row if the leader's term has ended.
--- $1 term, $2 at most
-select gaia.expire_jobs($2::int4) from gaia.leader where term = $1;
+select gaia.expire_jobs(@limit::int4) from gaia.leader where term = @term;

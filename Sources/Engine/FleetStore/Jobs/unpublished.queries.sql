@@ -1,38 +1,39 @@
 -- How the leader repeats the results and replies that the broker has refused, and what an operator can do with them.
 
--- name: unpublishedKeep
+-- name: unpublishedKeep :count
 -- A result that is refused again keeps its row, and so its number of tries.
--- $1 subsystems, $2 keys, $3 reply queues, $4 correlation ids
 insert into gaia.unpublished (subsystem, key, reply_to, correlation_id)
-select * from unnest($1::text[], $2::text[], $3::text[], $4::text[]) as given (subsystem, key, reply_to, correlation_id)
+select * from unnest(@subsystems::text[], @keys::text[], @reply_tos::text[], @correlation_ids::text[])
+    as given (subsystem, key, reply_to, correlation_id)
 order by subsystem, key, reply_to, correlation_id
 on conflict do nothing;
 
--- name: unpublishedDue
+-- name: unpublishedDue :many
+-- null: type, state, attempt, finished_at, output, error, traceparent
 -- Returns the rows to publish now, oldest first, each with its job's result. If the job is gone or runs again, `type` is null.
--- $1 term, $2 at most
-select due.*, job.type, job.state, job.attempt, job.finished_at, job.output, gaia.result_error(job.errors)::text as error, job.traceparent,
+select due.subsystem, due.key, due.reply_to, due.correlation_id,
+    job.type, job.state, job.attempt, job.finished_at, job.output, gaia.result_error(job.errors)::text as error, job.traceparent,
     exists (select from gaia.job_by_key(due.subsystem, due.key)) as has_job
 from (
     select subsystem, key, reply_to, correlation_id, due_at from gaia.unpublished
-    where due_at <= now() and exists (select from gaia.leader where term = $1)
-    order by due_at limit $2
+    where due_at <= now() and exists (select from gaia.leader where term = @term)
+    order by due_at limit @limit
 ) due
 left join gaia.job_by_key(due.subsystem, due.key) job on job.finished_at is not null
 order by due.due_at;
 
--- name: unpublishedSettle
+-- name: unpublishedSettle :count
 -- Stores an `UnpublishedOutcome` for each row. The pauses double from 2 s, so 14 tries take four and a half hours. A row that is
 -- locked stays as it is, and is published again in the next round.
--- $1 term, $2 the most tries; $3 subsystems, $4 keys, $5 reply queues, $6 correlation ids, $7 outcomes
 with locked as materialized (
     select found.row_id, given.outcome
-    from unnest($3::text[], $4::text[], $5::text[], $6::text[], $7::text[]) as given (subsystem, key, reply_to, correlation_id, outcome),
+    from unnest(@subsystems::text[], @keys::text[], @reply_tos::text[], @correlation_ids::text[], @outcomes::text[])
+        as given (subsystem, key, reply_to, correlation_id, outcome),
         lateral (
             select ctid as row_id from gaia.unpublished
             where (key, subsystem, reply_to, correlation_id) = (given.key, given.subsystem, given.reply_to, given.correlation_id)
             for update skip locked) found
-    where exists (select from gaia.leader where term = $1)
+    where exists (select from gaia.leader where term = @term)
 ), done as (
     delete from gaia.unpublished where ctid = any (array(select row_id from locked where outcome = 'done'))
 )
@@ -41,32 +42,35 @@ set tries = case outcome when 'refused' then tries + 1 when 'slow' then 0 else t
     due_at = case
         when outcome in ('slow', 'skipped') then now() + interval '1 second'
         when outcome = 'running' then now() + interval '1 minute'
-        when tries + 1 >= $2::int4 then 'infinity'
+        when tries + 1 >= @tries_max::int4 then 'infinity'
         else now() + interval '2 seconds' * 2 ^ tries end
 from locked
 where unpublished.ctid = locked.row_id and outcome <> 'done';
 
--- name: unpublishedGroups
+-- name: unpublishedGroups :many
+-- returns: UnpublishedGroup
+-- null: reply_to
 -- Counts the rows by reply queue and type. We read only some, so that the time does not grow with their number.
--- $1 the number of rows at which the count stops
 select nullif(sample.reply_to, '') as reply_to, job.type, count(*) filter (where sample.due_at < 'infinity') as repeating,
     count(*) filter (where sample.due_at = 'infinity') as given_up, gaia.time_text(min(refused_at)) as since
-from (select * from gaia.unpublished order by due_at desc limit $1) sample, gaia.job_by_key(sample.subsystem, sample.key) job
+from (select * from gaia.unpublished order by due_at desc limit @count_max) sample, gaia.job_by_key(sample.subsystem, sample.key) job
 group by 1, 2
 order by count(*) desc, 1, 2
 limit 100;
 
--- name: unpublishedRetry
+-- name: unpublishedRetry :one
+-- null: @destination
 -- Lets the leader begin again with these rows.
--- $1 a reply queue, '' for gaia.results, or null for all
+-- @destination: a reply queue, '' for gaia.results, or null for all.
 with changed as (
-    update gaia.unpublished set tries = 0, due_at = now() where reply_to = coalesce($1::text, reply_to) returning 1
+    update gaia.unpublished set tries = 0, due_at = now() where reply_to = coalesce(@destination::text, reply_to) returning 1
 )
 select count(*) from changed;
 
--- name: unpublishedDrop
--- $1 as for `SQL.unpublishedRetry`
+-- name: unpublishedDrop :one
+-- null: @destination
+-- @destination: as for `SQL.unpublishedRetry`.
 with dropped as (
-    delete from gaia.unpublished where reply_to = coalesce($1::text, reply_to) returning 1
+    delete from gaia.unpublished where reply_to = coalesce(@destination::text, reply_to) returning 1
 )
 select count(*) from dropped;

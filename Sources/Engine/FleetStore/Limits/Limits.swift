@@ -183,7 +183,9 @@ extension FleetStore {
 
     /// Whether an attempt still owns its job: nobody has claimed it since, and its epoch has not ended.
     package func confirmClaim(_ identity: JobIdentity, token: Int64, by owner: WorkerEpoch) async throws -> Bool {
-        try await !pool.execute(SQL.confirmClaim, identity.values + [.int64(token)] + owner.values).isEmpty
+        let query = SQL.confirmClaim(
+            subsystem: identity.subsystem, key: identity.key, token: token, worker: owner.worker, epoch: owner.epoch)
+        return try await pool.execute(query) > 0
     }
 }
 

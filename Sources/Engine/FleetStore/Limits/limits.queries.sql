@@ -77,13 +77,11 @@ left join bucket on bucket.name = listed.name
 left join gaia.limit_closed closed on closed.name = listed.name
 order by rule.name is null, listed.name;
 
--- name: limitOwned
+-- name: limitOwned :many
 -- Lists the names whose permits a worker uses or wants in this epoch, each with the number of the worker's last report on it.
--- $1 worker, $2 epoch
-select name, turn from gaia.limit_permit where worker = $1 and epoch = $2;
+select name, turn from gaia.limit_permit where worker = @worker and epoch = @epoch;
 
--- name: limitReturn
+-- name: limitReturn :count
 -- Frees the permits that limitOwned has found, unless the worker has sent a new report on them since.
--- $1 worker, $2 epoch, $3 names, $4 numbers of the reports
 delete from gaia.limit_permit
-where worker = $1 and epoch = $2 and (name, turn) in (select * from unnest($3::text[], $4::int8[]));
+where worker = @worker and epoch = @epoch and (name, turn) in (select * from unnest(@names::text[], @turns::int8[]));

@@ -26,9 +26,9 @@ where $1::text is null or lock.name = $1
 order by lock.name
 limit $2;
 
--- name: lockOwned
+-- name: lockOwned :many
+-- not null: request
 -- Lists the locks that a worker holds or waits for in this epoch.
--- $1 worker, $2 epoch
-select name, request, true as is_held from gaia.lock where worker = $1 and epoch = $2
+select name, request, true as is_held from gaia.lock where worker = @worker and epoch = @epoch
 union all
-select name, request, false from gaia.lock_waiter where worker = $1 and epoch = $2;
+select name, request, false from gaia.lock_waiter where worker = @worker and epoch = @epoch;

@@ -23,14 +23,14 @@ extension FleetStore {
     package func compare(
         pages: Range<Int64>, wait: Duration, into findings: inout [String: QueueFindings]
     ) async throws -> Int64 {
-        let values = [pages.lowerBound, pages.upperBound, wait.milliseconds, Self.recheckAfter.milliseconds]
-        let answers = try await pool.pipeline([(SQL.queueCompare, values.map { .int64($0) }), (SQL.jobPages, [])])
-        for row in answers[0] {
-            let subsystem: String = try row.get(0)
-            findings[subsystem, default: QueueFindings()].lost += try row.get(1, as: Int.self)
-            findings[subsystem, default: QueueFindings()].unchecked += try row.get(2, as: Int.self)
+        let compare = SQL.queueCompare(
+            wait: wait, firstPage: pages.lowerBound, endPage: pages.upperBound, recheck: Self.recheckAfter)
+        let (rows, pageCount) = try await pool.execute(compare.and(SQL.jobPages()))
+        for row in rows {
+            findings[row.subsystem, default: QueueFindings()].lost += Int(row.lost)
+            findings[row.subsystem, default: QueueFindings()].unchecked += Int(row.unchecked)
         }
-        return try answers[1].single().get(0)
+        return pageCount
     }
 
     /// A marker for this moment.
@@ -38,26 +38,29 @@ extension FleetStore {
     /// - Parameter patience: while an earlier marker is in the queue, the next is due only after this time.
     /// - Returns: nil if the database's clock was set back. Then the next call starts afresh.
     package func marker(for subsystem: String, patience: Duration) async throws -> (marker: QueueMarker, isDue: Bool)? {
-        try await pool.execute(SQL.queueOpen, [.text(subsystem), .int64(patience.milliseconds)]).first.map { row in
-            let time = try row.get(1, as: PostgresTimestamp.self).microsecondsSinceUnixEpoch
-            return (QueueMarker(subsystem: subsystem, time: time, secret: try row.get(0)), try row.get(2))
+        try await pool.execute(SQL.queueOpen(subsystem: subsystem, patience: patience)).map { row in
+            (
+                QueueMarker(subsystem: subsystem, time: row.time.microsecondsSinceUnixEpoch, secret: row.secret),
+                row.isDue
+            )
         }
     }
 
     package func published(_ marker: QueueMarker) async throws {
-        try await pool.execute(SQL.queueMarked, marker.values)
+        try await pool.execute(SQL.queueMarked(markerTime: marker.timestamp, subsystem: marker.subsystem))
     }
 
     /// All messages from before this marker have left its queue.
     package func passed(_ marker: QueueMarker) async throws {
-        try await pool.execute(SQL.queuePassed, marker.values + [.text(marker.secret)])
+        try await pool.execute(
+            SQL.queuePassed(markerTime: marker.timestamp, subsystem: marker.subsystem, secret: marker.secret))
     }
 
     /// Lets the markers count whose workers have reported since.
     ///
     /// - Returns: how many.
     @discardableResult
-    package func confirmMarkers() async throws -> Int { try await pool.execute(SQL.queueConfirm).single().get(0) }
+    package func confirmMarkers() async throws -> Int { Int(try await pool.execute(SQL.queueConfirm())) }
 
     /// What a worker checks all the time.
     ///
@@ -65,13 +68,13 @@ extension FleetStore {
     ///   call ``report(_:by:at:returned:)`` with it. Bulk actions wait for the queues of the `unread` subsystems.
     package func upkeep(of worker: Int64) async throws -> (server: String, report: PostgresTimestamp?, unread: [String])
     {
-        let row = try await pool.execute(SQL.server, [.int64(worker)]).single()
-        return try (row.get(0), row.get(1), row.get(2))
+        let row = try await pool.execute(SQL.server(worker: worker))
+        return (row.server, row.reportAt, row.unread)
     }
 
     /// Notes that a process has declared these exchanges and queues again, for an alarm.
     package func note(vanished parts: [String]) async throws {
-        try await pool.execute(SQL.noteVanished, [.textArray(parts)])
+        try await pool.execute(SQL.noteVanished(parts: parts))
     }
 
     /// A worker holds the messages of these jobs, and has not claimed them yet.
@@ -82,7 +85,7 @@ extension FleetStore {
     ) async throws {
         try await noteMessages(of: jobs, for: .zero)
         let sinceReturn: Duration? = returned.map { $0.duration(to: .now) }
-        try await pool.execute(SQL.messagesReported, [.int64(worker), .timestamp(time), .milliseconds(sinceReturn)])
+        try await pool.execute(SQL.messagesReported(worker: worker, sinceReturn: sinceReturn, reportedAt: time))
     }
 
     /// Notes that the messages of these jobs exist, although they are not in their queue.
@@ -90,7 +93,7 @@ extension FleetStore {
     /// - Parameter absence: how long they stay out of it without another report; less than 15 minutes.
     package func noteMessages(of jobs: [JobIdentity], for absence: Duration) async throws {
         if jobs.isEmpty { return }
-        try await pool.execute(SQL.messagesSeen, jobs.values + [.int64(absence.milliseconds)])
+        try await pool.execute(SQL.messagesSeen(absence: absence, subsystems: jobs.subsystems, keys: jobs.keys))
     }
 
     /// The broker may have lost the messages that workers hold. If one of them dies within `span`, or has just died,
@@ -98,17 +101,15 @@ extension FleetStore {
     ///
     /// - Parameter subsystems: nil for all.
     package func doubtWorkers(of subsystems: [String]?, for span: Duration) async throws {
-        try await pool.execute(SQL.doubtWorkers, [subsystems.map { .textArray($0) } ?? .null, .milliseconds(span)])
+        try await pool.execute(SQL.doubtWorkers(span: span, subsystems: subsystems))
     }
 
     /// - Returns: how many results were scheduled.
     package func resendResults(term: Int64) async throws -> Int {
-        try await pool.execute(SQL.resendResults, [.int64(term), .limit(Self.unsettledMax)]).count
+        try await pool.execute(SQL.resendResults(term: term, unsettledMax: Int64(Self.unsettledMax)))
     }
 }
 
 extension QueueMarker {
-    fileprivate var values: [PostgresValue] {
-        [.text(subsystem), .timestamp(PostgresTimestamp(microsecondsSinceUnixEpoch: time))]
-    }
+    fileprivate var timestamp: PostgresTimestamp { PostgresTimestamp(microsecondsSinceUnixEpoch: time) }
 }

@@ -2,8 +2,8 @@ import FleetModel
 import PostgresClient
 
 /// The database has failed over, was restored or has crashed. So it may have lost commits.
-package struct TimelineChange: Decodable, Sendable, Equatable {
-    package enum Cause: String, Decodable, Sendable {
+package struct TimelineChange: Sendable, Equatable {
+    package enum Cause: String, PostgresText, Sendable {
         /// A standby was promoted, or the database was recovered to a point in time.
         case failover
         case restore
@@ -33,15 +33,15 @@ extension FleetStore {
     /// - Returns: the change, once, if it can have lost commits.
     @discardableResult
     package func checkTimeline() async throws -> TimelineChange? {
-        try await pool.execute(SQL.checkTimeline).records(TimelineChange.self).first
+        try await pool.execute(SQL.checkTimeline())
     }
 
     /// Records where a new ledger is, so that restoring even its first backup is noticed. It leaves any later change to the leader.
-    package func beginTimeline() async throws { try await pool.execute(SQL.beginTimeline) }
+    package func beginTimeline() async throws { try await pool.execute(SQL.beginTimeline()) }
 
     /// A statement that fails its transaction unless the ledger is on each of these servers: see ``EnqueuedJobs``.
-    static func requiring(servers: [String]) -> (PostgresStatement, [PostgresValue]) {
-        (SQL.requireServer, [.textArray(Set(servers).sorted())])
+    static func requiring(servers: [String]) -> PostgresQuery<String> {
+        SQL.requireServer(servers: Set(servers).sorted())
     }
 
     /// The name of the server that has the ledger now.
@@ -49,7 +49,7 @@ extension FleetStore {
     /// - Throws: an error for which `DatabaseFault.isOtherServer` is true, if it is not `expected`.
     @discardableResult
     package func server(expected: String? = nil) async throws -> String {
-        try await pool.pipeline([Self.requiring(servers: expected.map { [$0] } ?? [])])[0].single().get(0)
+        try await pool.execute(Self.requiring(servers: expected.map { [$0] } ?? []))
     }
 
     /// Finds the jobs that a failover or a restore has lost.
@@ -57,33 +57,36 @@ extension FleetStore {
     /// - Parameter jobs: each with a time at which it existed, in milliseconds since 1970.
     /// - Returns: their positions in `jobs`.
     package func lost(among jobs: [(job: JobIdentity, time: Int64)]) async throws -> [Int] {
-        try await pool.execute(SQL.lostJobs, jobs.map(\.job).values + [.int64Array(jobs.map(\.time))])
-            .map { try $0.get(0, as: Int.self) - 1 }
+        let query = SQL.lostJobs(
+            subsystems: jobs.map(\.job.subsystem), keys: jobs.map(\.job.key), times: jobs.map(\.time))
+        return try await pool.execute(query).map { Int($0) - 1 }
     }
 
     /// The claims that the epoch must confirm or ``abandon(_:)``.
     package func recheckedClaims(of owner: WorkerEpoch) async throws -> [ClaimID] {
-        try await pool.execute(SQL.rechecked, owner.values).map(ClaimID.init)
+        try await pool.execute(SQL.rechecked(worker: owner.worker, epoch: owner.epoch))
     }
 
     /// Lets other workers claim jobs that their owner does not run any more.
-    package func abandon(_ claims: [ClaimID]) async throws { try await pool.execute(SQL.abandon, claims.values) }
+    package func abandon(_ claims: [ClaimID]) async throws {
+        try await pool.execute(SQL.abandon(subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens))
+    }
 
     /// The locks that an epoch holds or waits for.
     package func lockRequests(of owner: WorkerEpoch) async throws -> [(id: LockRequestID, isHeld: Bool)] {
-        try await pool.execute(SQL.lockOwned, owner.values).map {
-            try (LockRequestID(name: $0.get(0), request: $0.get(1)), $0.get(2))
+        try await pool.execute(SQL.lockOwned(worker: owner.worker, epoch: owner.epoch)).map {
+            (LockRequestID(name: $0.name, request: $0.request), $0.isHeld)
         }
     }
 
     /// Frees the permits that the ledger counts as an epoch's, if their name is not in use.
     package func returnPermits(of owner: WorkerEpoch, isInUse: (String) -> Bool) async throws {
-        let unused = try await pool.execute(SQL.limitOwned, owner.values)
-            .map { (name: try $0.get(0, as: String.self), turn: try $0.get(1, as: Int64.self)) }.filter {
-                !isInUse($0.name)
-            }
+        let unused = try await pool.execute(SQL.limitOwned(worker: owner.worker, epoch: owner.epoch)).filter {
+            !isInUse($0.name)
+        }
         if unused.isEmpty { return }
         try await pool.execute(
-            SQL.limitReturn, owner.values + [.textArray(unused.map(\.name)), .int64Array(unused.map(\.turn))])
+            SQL.limitReturn(
+                worker: owner.worker, epoch: owner.epoch, names: unused.map(\.name), turns: unused.map(\.turn)))
     }
 }

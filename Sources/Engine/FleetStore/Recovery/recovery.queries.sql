@@ -3,31 +3,29 @@
 -- A marker is a message that the leader sends through a job queue. When it arrives, every earlier message has left that queue. So a job
 -- whose message is older than the marker, and which no worker has claimed or holds, has lost its message.
 
--- name: queueOpen
+-- name: queueOpen :optional
 -- Prepares a marker, a test message that the leader sends through a queue to find lost messages. Returns the marker's secret and time, and
 -- whether to send it now. If the clock was set back, the times in gaia.queue are useless: we delete the queue's row, and return nothing.
--- $1 subsystem, $2 ms after which we send a new marker although the last one has not arrived
+-- @patience_ms: after this time we send a new marker although the last one has not arrived.
 with reset as (
-    delete from gaia.queue where subsystem = $1 and greatest(marked_at, passed_at) > clock_timestamp()
+    delete from gaia.queue where subsystem = @subsystem and greatest(marked_at, passed_at) > clock_timestamp()
     returning 1
 )
 insert into gaia.queue (subsystem)
-select $1 where not exists (select from reset)
+select @subsystem where not exists (select from reset)
 on conflict (subsystem) do update set secret = queue.secret
-returning secret, now(),
-    marked_at is null or coalesce(passed_until >= marked_at, false) or marked_at < now() - gaia.from_ms($2);
+returning secret, now() as time,
+    marked_at is null or coalesce(passed_until >= marked_at, false) or marked_at < now() - gaia.from_ms(@patience_ms::int8) as is_due;
 
--- name: queueMarked
--- $1 subsystem, $2 the marker's time
-update gaia.queue set marked_at = $2 where subsystem = $1;
+-- name: queueMarked :count
+update gaia.queue set marked_at = @marker_time where subsystem = @subsystem;
 
--- name: queuePassed
+-- name: queuePassed :count
 -- Records that a marker (the leader's test message) has come out of the queue. So all messages that were published before it have left too.
--- $1 subsystem, $2 the marker's time, $3 its secret
-update gaia.queue set passed_until = $2, passed_at = now()
-where subsystem = $1 and secret = $3 and $2 <= now() and $2 > coalesce(passed_until, '-infinity');
+update gaia.queue set passed_until = @marker_time, passed_at = now()
+where subsystem = @subsystem and secret = @secret and @marker_time <= now() and @marker_time > coalesce(passed_until, '-infinity');
 
--- name: queueConfirm
+-- name: queueConfirm :one
 -- A marker (the leader's test message) has come through a queue. Once all workers of that queue have reported which messages they hold, we
 -- advance checked_until to the marker's time. If a worker ended before it reported, its messages are back in the queue, so we drop the
 -- marker instead. Returns for how many queues we advanced checked_until.
@@ -50,14 +48,14 @@ with judged as materialized (
 )
 select count(*) from decided where ended = 0;
 
--- name: queueCompare
+-- name: queueCompare :many
 -- Looks for jobs whose message is lost. The state has no index, so each call scans a range of the table's pages. The verdicts:
 -- - 'lost': a marker (the leader's test message) came through the queue, but the job's older message did not. We publish the job again.
 -- - 'new': we do not know whether the job has a message, since its worker returned it or died. The next marker will show that.
 -- - 'unchecked': the job has waited for a while, and no later marker has come through its queue yet.
 -- - 'recheck': the job was claimed before a failover or a restore, so its completion may be lost. Its worker must confirm that it runs.
 -- We skip locked jobs until the next scan. Returns for each queue how many jobs were lost, and how many need a marker.
--- $1 first page, $2 page after the last, $3 how long a job waits before it needs a marker, in ms, $4 ms until a 'recheck' row is due
+-- @end_page: the page after the last. @wait_ms: how long a job waits before it needs a marker. @recheck_ms: when a 'recheck' row is due.
 with judged as materialized (
     select subsystem, key, xmin as version, worker, epoch, case
         when state = 'running' and exists (select from gaia.worker where id = job.worker and epoch = job.epoch and state <> 'gone')
@@ -65,9 +63,9 @@ with judged as materialized (
         -- `SQL.messagesSeen` sets this time less than 15 minutes ahead. A later time means that the clock was set back, so we ignore it.
         when message_seen_at is null or message_seen_at > now() + interval '15 minutes' then 'new'
         when message_seen_at < (select checked_until from gaia.queue where subsystem = job.subsystem and checked_until <= now()) then 'lost'
-        when message_seen_at <= now() - gaia.from_ms($3) then 'unchecked' end as verdict
+        when message_seen_at <= now() - gaia.from_ms(@wait_ms::int8) then 'unchecked' end as verdict
     from gaia.job
-    where ctid >= format('(%s,0)', $1::int8)::tid and ctid < format('(%s,0)', $2::int8)::tid
+    where ctid >= format('(%s,0)', @first_page::int8)::tid and ctid < format('(%s,0)', @end_page::int8)::tid
       and finished_at is null and (not_before is null or not_before <= now())
 ), suspect as materialized (
     select * from judged
@@ -89,7 +87,7 @@ with judged as materialized (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason, worker, epoch)
     select subsystem, key, now(), 'scheduled', null, null from locked where verdict = 'lost'
     union all
-    select subsystem, key, now() + gaia.from_ms($4), 'recheck', worker, epoch from locked where verdict = 'recheck'
+    select subsystem, key, now() + gaia.from_ms(@recheck_ms::int8), 'recheck', worker, epoch from locked where verdict = 'recheck'
     on conflict (subsystem, key) do nothing
 ), found as materialized (
     select subsystem, count(*) filter (where verdict = 'lost') as lost, count(*) filter (where verdict <> 'lost') as unchecked
@@ -107,51 +105,55 @@ with judged as materialized (
 )
 select subsystem, lost, unchecked from found;
 
--- name: messagesSeen
+-- name: messagesSeen :count
 -- A worker holds the messages of these jobs, or has moved them out of their queue. We record that, so that the leader does not count them
--- as lost. If $3 is 0, we save writes: we update only jobs last seen before the latest marker that came through. We skip locked jobs.
--- $1 subsystems, $2 keys, $3 for how long the messages stay out of the queue, in ms
-update gaia.job set message_seen_at = now() + gaia.from_ms($3)
-from unnest($1::text[], $2::text[]) as given (subsystem, key), lateral (
+-- as lost. If @absence_ms is 0, we save writes: we update only jobs last seen before the latest marker that came through. We skip locked
+-- jobs.
+-- @absence_ms: for how long the messages stay out of the queue.
+update gaia.job set message_seen_at = now() + gaia.from_ms(@absence_ms::int8)
+from unnest(@subsystems::text[], @keys::text[]) as given (subsystem, key), lateral (
     select from gaia.job stored
     where subsystem = given.subsystem and key = given.key and finished_at is null
-      and ($3 > 0 or message_seen_at < (select passed_until from gaia.queue where subsystem = stored.subsystem))
+      and (@absence_ms > 0 or message_seen_at < (select passed_until from gaia.queue where subsystem = stored.subsystem))
     for no key update skip locked) locked
 where job.subsystem = given.subsystem and job.key = given.key;
 
--- name: messagesReported
+-- name: messagesReported :count
+-- null: @since_return_ms
 -- Records that a worker has reported which messages it holds. If it has returned messages to a queue since the leader's marker (a test
 -- message) came through, those are now neither held nor lost, so we drop the marker. The 2 s allow for passed_at being recorded late.
--- $1 worker, $2 the time from `SQL.server`, $3 ms since it last returned messages, or null
+-- @reported_at: the time from `SQL.server`. @since_return_ms: the time since it last returned messages, if it has.
 with voided as (
     update gaia.queue set passed_until = null, marked_at = null
     from gaia.worker
-    where worker.id = $1 and queue.subsystem = any (worker.subsystems) and passed_until > coalesce(checked_until, '-infinity')
-      and passed_at - interval '2 seconds' < now() - gaia.from_ms($3::int8)
+    where worker.id = @worker and queue.subsystem = any (worker.subsystems) and passed_until > coalesce(checked_until, '-infinity')
+      and passed_at - interval '2 seconds' < now() - gaia.from_ms(@since_return_ms::int8)
 )
-update gaia.worker set reported_at = $2 where id = $1;
+update gaia.worker set reported_at = @reported_at where id = @worker;
 
--- name: doubtWorkers
--- Flags the workers whose messages the broker may have lost. If such a worker dies within $2, the leader publishes its last results again.
--- $1 subsystems, or null for all; $2 for how long, in ms
-update gaia.worker set doubted_until = greatest(doubted_until, now() + gaia.from_ms($2))
+-- name: doubtWorkers :count
+-- null: @subsystems
+-- Flags the workers whose messages the broker may have lost. If such a worker dies within @span_ms, the leader publishes its last results
+-- again.
+-- @subsystems: null for all.
+update gaia.worker set doubted_until = greatest(doubted_until, now() + gaia.from_ms(@span_ms::int8))
 where id = any (array(
     select id from gaia.worker
-    where mode = 'push' and coalesce(subsystems && $1::text[], true) and doubted_until is distinct from '-infinity'
+    where mode = 'push' and coalesce(subsystems && @subsystems::text[], true) and doubted_until is distinct from '-infinity'
       and (state <> 'gone' or gone_at > now() - interval '10 minutes')
     order by id
     for no key update));
 
--- name: resendResults
+-- name: resendResults :count
 -- If a worker dies before it publishes a result, the broker delivers the job's message again, and the next worker publishes the result. But
--- if the broker has lost the dead worker's messages, we cannot tell which results are missing. So we publish its latest $2 results of each
--- subsystem again. We scan gaia.job only if there is such a worker. If one of its jobs is locked, later calls try again, until ten minutes
--- after the worker ended. Returns one row for each result.
--- $1 term, $2 the most messages that a worker can have from one queue
+-- if the broker has lost the dead worker's messages, we cannot tell which results are missing. So we publish its latest @unsettled_max
+-- results of each subsystem again. We scan gaia.job only if there is such a worker. If one of its jobs is locked, later calls try again,
+-- until ten minutes after the worker ended. Returns one row for each result.
+-- @unsettled_max: the most messages that a worker can have from one queue.
 with dead as materialized (
     select id, renewed_at, gone_at from gaia.worker
     where state = 'gone' and lease_until <> gone_at and renewed_at <= doubted_until
-      and exists (select from gaia.leader where term = $1)
+      and exists (select from gaia.leader where term = @term)
     order by id
     for no key update
 ), recent as materialized (
@@ -166,7 +168,7 @@ with dead as materialized (
     left join lateral (
         select key from gaia.job where subsystem = recent.subsystem and key = recent.key and finished_at is not null
         for no key update skip locked) locked on true
-    where recent.position <= $2
+    where recent.position <= @unsettled_max
 ), done as (
     update gaia.worker set doubted_until = '-infinity'
     where id = any (array(
@@ -174,47 +176,47 @@ with dead as materialized (
 )
 select gaia.publish_now(subsystem, key)::text from tried where not is_skipped;
 
--- name: server
+-- name: server :one
+-- null: report_at
 -- Each worker polls this. It returns three columns:
 -- - a text that changes with each failover, restore or restart.
 -- - a time, if the leader waits for this worker to report which messages it holds. The worker sends that time with its report. It is
 --   500 ms in the past, because messages that left the queue just now may not have reached the worker yet.
 -- - the subsystems whose queues must be read into the ledger before a bulk action can count its jobs.
--- $1 worker
 select server::text, (
     select moment
     from gaia.worker, gaia.queue, (select now() - interval '500 milliseconds' as moment) report
-    where worker.id = $1 and queue.subsystem = any (worker.subsystems) and passed_until > coalesce(checked_until, '-infinity')
+    where worker.id = @worker and queue.subsystem = any (worker.subsystems) and passed_until > coalesce(checked_until, '-infinity')
       and passed_at <= moment and (worker.reported_at between passed_at and now()) is not true
-    limit 1),
-    array(select subsystem from gaia.unread_queue)
+    limit 1) as report_at,
+    array(select subsystem from gaia.unread_queue) as unread
 from gaia.server;
 
--- name: checkTimeline
+-- name: checkTimeline :optional
+-- returns: TimelineChange
 -- Records a failover, a restore or a restart of the database, if there was one since the last call. Returns it if it can have lost commits.
 select cause, lost_since, noticed_at from gaia.check_timeline() where cause not in ('first', 'restart');
 
--- name: rechecked
+-- name: rechecked :many
+-- returns: ClaimID
 -- Returns the jobs that the ledger shows as running in this epoch, but that the worker may not really run. The worker must check them:
 -- - jobs with a 'recheck' row, such as the leader adds after a failover or a restore.
 -- - jobs that were taken from the backlog over 5 s ago. They have no message, so the broker would never deliver them again.
--- $1 worker, $2 epoch
 select job.subsystem, job.key, job.token
 from gaia.scheduled_job recheck, gaia.job_by_key(recheck.subsystem, recheck.key) job
-where recheck.worker = $1 and recheck.epoch = $2 and job.state = 'running' and job.worker = $1 and job.epoch = $2
+where recheck.worker = @worker and recheck.epoch = @epoch and job.state = 'running' and job.worker = @worker and job.epoch = @epoch
 union
 select job.subsystem, job.key, job.token
 from gaia.backlog entry, gaia.job_by_key(entry.subsystem, entry.key) job
-where entry.worker = $1 and entry.taken_at not between now() - interval '5 seconds' and now()
-  and job.state = 'running' and job.worker = $1 and job.epoch = $2;
+where entry.worker = @worker and entry.taken_at not between now() - interval '5 seconds' and now()
+  and job.state = 'running' and job.worker = @worker and job.epoch = @epoch;
 
--- name: abandon
+-- name: abandon :count
 -- The worker has completed these jobs, but the database has lost the completions and shows them as 'running'. We move them to epoch 0,
 -- which never lives, and have them published again. So they are treated like the jobs of a lost worker, but no crash is counted. We skip
 -- locked jobs until the worker's next check.
--- $1 subsystems, $2 keys, $3 tokens
 with locked as materialized (
-    select claimed.* from unnest($1::text[], $2::text[], $3::int8[]) as given (subsystem, key, token), lateral (
+    select claimed.* from unnest(@subsystems::text[], @keys::text[], @tokens::int8[]) as given (subsystem, key, token), lateral (
         select subsystem, key from gaia.job
         where subsystem = given.subsystem and key = given.key and token = given.token and state = 'running'
         for no key update skip locked) claimed
@@ -223,27 +225,27 @@ with locked as materialized (
 )
 select gaia.publish_now(subsystem, key)::text from locked;
 
--- name: requireServer
--- Fails the transaction unless the ledger is on each of these servers. Returns the current one. $1 servers
-select gaia.require_server($1);
+-- name: requireServer :one
+-- Fails the transaction unless the ledger is on each of these servers. Returns the current one.
+select gaia.require_server(@servers);
 
--- name: lostJobs
+-- name: lostJobs :many
 -- Picks the jobs that the ledger does not have, and that existed while a failover, a restore or a crash may have lost commits.
--- $1 subsystems, $2 keys, $3 a time at which each job existed, in ms since 1970
+-- @times: a time at which each job existed, in ms since 1970.
 select number
-from unnest($1::text[], $2::text[], $3::int8[]) with ordinality as given (subsystem, key, time_ms, number),
+from unnest(@subsystems::text[], @keys::text[], @times::int8[]) with ordinality as given (subsystem, key, time_ms, number),
     to_timestamp(time_ms / 1000.0) as moment
 where not exists (select from gaia.job_by_key(given.subsystem, given.key))
   and (gaia.may_have_lost(moment)
     or exists (select from gaia.timeline where cause = 'crash' and moment between lost_since - interval '1 second' and noticed_at));
 
--- name: noteVanished
--- $1 exchanges and queues
-insert into gaia.vanished (part, at) select distinct unnest($1::text[]), now() order by 1
+-- name: noteVanished :count
+-- @parts: exchanges and queues.
+insert into gaia.vanished (part, at) select distinct unnest(@parts::text[]), now() order by 1
 on conflict (part) do update set at = excluded.at;
 
--- name: vanished
+-- name: vanished :many
 select part from gaia.vanished where at > now() - interval '1 hour' order by part limit 100;
 
--- name: beginTimeline
+-- name: beginTimeline :count
 select case when not exists (select from gaia.timeline) then (select count(*) from gaia.check_timeline()) end;

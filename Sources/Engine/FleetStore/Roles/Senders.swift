@@ -6,11 +6,11 @@ extension FleetStore {
     ///
     /// - Parameter kind: that of the grant, such as `read-file`.
     package func senderRefusal(of job: JobIdentity, kind: String, name: String) async throws -> String? {
-        try await pool.execute(SQL.senderRefusal, job.values + [.text(kind), .text(name)]).single().get(0)
+        try await pool.execute(SQL.senderRefusal(subsystem: job.subsystem, key: job.key, kind: kind, name: name))
     }
 
     /// Call it in the transaction that changes a job's payload, so that the new payload does not run with the grants of another client.
     package func setSender(of job: JobIdentity, to sender: String) async throws {
-        try await pool.execute(SQL.senderSet, job.values + [.text(sender)])
+        try await pool.execute(SQL.senderSet(sender: sender, subsystem: job.subsystem, key: job.key))
     }
 }

@@ -1,9 +1,9 @@
 -- Who sent a job. The rules are in senders.functions.sql.
 
--- name: senderRefusal
--- $1 subsystem, $2 key, $3 the kind of the grant, $4 the name
-select gaia.sender_refusal($1, $2, $3, $4);
+-- name: senderRefusal :one
+-- null: refusal
+-- @kind: that of the grant.
+select gaia.sender_refusal(@subsystem, @key, @kind, @name) as refusal;
 
--- name: senderSet
--- $1 subsystem, $2 key, $3 sender
-update gaia.job set sender = $3 where subsystem = $1 and key = $2;
+-- name: senderSet :count
+update gaia.job set sender = @sender where subsystem = @subsystem and key = @key;

@@ -20,7 +20,7 @@ package struct RootReport: Encodable, Sendable, Equatable {
 }
 
 /// How a worker's root compares with that of the fleet.
-package enum RootState: String, Codable, Sendable, CaseIterable {
+package enum RootState: String, Codable, PostgresText, Sendable, CaseIterable {
     case same, local, different, unreadable
     /// It is not in the worker's settings.
     case absent
@@ -40,7 +40,7 @@ package enum RootNeed {
 }
 
 /// What the ledger tells a worker about one root of the fleet.
-package struct RootComparison: Decodable, Sendable, Equatable {
+package struct RootComparison: Sendable, Equatable {
     package let name: String
     package let state: RootState
     /// The worker must leave the jobs with this ``RootNeed`` to others.
@@ -73,7 +73,9 @@ package struct RootWorkers: Codable, Sendable, Equatable {
     package let count: Int
     /// The first ten.
     package let names: [String]
+}
 
+extension RootWorkers {
     package init(root: String, state: RootState, location: String?, names: [String]) {
         (self.root, self.state, self.location, self.names, count) = (root, state, location, names, names.count)
         (identity, problem) = (nil, nil)
@@ -88,32 +90,30 @@ extension FleetStore {
 
     /// Stores the reports of a worker, and compares them with all roots of the fleet.
     package func report(_ reports: [RootReport], by worker: Int64) async throws -> [RootComparison] {
-        let document = PostgresValue.text(try PayloadCoding.encode(reports, snakeCase: true))
-        let rows = try await pool.pipeline([
-            (SQL.rootsReport, [.int64(worker), document]), (SQL.rootsCompare, [document]),
-        ])
-        return try rows[1].records(RootComparison.self)
+        let document = try PayloadCoding.encode(reports, snakeCase: true)
+        return try await pool.execute(
+            SQL.rootsCompare(reports: document).after(SQL.rootsReport(worker: worker, reports: document)))
     }
 
     /// Sorted by name.
     package func roots() async throws -> [RootRecord] {
-        try await pool.execute(SQL.rootList, [.limit(Self.rootsMax)]).records(RootRecord.self)
+        try await pool.execute(SQL.rootList(limit: Self.rootsMax))
     }
 
     package func rootWorkers() async throws -> [RootWorkers] {
-        try await pool.execute(SQL.rootWorkers, [.limit(Self.rootsMax)]).records(RootWorkers.self)
+        try await pool.execute(SQL.rootWorkers(limit: Self.rootsMax))
     }
 
     /// Makes a worker's root that of the fleet.
     ///
     /// - Returns: its location. Nil if no live worker with this name has read such a root.
     package func setRoot(_ name: String, asOn worker: String) async throws -> String? {
-        try await pool.execute(SQL.rootSet, [.text(name), .text(worker)]).first?.get(0, as: String.self)
+        try await pool.execute(SQL.rootSet(workerName: worker, root: name))
     }
 
     /// - Returns: false if there was no such root.
     package func removeRoot(_ name: String) async throws -> Bool {
-        try await !pool.execute(SQL.rootRemove, [.text(name)]).isEmpty
+        try await pool.execute(SQL.rootRemove(root: name)) > 0
     }
 
     /// Removes the roots that no live worker has.
@@ -127,18 +127,14 @@ extension FleetStore {
         // The names come from files. One that no job can have must not fail the statement.
         let jobs = jobs.filter { !$0.subsystem.utf8.contains(0) && !$0.key.utf8.contains(0) }
         var answers: [JobIdentity: Bool] = [:]
-        for row in try await pool.execute(
-            SQL.jobsEnded, [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))])
-        {
-            answers[try row.identity()] = try row.get(2, as: Bool.self)
+        for row in try await pool.execute(SQL.jobsEnded(subsystems: jobs.subsystems, keys: jobs.keys)) {
+            answers[row.identity] = row.hasEnded
         }
         return answers
     }
 
     /// Those of these roots that the caller must sweep now, because no worker has begun to in the last `interval`.
     package func takeSweeps(of roots: [String], interval: Duration) async throws -> [String] {
-        let values: [PostgresValue] = [.textArray(roots), .int64(interval.milliseconds)]
-        return try await pool.pipeline([SQL.commitLazily().units[0], (SQL.rootsToSweep, values)])[1]
-            .map { try $0.get(0, as: String.self) }
+        try await pool.execute(SQL.rootsToSweep(roots: roots, interval: interval).committedLazily)
     }
 }

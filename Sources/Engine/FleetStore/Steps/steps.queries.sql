@@ -12,10 +12,10 @@ order by number;
 -- $1 subsystem, $2 key
 select name, kind, state, output from gaia.step where key = $2 and subsystem = $1 and finished_at is not null;
 
--- name: suspend
+-- name: suspend :count
 -- Decides when to wake the jobs whose attempts ended to wait in a step. Run it after `SQL.complete`, in the same transaction.
--- $1 subsystems, $2 keys, $3 tokens
-select gaia.suspend(subsystem, key, token)::text from unnest($1::text[], $2::text[], $3::int8[]) as given (subsystem, key, token);
+select gaia.suspend(subsystem, key, token)
+from unnest(@subsystems::text[], @keys::text[], @tokens::int8[]) as given (subsystem, key, token);
 
 -- name: sendSignal
 -- $1 job as SUBSYSTEM/KEY, $2 name, $3 payload, $4 key

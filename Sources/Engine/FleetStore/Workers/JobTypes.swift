@@ -22,13 +22,13 @@ package struct JobTypeRecord: Sendable, Equatable {
         isRepeatable = definition.isRepeatable
     }
 
-    fileprivate init(_ row: PostgresRow) throws {
-        type = try JobType(validating: row.get("name"))
-        summary = try row.get("summary")
-        schema = try row.get("schema")
-        attemptsMax = try row.get("attempts_max")
-        timeout = try row.get("timeout_ms", as: Int64?.self).map { .milliseconds($0) }
-        isRepeatable = try row.get("repeatable")
+    fileprivate init(_ row: SQL.JobTypesRow) throws {
+        type = try JobType(validating: row.name)
+        summary = row.summary
+        schema = row.schema
+        attemptsMax = row.attemptsMax
+        timeout = row.timeout
+        isRepeatable = row.repeatable
     }
 }
 
@@ -69,31 +69,27 @@ extension FleetStore {
     package func remember(subsystems: some Sequence<String>) async throws { try await remember(Set(subsystems), []) }
 
     private func remember(_ subsystems: Set<String>, _ types: [JobTypeRecord]) async throws {
-        let names: [String] = subsystems.sorted()
-        _ = try await pool.execute(
-            SQL.rememberTypes,
-            [
-                .textArray(names), .textArray(types.map { $0.type.name }), .textArray(types.map { $0.summary }),
-                .textArray(types.map { $0.schema }), .int32Array(types.map { Int32(clamping: $0.attemptsMax) }),
-                .int64Array(types.map { $0.timeout?.milliseconds }), .boolArray(types.map { $0.isRepeatable }),
-            ])
+        try await pool.execute(
+            SQL.rememberTypes(
+                subsystems: subsystems.sorted(), types: types.map { $0.type.name }, summaries: types.map { $0.summary },
+                schemas: types.map { $0.schema }, attemptsMax: types.map { Int(Int32(clamping: $0.attemptsMax)) },
+                timeouts: types.map { $0.timeout }, repeatable: types.map { $0.isRepeatable }))
     }
 
     /// The names of all known subsystems and types.
     package func knownTypes() async throws -> KnownTypes {
         var (subsystems, types): ([String], [String]) = ([], [])
         var fair: Set<String> = []
-        for row in try await pool.execute(SQL.knownTypes, [.limit(Self.typesMax)]) {
-            let name: String = try row.get(0)
-            if try row.get(1, as: Bool.self) { types.append(name) } else { subsystems.append(name) }
-            if try row.get(2, as: Bool.self) { fair.insert(name) }
+        for row in try await pool.execute(SQL.knownTypes(limit: Self.typesMax)) {
+            if row.isType { types.append(row.name) } else { subsystems.append(row.name) }
+            if row.isFair { fair.insert(row.name) }
         }
         return KnownTypes(subsystems: subsystems, types: types, fairSubsystems: fair)
     }
 
     /// All known types, sorted by name.
     package func jobTypes() async throws -> [JobTypeRecord] {
-        try await pool.execute(SQL.jobTypes, [.limit(Self.typesMax)]).map { try JobTypeRecord($0) }
+        try await pool.execute(SQL.jobTypes(limit: Self.typesMax)).map { try JobTypeRecord($0) }
     }
 
     /// The releases of the workers that hold a lease, the oldest first. Remote workers count only if they name one, or their types.
@@ -108,25 +104,25 @@ extension FleetStore {
     package func otherHandlers(
         of type: JobType, than own: JobDefinition?, release: String?
     ) async throws -> [(schema: String, isLive: Bool)] {
-        let schema = PostgresValue.optional(own.map { JobTypeRecord($0).schema })
-        let values: [PostgresValue] = [.text(type.name), schema, .optional(release), .text(FleetModel.version)]
-        return try await pool.execute(SQL.otherHandlers, values)
-            .map { (schema: try $0.get(0, as: String.self), isLive: try $0.get(1, as: Bool.self)) }
+        let query = SQL.otherHandlers(
+            type: type.name, schema: own.map { JobTypeRecord($0).schema }, release: release, version: FleetModel.version
+        )
+        return try await pool.execute(query).map { (schema: $0.schema, isLive: $0.isLive) }
     }
 
     /// Something that still needs a subsystem, or nil.
     package func need(ofSubsystem name: String) async throws -> SubsystemNeed? {
-        let row = try await pool.execute(SQL.needsSubsystem, [.text(name)]).single()
-        if let worker = try row.get("worker", as: String?.self) { return .worker(worker) }
-        if let schedule = try row.get("schedule", as: String?.self) { return .schedule(schedule) }
-        if let job = try row.get("job", as: String?.self) { return .job(job) }
-        return try row.get("intake", as: String?.self).map { .intake($0) }
+        let row = try await pool.execute(SQL.needsSubsystem(subsystem: name))
+        if let worker = row.worker { return .worker(worker) }
+        if let schedule = row.schedule { return .schedule(schedule) }
+        if let job = row.job { return .job(job) }
+        return row.intake.map { .intake($0) }
     }
 
     /// Removes a type, or a subsystem with its types. If a worker still has them, they are known again when it restarts.
     ///
     /// - Returns: false if there was nothing with this name.
     package func forget(type name: String) async throws -> Bool {
-        try await pool.execute(SQL.forgetTypes, [.text(name)]).single().get(0, as: Int64.self) > 0
+        try await pool.execute(SQL.forgetTypes(name: name)) > 0
     }
 }

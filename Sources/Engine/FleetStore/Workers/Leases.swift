@@ -33,12 +33,18 @@ package struct WorkerRegistration: Sendable {
         self.mode = mode
     }
 
-    /// The first parameters of `SQL.registerWorker` and `SQL.restoreWorker`.
-    fileprivate var values: [PostgresValue] {
-        [
-            .text(name), .text(host), .int32(processID), .text(FleetModel.version), .textArray(subsystems),
-            .int32(Int32(slots)), .text(mode.rawValue), .optional(release), .text(types), .text(unserved),
-        ]
+    fileprivate func registering(lease: Duration, hasLock: Bool) -> PostgresQuery<WorkerEpoch> {
+        SQL.registerWorker(
+            name: name, host: host, processID: Int(processID), version: FleetModel.version, subsystems: subsystems,
+            slots: slots, mode: mode.rawValue, release: release, types: types, unserved: unserved, lease: lease,
+            hasLock: hasLock && mode != .remote)
+    }
+
+    fileprivate func restoring(as last: WorkerEpoch) -> PostgresQuery<Int> {
+        SQL.restoreWorker(
+            name: name, host: host, processID: Int(processID), version: FleetModel.version, subsystems: subsystems,
+            slots: slots, mode: mode.rawValue, release: release, types: types, unserved: unserved, worker: last.worker,
+            lastEpoch: last.epoch)
     }
 }
 
@@ -150,10 +156,8 @@ extension FleetStore {
     package func register(_ registration: WorkerRegistration, lease: Duration, hasLock: Bool = true) async throws
         -> WorkerEpoch
     {
-        let values: [PostgresValue] = [.milliseconds(lease), .bool(hasLock && registration.mode != .remote)]
         do {
-            let row = try await pool.pipeline([(SQL.registerWorker, registration.values + values)])[0].single()
-            return WorkerEpoch(worker: try row.get(0), epoch: try row.get(1))
+            return try await pool.execute(registration.registering(lease: lease, hasLock: hasLock))
         } catch {
             guard error.sqlState == "GA007" else { throw error }
             throw RegistrationRefused(description: error.message)
@@ -163,52 +167,49 @@ extension FleetStore {
     /// - Returns: false if the epoch has ended. Then the worker no longer owns the jobs that it claimed in it.
     package func renew(_ owner: WorkerEpoch, lease: Duration, load: WorkerLoad, draining: Bool) async throws -> Bool {
         let rates: [String] = load.rates.map { #""\#($0.key)":\#($0.value)"# }
-        let values: [PostgresValue] = [
-            .milliseconds(lease), .int32(Int32(load.busy)), .text(draining ? "draining" : "live"),
-            .text(try load.document), .textArray(load.notStopping.map(\.description)),
-            .text("{\(rates.joined(separator: ","))}"),
-        ]
-        return try await !pool.execute(SQL.renewWorker, owner.values + values).isEmpty
+        let query = SQL.renewWorker(
+            lease: lease, busy: load.busy, state: draining ? "draining" : "live", load: try load.document,
+            notStopping: load.notStopping.map(\.description), rates: "{\(rates.joined(separator: ","))}",
+            worker: owner.worker, epoch: owner.epoch)
+        return try await pool.execute(query) > 0
     }
 
     /// Adds the row of a worker again if it is missing, so that the worker can begin another epoch.
     package func restoreWorker(_ registration: WorkerRegistration, as last: WorkerEpoch) async throws {
-        try await pool.execute(SQL.restoreWorker, registration.values + last.values)
+        try await pool.execute(registration.restoring(as: last))
     }
 
     package func beginEpoch(worker: Int64, lease: Duration) async throws -> WorkerEpoch {
         // The leader can end the last epoch between the two statements.
         while true {
-            let last = try await WorkerEpoch(
-                worker: worker, epoch: pool.execute(SQL.epochOf, [.int64(worker)]).single().get(0))
+            let last = try await WorkerEpoch(worker: worker, epoch: pool.execute(SQL.epochOf(worker: worker)))
             if let next = try await beginEpoch(after: last, lease: lease) { return next }
         }
     }
 
     /// - Returns: nil if the worker has another epoch.
     package func beginEpoch(after last: WorkerEpoch, lease: Duration) async throws -> WorkerEpoch? {
-        try await pool.execute(SQL.beginEpoch, last.values + [.int64(lease.milliseconds)]).first.map {
-            WorkerEpoch(worker: last.worker, epoch: try $0.get(0))
+        try await pool.execute(SQL.beginEpoch(lease: lease, worker: last.worker, epoch: last.epoch)).map {
+            WorkerEpoch(worker: last.worker, epoch: $0)
         }
     }
 
     /// Ends the lease after a drain.
     package func release(_ owner: WorkerEpoch) async throws {
-        try await pool.execute(SQL.releaseWorker, owner.values)
+        try await pool.execute(Self.releasing(owner))
     }
 
     /// The statement of ``release(_:)``, for a transaction that does more.
-    package static func releasing(_ owner: WorkerEpoch) -> (PostgresStatement, [PostgresValue]) {
-        (SQL.releaseWorker, owner.values)
+    package static func releasing(_ owner: WorkerEpoch) -> PostgresQuery<Int> {
+        SQL.releaseWorker(worker: owner.worker, epoch: owner.epoch)
     }
 
     /// Takes the worker's liveness lock. The session must be from ``openSession(_:)``.
     ///
     /// - Returns: false if another session still holds it: an old connection of this worker that the server has not closed yet.
     package static func holdLiveness(of worker: Int64, on session: PostgresSession) async throws -> Bool {
-        let rows = try await session.execute(
-            SQL.holdLiveness, [.int32(livenessLockClass), .int32(Int32(truncatingIfNeeded: worker))])
-        return try rows.single().get(0)
+        try await session.execute(
+            SQL.holdLiveness(lockClass: Int(livenessLockClass), key: Int(Int32(truncatingIfNeeded: worker))))
     }
 
     /// Records whether the worker holds its liveness lock. While it does not, only its lease counts.
@@ -216,15 +217,15 @@ extension FleetStore {
     /// - Returns: whether a session has the lock.
     @discardableResult
     package func noteLivenessLock(of worker: Int64) async throws -> Bool {
-        try await pool.execute(SQL.noteLivenessLock, [.int32(Self.livenessLockClass), .int64(worker)]).single().get(0)
+        try await pool.execute(SQL.noteLivenessLock(lockClass: Int64(Self.livenessLockClass), worker: worker))
     }
 
     /// The liveness of all workers whose epoch has not ended.
     package func workerLiveness() async throws -> [WorkerLiveness] {
-        try await pool.execute(SQL.workerLiveness, [.int32(Self.livenessLockClass)]).map { row in
+        try await pool.execute(SQL.workerLiveness(lockClass: Int64(Self.livenessLockClass))).map { row in
             WorkerLiveness(
-                owner: WorkerEpoch(worker: try row.get(0), epoch: try row.get(1)), name: try row.get(2),
-                renewedAt: try row.get(3), isHeld: try row.get(4), lease: .milliseconds(try row.get(5, as: Int64.self)))
+                owner: WorkerEpoch(worker: row.id, epoch: row.epoch), name: row.name, renewedAt: row.renewedAt,
+                isHeld: row.held, lease: row.lease)
         }
     }
 
@@ -235,56 +236,60 @@ extension FleetStore {
     package func endEpoch(
         of owner: WorkerEpoch, since renewal: PostgresTimestamp? = nil, term: Int64
     ) async throws -> Bool {
-        let values: [PostgresValue] = [
-            .int32(Self.livenessLockClass), .int64(term), renewal.map { .timestamp($0) } ?? .null,
-        ]
-        return try await !pool.execute(SQL.endEpoch, owner.values + values).isEmpty
+        let query = SQL.endEpoch(
+            worker: owner.worker, epoch: owner.epoch, term: term, renewedAt: renewal,
+            lockClass: Int64(Self.livenessLockClass))
+        return try await pool.execute(query) > 0
     }
 
     /// Makes parked deliveries due if the epoch that runs their job has ended.
     ///
     /// - Returns: how many became due.
     package func releaseOrphans(term: Int64) async throws -> Int {
-        try await pool.execute(SQL.orphaned, [.int64(term)]).count
+        try await pool.execute(SQL.orphaned(term: term))
     }
 
     /// Postpones the rechecks of jobs that still run, so that no message is published for them.
     package func postponeRechecks(term: Int64) async throws {
-        try await pool.execute(SQL.postponeRechecks, [.int64(term), .int64(Self.recheckAfter.milliseconds)])
+        try await pool.execute(SQL.postponeRechecks(recheck: Self.recheckAfter, term: term))
     }
 
     /// Tries to take the leader's lock. The server releases it when the session ends.
     package static func takeLeadership(on session: PostgresSession) async throws -> Bool {
-        try await session.execute(SQL.takeLeadership, [.int32(leaderLockClass)]).single().get(0)
+        try await session.execute(SQL.takeLeadership(lockClass: Int(leaderLockClass)))
     }
 
     /// Begins a term. Uses the session that holds the lock, so it fails if that session was lost meanwhile.
     package static func beginTerm(name: String, on session: PostgresSession) async throws -> Int64 {
-        try await session.execute(SQL.beginTerm, [.text(name), .null]).single().get(0)
+        guard let term = try await session.execute(SQL.beginTerm(name: name, endedTerm: nil)) else {
+            throw PostgresError(
+                kind: .decoding, message: "the database has begun no term for the holder of the leader's lock")
+        }
+        return term
     }
 
     /// The last term, if nobody leads.
     package func endedTerm() async throws -> Int64? {
-        try await pool.execute(SQL.endedTerm, [.int32(Self.leaderLockClass)]).first?.get(0, as: Int64.self)
+        try await pool.execute(SQL.endedTerm(lockClass: Int64(Self.leaderLockClass)))
     }
 
     /// Begins a term without the lock.
     ///
     /// - Returns: nil if another dispatcher was faster.
     package func leaseTerm(name: String, after ended: Int64) async throws -> Int64? {
-        try await pool.execute(SQL.beginTerm, [.text(name), .int64(ended)]).first?.get(0, as: Int64.self)
+        try await pool.execute(SQL.beginTerm(name: name, endedTerm: ended))
     }
 
     /// - Returns: false if the term has ended.
     package func renewTerm(_ term: Int64, isLeased: Bool = false, lacksBroker: Bool = false) async throws -> Bool {
-        try await !pool.execute(SQL.renewTerm, [.int64(term), .bool(isLeased), .bool(lacksBroker)]).isEmpty
+        try await pool.execute(SQL.renewTerm(lacksBroker: lacksBroker, term: term, isLeased: isLeased)) > 0
     }
 
     /// The leader's last renewal, so that a follower can notice a leader that hangs.
     ///
     /// - Returns: nil if nobody leads.
     package func leaderLiveness() async throws -> LeaderLiveness? {
-        try await pool.execute(SQL.watchLeader, [.int32(Self.leaderLockClass)]).records(LeaderLiveness.self).first
+        try await pool.execute(SQL.watchLeader(lockClass: Int64(Self.leaderLockClass)))
     }
 
     /// Ends a leader's session or its lease.
@@ -292,17 +297,18 @@ extension FleetStore {
     /// - Returns: false if it had already ended.
     @discardableResult
     package func depose(term: Int64, session: Int32 = 0) async throws -> Bool {
-        try await !pool.execute(SQL.depose, [.int32(Self.leaderLockClass), .int32(session), .int64(term)]).isEmpty
+        try await pool.execute(SQL.depose(term: term, lockClass: Int64(Self.leaderLockClass), session: Int(session)))
+            > 0
     }
 
     /// Whether a dispatcher has noticed a failover or a restore in this time.
     package func hasLostCommits(within time: Duration) async throws -> Bool {
-        try await pool.execute(SQL.recentLoss, [.int64(time.milliseconds)]).single().get(0)
+        try await pool.execute(SQL.recentLoss(within: time))
     }
 }
 
 /// What shows whether the leader is alive. If two values read some time apart are equal, it did nothing in between.
-package struct LeaderLiveness: Decodable, Sendable, Equatable {
+package struct LeaderLiveness: Sendable, Equatable {
     /// The process id of the server's session that holds the lock; 0 for a leader without one.
     package let session: Int32
     /// 0 before the first term.

@@ -2,7 +2,7 @@ import FleetModel
 import PostgresClient
 
 /// A row of `gaia.subsystem`.
-package struct SubsystemRecord: Decodable, Sendable, Equatable {
+package struct SubsystemRecord: Sendable, Equatable {
     package let name: String
     package let mode: SubsystemMode
     /// Whether remote workers serve it.
@@ -15,24 +15,26 @@ package struct SubsystemRecord: Decodable, Sendable, Equatable {
     }
 }
 
+extension SubsystemMode: PostgresText {}
+
 extension FleetStore {
     package static let weights = 0.01...1_000.0
     /// The most subjects of a subsystem with another weight than 1.
     package static let weightsMax = 10_000
 
     package func subsystemRecords() async throws -> [SubsystemRecord] {
-        try await pool.execute(SQL.subsystemRecords, [.limit(Self.typesMax)]).records(SubsystemRecord.self)
+        try await pool.execute(SQL.subsystemRecords(limit: Self.typesMax))
     }
 
     /// Lets Swift workers serve a subsystem, and adds it if it is unknown. It keeps its mode.
     package func serveDirectly(_ subsystem: String) async throws {
         try await remember(subsystems: [subsystem])
-        try await pool.execute(SQL.subsystemServeDirectly, [.text(subsystem)])
+        try await pool.execute(SQL.subsystemServeDirectly(subsystem: subsystem))
     }
 
     /// Keeps `gaia web` from consuming a subsystem's queue for this long. Nil lets it go on.
     package func markRemoving(_ subsystem: String, for time: Duration?) async throws {
-        try await pool.execute(SQL.subsystemRemoving, [.text(subsystem), .milliseconds(time)])
+        try await pool.execute(SQL.subsystemRemoving(span: time, subsystem: subsystem))
     }
 
     /// Sets where the new jobs of a subsystem wait, and adds the subsystem if it is unknown. Jobs that wait already stay where they are.
@@ -40,32 +42,32 @@ extension FleetStore {
     /// - Returns: false if remote workers serve it and the mode is `fifo`. Then nothing has changed.
     @discardableResult
     package func setMode(_ mode: SubsystemMode, of subsystem: String) async throws -> Bool {
-        try await pool.execute(SQL.subsystemSetMode, [.text(subsystem), .text(mode.rawValue)]).single().get(0)
+        try await pool.execute(SQL.subsystemSetMode(subsystem: subsystem, mode: mode.rawValue))
     }
 
     /// The name of a schedule of the subsystem whose jobs need the mode `fair`, or nil.
     package func scheduleThatNeedsFair(in subsystem: String) async throws -> String? {
-        try await pool.execute(SQL.subsystemFairSchedule, [.text(subsystem)]).first?.get(0)
+        try await pool.execute(SQL.subsystemFairSchedule(subsystem: subsystem))
     }
 
     /// - Parameter subject: empty for the jobs without a subject.
     /// - Returns: false if the subsystem has ``weightsMax`` other weights. Then nothing has changed.
     @discardableResult
     package func setWeight(_ weight: Double, of subject: String, in subsystem: String) async throws -> Bool {
-        let values: [PostgresValue] = [.text(subsystem), .text(subject), .double(weight), .limit(Self.weightsMax)]
-        return try await pool.execute(SQL.weightSet, values).single().get(0)
+        try await pool.execute(
+            SQL.weightSet(subject: subject, subsystem: subsystem, weight: weight, weightsMax: Int64(Self.weightsMax)))
     }
 
     /// The weights other than 1, sorted by subject.
     package func weights(in subsystem: String, atMost limit: Int = weightsMax) async throws -> [SubjectWeight] {
-        try await pool.execute(SQL.weightList, [.text(subsystem), .limit(limit)]).records(SubjectWeight.self)
+        try await pool.execute(SQL.weightList(subsystem: subsystem, limit: limit))
     }
 
     /// Lets the group of a discarded job go on without it.
     ///
     /// - Returns: false if the job blocks no group.
     package func skipBlocked(_ job: JobIdentity) async throws -> Bool {
-        try await call("gaia.skip_blocked", job.values).single().get(0)
+        try await pool.execute(SQL.skipBlocked(subsystem: job.subsystem, key: job.key))
     }
 }
 

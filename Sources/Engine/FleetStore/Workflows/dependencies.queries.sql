@@ -1,29 +1,30 @@
 -- Jobs that wait for other jobs. The functions are in dependencies.functions.sql.
 
--- name: hasDependencies
+-- name: hasDependencies :many
 -- Whether each of these jobs waits, or waited, for all of its upstream jobs.
--- $1 subsystems, $2 keys, $3 lists of upstream jobs as JSON
+-- Each element of @afters is a JSON list of upstream jobs.
 select gaia.has_dependencies(subsystem, key, after::jsonb)
-from unnest($1::text[], $2::text[], $3::text[]) with ordinality as given (subsystem, key, after, position)
+from unnest(@subsystems::text[], @keys::text[], @afters::text[]) with ordinality as given (subsystem, key, after, position)
 order by position;
 
--- name: makeWait
+-- name: makeWait :many
+-- returns: JobIdentity
 -- Makes the jobs that `SQL.schedule` has just added in this transaction wait for their upstream jobs. If a job would create a cycle,
 -- we delete it again and return it.
--- $1 subsystems, $2 keys, $3 lists of upstream jobs as JSON
+-- Each element of @afters is a JSON list of upstream jobs.
 with added as materialized (
-    select * from unnest($1::text[], $2::text[], $3::text[]) as given (subsystem, key, after)
+    select * from unnest(@subsystems::text[], @keys::text[], @afters::text[]) as given (subsystem, key, after)
     where (select xmin = pg_current_xact_id()::xid from gaia.job where job.subsystem = given.subsystem and job.key = given.key)
 )
 select subsystem, key from added where not gaia.make_wait(subsystem, key, after::jsonb);
 
--- name: withdrawDependents
--- Runs after `SQL.makeWait`, in the same transaction. $1 and $2 are the jobs of this batch that others in the batch wait for. If we did
+-- name: withdrawDependents :many
+-- returns: JobIdentity
+-- Runs after `SQL.makeWait`, in the same transaction. It gets the jobs of this batch that others in the batch wait for. If we did
 -- not add one of them, its key may belong to an unrelated job, which our new jobs must not wait for. So we delete and return the new jobs
 -- that wait for that key, directly or through others.
--- $1 subsystems, $2 keys
 with recursive doubtful (subsystem, key, is_added) as (
-    select subsystem, key, false from unnest($1::text[], $2::text[]) as given (subsystem, key)
+    select subsystem, key, false from unnest(@subsystems::text[], @keys::text[]) as given (subsystem, key)
     where (select xmin = pg_current_xact_id()::xid from gaia.job where job.subsystem = given.subsystem and job.key = given.key) is not true
     union
     select dependency.subsystem, dependency.key, true

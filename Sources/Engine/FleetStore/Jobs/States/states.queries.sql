@@ -3,20 +3,20 @@
 -- Each statement takes a batch of jobs as one array per column. It sorts them by subsystem and key, so that all statements lock jobs in the
 -- same order. Most jobs need only `claimNew` and `succeed`. Keep those two small, because PostgreSQL sets up their plans for each batch.
 
--- name: claimNew
+-- name: claimNew :many
+-- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], error, wait_us
 -- Stores and claims new jobs that have no run and no deadline. This is the fast path: it skips jobs that are already stored, paused or
 -- cancelled, and leaves them to `SQL.claim`. A job for an erased person is stored as cancelled, and is returned with its error.
--- $1 worker, $2 epoch; then one array per column, with one element per job
-with claimer as materialized (select release from gaia.worker where id = $1 and epoch = $2 and state <> 'gone')
+with claimer as materialized (select release from gaia.worker where id = @worker and epoch = @epoch and state <> 'gone')
 insert into gaia.job (
     subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
     payload_hash, state, attempt, token, worker, epoch, release, queued_at, claimed_at, started_at, aged_from)
 select subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
-    gaia.text_hash(payload), 'running', 1, greatest(1, (select token from gaia.current_floor)), $1, $2, (select release from claimer),
-    gaia.publish_time(published_at), now(), now(), now()
+    gaia.text_hash(payload), 'running', 1, greatest(1, (select token from gaia.current_floor)), @worker, @epoch,
+    (select release from claimer), gaia.publish_time(published_at), now(), now(), now()
 from unnest(
-    $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[], $12::int4[],
-    $13::bool[], $14::text[], $15::timestamptz[]
+    @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[], @subjects::text[],
+    @traceparents::text[], @producers::text[], @attempts_max::int4[], @repeatable::bool[], @backoffs::text[], @published_ats::timestamptz[]
 ) as arrived (
     subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
     published_at)
@@ -28,19 +28,22 @@ on conflict do nothing
 returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as error,
     gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us;
 
--- name: claim
+-- name: claim :many
+-- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], @deadlines_ms[]
+-- null: @runs[], deadline_ms, error, wait_us, revisions, undo_reason
 -- Claims each job that is new, or that can start and need not wait in the backlog. A job that must not run, such as a cancelled one, is
 -- ended and returned with its final state. A job that we cannot claim is not returned, and the worker asks `SQL.classify` why. That needs
 -- a second statement, because this one cannot see changes that were committed after it began.
--- If the answer to a claim was lost, the worker claims the job again, and names the first claim's token in $18. No other job that runs in
+-- If the answer to a claim was lost, the worker claims the job again, and names the first claim in @unanswered. No other job that runs in
 -- this epoch is claimed again. Otherwise a delayed copy of this statement could take a job away from an attempt that has started since.
--- $1 worker, $2 epoch; then one array per column, with one element per job; $18 the claims whose answer was lost, as TOKEN/SUBSYSTEM/KEY
+-- @unanswered: the claims whose answer was lost, as TOKEN/SUBSYSTEM/KEY.
 with arrived as (
     select given.*, exists (select from gaia.cancellation_by_key(given.subsystem, given.key))
         or gaia.run_cancel_reason(given.run, false) is not null as is_cancelled
     from unnest(
-        $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[],
-        $12::int4[], $13::bool[], $14::text[], $15::timestamptz[], $16::int8[], $17::text[]
+        @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
+        @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @repeatable::bool[], @backoffs::text[],
+        @published_ats::timestamptz[], @deadlines_ms::int8[], @runs::text[]
     ) as given (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
         published_at, deadline_ms, run)
@@ -51,32 +54,33 @@ with arrived as (
         queued_at, claimed_at, started_at, aged_from, deadline, deadline_at, expires_at,
         state, attempt, finished_at, errors)
     select subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff, run,
-        gaia.text_hash(payload), greatest(1, (select token from gaia.current_floor)), $1, $2, (select release from gaia.worker where id = $1),
+        gaia.text_hash(payload), greatest(1, (select token from gaia.current_floor)), @worker, @epoch,
+        (select release from gaia.worker where id = @worker),
         gaia.publish_time(published_at), now(), now(), now(), gaia.from_ms(deadline_ms), deadline_at, deadline_at,
         case when is_cancelled then 'cancelled' else 'running' end,
         case when is_cancelled then 0 else 1 end,
         case when is_cancelled then now() end,
         case when is_cancelled then jsonb_build_array(gaia.error_of(subsystem, key, 'cancelled', 0, null, run)) else '[]' end
     from arrived, lateral (select case when not is_cancelled then now() + gaia.from_ms(deadline_ms) end as deadline_at) timing
-    where exists (select from gaia.worker where id = $1 and epoch = $2 and state <> 'gone')
-      -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ($18) ignores all pauses.
-      and (not (select exists (select from gaia.pause)) or $18::text[] <> '{}'
+    where exists (select from gaia.worker where id = @worker and epoch = @epoch and state <> 'gone')
+      -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ignores all pauses.
+      and (not (select exists (select from gaia.pause)) or @unanswered::text[] <> '{}'
         or not exists (select from gaia.pause where scope in ('*', arrived.subsystem, arrived.type)))
     order by subsystem, key
     on conflict (subsystem, key) do update
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
         finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
-            select * from gaia.claim_of(job, $1, $2, excluded.token, excluded.attempts_max, excluded.repeatable)),
+            select * from gaia.claim_of(job, @worker, @epoch, excluded.token, excluded.attempts_max, excluded.repeatable)),
         release = excluded.release, alone = false, waits_for = null
     where job.type = excluded.type and job.payload_hash = excluded.payload_hash
-      and (job.state = 'running' and job.worker = $1 and job.epoch = $2
-          and job.token || '/' || job.subsystem || '/' || job.key = any ($18::text[])
+      and (job.state = 'running' and job.worker = @worker and job.epoch = @epoch
+          and job.token || '/' || job.subsystem || '/' || job.key = any (@unanswered::text[])
         or gaia.is_takeable(job)
           -- Skip a job that has changed since this statement began. `job` is its newest version, but we would compare it with old
           -- versions of the workers and cancellations. The next claim gets the job.
           and (job.token, job.created_at) = (
               select token, created_at from gaia.job earlier where earlier.subsystem = job.subsystem and earlier.key = job.key))
-      and gaia.backlog_allows(job.subsystem, job.key, job.group_name, $1, $2)
+      and gaia.backlog_allows(job.subsystem, job.key, job.group_name, @worker, @epoch)
     returning subsystem, key, attempt, attempts_max, token, state, crashes, finished_at, reply_to, correlation_id, run,
         gaia.to_ms(deadline_at - now()) as deadline_ms, gaia.to_ms(now() - aged_from) as age_ms,
         case when state <> 'running' then gaia.result_error(errors)::text end as error,
@@ -102,13 +106,14 @@ select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms,
     revisions, undo_reason
 from taken;
 
--- name: succeed
+-- name: succeed :many
+-- returns: CompletedJob
+-- null: @outputs[]
 -- Stores a batch of successes more cheaply than `SQL.complete`. If an attempt no longer owns its job, we neither change nor return it.
--- One array per column: $1 subsystem, $2 key, $3 token, $4 output, $5 worker, $6 epoch
 update gaia.job
 set state = 'succeeded', output = attempt.output, finished_at = now()
 from (
-    select * from unnest($1::text[], $2::text[], $3::int8[], $4::text[], $5::int8[], $6::int4[])
+    select * from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @outputs::text[], @workers::int8[], @epochs::int4[])
         as attempt (subsystem, key, token, output, worker, epoch)
     order by subsystem, key
 ) attempt
@@ -118,17 +123,18 @@ returning job.subsystem, job.key, job.attempt, job.finished_at,
     -- We spell out gaia.dependencies_on here, because calling it would make the plan larger and slower to set up.
     case when exists (
         select from gaia.dependency where upstream_subsystem || '/' || upstream_key = job.subsystem || '/' || job.key offset 0)
-        then gaia.wake_dependents(job.subsystem, job.key) end as has_dependents;
+        then gaia.wake_dependents(job.subsystem, job.key) end as _has_dependents;
 
--- name: complete
+-- name: complete :many
+-- returns: CompletedJob
+-- null: @outputs[], @errors[], @delays_ms[]
 -- Stores the outcomes of attempts. If an attempt no longer owns its job (by worker, epoch and token), we ignore its outcome and return no
 -- row for it. We also schedule the next attempts, and ask the leader to look at the jobs that depend on these.
--- One array per column: $1 subsystem, $2 key, $3 token, $4 state, $5 output, $6 error, $7 delay in ms (null for a wait in a step),
--- $8 whether the attempt counts, $9 worker, $10 epoch, $11 whether the outcome applies only if an at-most-once step is unfinished
+-- @delays_ms: null for a wait in a step. @needs_started_step: the outcome applies only if an at-most-once step is unfinished.
 with outcome as (
     select * from unnest(
-        $1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[], $8::bool[], $9::int8[], $10::int4[],
-        $11::bool[]
+        @subsystems::text[], @keys::text[], @tokens::int8[], @states::text[], @outputs::text[], @errors::text[], @delays_ms::int8[],
+        @spends_attempt::bool[], @workers::int8[], @epochs::int4[], @needs_started_step::bool[]
     ) as given (subsystem, key, token, state, output, error, delay_ms, spends_attempt, worker, epoch, needs_started_step)
     order by subsystem, key
 ), settled as (
@@ -164,5 +170,5 @@ with outcome as (
 )
 select subsystem, key, attempt, finished_at,
     case when exists (select from gaia.dependencies_on(settled.subsystem || '/' || settled.key))
-        then gaia.wake_dependents(subsystem, key) end as has_dependents
+        then gaia.wake_dependents(subsystem, key) end as _has_dependents
 from settled;
