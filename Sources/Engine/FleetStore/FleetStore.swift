@@ -41,30 +41,6 @@ package struct FleetStore: Sendable {
 
     package init(pool: PostgresPool) { self.pool = pool }
 
-    /// Calls a function of a `*.functions.sql` file. One that returns a single value gives one row with one column.
-    @discardableResult
-    func call(_ function: StaticString, _ arguments: [PostgresValue] = []) async throws -> PostgresRows {
-        let parameters = arguments.indices.map { "$\($0 + 1)" }.joined(separator: ", ")
-        let statement = PostgresStatement(name: "\(function)", sql: "select * from \(function)(\(parameters))")
-        return try await pool.execute(statement, arguments)
-    }
-
-    /// After this statement, a transaction waits only a moment for a lock.
-    package static var impatient: PostgresStatement { SQL.impatient().units[0].0 }
-    /// The last statement of a transaction that has shortened its lock timeout.
-    package static var patientCommit: PostgresStatement { SQL.patientCommit().units[0].0 }
-
-    /// Runs statements that lock a batch of jobs, in one transaction.
-    package func lockingJobs(_ statements: [(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows] {
-        guard isImpatient else { return try await pool.pipeline(statements) }
-        let answers = try await pool.pipeline(SQL.impatient().units + statements + SQL.patientCommit().units)
-        return Array(answers.dropFirst().dropLast())
-    }
-
-    package func lockingJobs(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {
-        try await lockingJobs([(statement, values)])[0]
-    }
-
     /// Runs statements that lock a batch of jobs, in one transaction.
     @discardableResult
     package func lockingJobs<Answer>(_ query: PostgresQuery<Answer>) async throws(PostgresError) -> Answer {

@@ -25,3 +25,29 @@ extension PostgresText {
         try row.get(column, as: Self.self)
     }
 }
+
+extension RawRepresentable {
+    /// - Throws: ``UnknownState`` if this program does not know the name.
+    init(stored name: String) throws {
+        guard let raw = name as? RawValue, let value = Self(rawValue: raw) else { throw UnknownState(name: name) }
+        self = value
+    }
+}
+
+extension JobState {
+    /// - Throws: ``UnknownState`` unless `name` is a final state.
+    init(final name: String) throws {
+        guard let state = JobState(rawValue: name), state.isFinal else { throw UnknownState(name: name) }
+        self = state
+    }
+}
+
+/// The database contains a state that this program does not know, because a newer program wrote it.
+package struct UnknownState: Error, Sendable, CustomStringConvertible {
+    package let name: String
+    package var description: String {
+        "the database contains the unknown state '\(name)'; this program is older than the schema: upgrade it"
+    }
+
+    package init(name: String) { self.name = name }
+}

@@ -64,7 +64,7 @@ extension FleetStore {
         overview.timelineChange = try await pool.execute(SQL.timelineChange())
         overview.tableLock = try await tableLock()
         overview.oldestJobWriter = try await pool.execute(SQL.oldestJobWriter())
-        overview.vanished = try await pool.execute(SQL.vanished).map { try $0.get(0) }
+        overview.vanished = try await pool.execute(SQL.vanished())
         overview.unpublished = try await unpublishedGroups()
         overview.schedules = try await scheduleProblems()
         return overview
