@@ -6,10 +6,9 @@ import PostgresClient
 extension PullWorkersFeature: RemoteWorkersFeature {
     package func subsystems(in store: FleetStore) async throws -> [String: RemoteDefaults] {
         var subsystems: [String: RemoteDefaults] = [:]
-        for row in try await store.pool.execute(SQL.subsystemList) {
-            subsystems[try row.get(0, as: String.self)] = try RemoteDefaults(
-                attemptsMax: row.get(1, as: Int.self), claimLimit: Duration.milliseconds(row.get(2, as: Int.self)),
-                isRepeatable: row.get(3, as: Bool.self))
+        for row in try await store.pool.execute(SQL.subsystemList()) {
+            subsystems[row.name] = RemoteDefaults(
+                attemptsMax: row.attemptsMax, claimLimit: row.claimLimit, isRepeatable: row.repeatable)
         }
         return subsystems
     }
@@ -26,7 +25,7 @@ extension PullWorkersFeature: RemoteWorkersFeature {
 extension FleetStore {
     /// The names of the subsystems that pull workers serve, sorted.
     package func pullSubsystems() async throws -> [String] {
-        try await pool.execute(SQL.subsystemList).map { try $0.get(0, as: String.self) }
+        try await pool.execute(SQL.subsystemList()).map(\.name)
     }
 
     /// Lets pull workers serve a subsystem. Nil keeps a setting; the defaults are 10 attempts, 10 minutes, repeatable.
@@ -35,12 +34,9 @@ extension FleetStore {
     package func serveByPull(
         _ subsystem: String, attemptsMax: Int? = nil, claimLimit: Duration? = nil, isRepeatable: Bool? = nil
     ) async throws {
-        let values: [PostgresValue] = [
-            .text(subsystem), attemptsMax.map { .int32(Int32(clamping: $0)) } ?? .null,
-            claimLimit.map { .int64($0.milliseconds) } ?? .null, isRepeatable.map { .bool($0) } ?? .null,
-        ]
-        let serving = try await pool.pipeline([(SQL.subsystemLock, []), (SQL.subsystemPull, values)])[1]
-        if let worker: String = try serving.first?.get(0) {
+        let switching = SQL.subsystemPull(
+            name: subsystem, attemptsMax: attemptsMax, claimLimit: claimLimit, repeatable: isRepeatable)
+        if let worker = try await pool.execute(switching.after(SQL.subsystemLock())) {
             throw PullRefusal(
                 .wrongMode, "the Swift worker \(worker) serves \(subsystem); stop it first. No job is lost meanwhile")
         }

@@ -4,12 +4,14 @@ import PostgresClient
 
 /// The only job type of a built-in pull subsystem. The fleet checks its payloads, and the feature's chooser decides who gets a job.
 package struct PullType: Sendable {
-    let definition: JobDefinition
-    /// Returns the waiting workers whose claim would probably succeed now: about one for each job. Its parameters are the waiting
-    /// workers, the affinity wait in ms, and the most workers to return.
-    let match: PostgresStatement
+    package typealias Match =
+        @Sendable (_ waiting: [Int64], _ affinityWait: Duration, _ limit: Int) -> PostgresQuery<[Int64]>
 
-    package init(_ definition: JobDefinition, match: PostgresStatement) {
+    let definition: JobDefinition
+    /// Returns the waiting workers whose claim would probably succeed now: about one for each job.
+    let match: Match
+
+    package init(_ definition: JobDefinition, match: @escaping Match) {
         self.definition = definition
         self.match = match
     }

@@ -30,10 +30,7 @@ extension FleetStore {
     /// - Returns: whether the lesson is closed.
     @discardableResult
     package func putLesson(_ name: String, title: String? = nil, isClosed: Bool? = nil) async throws -> Bool {
-        let values: [PostgresValue] = [
-            .text(name), title.map { .text($0) } ?? .null, isClosed.map { .bool($0) } ?? .null,
-        ]
-        return try await pool.execute(SQL.lessonPut, values).single().get(0)
+        try await pool.execute(SQL.lessonPut(name: name, title: title, isClosed: isClosed))
     }
 
     /// The lessons that were created or have tasks, sorted by name.
@@ -42,17 +39,11 @@ extension FleetStore {
     package func lessons(after name: String = "", atMost limit: Int = .max, counting: Int = .max) async throws
         -> [LessonRecord]
     {
-        let rows = try await pool.execute(SQL.lessonNames, [.text(name), .int64(Int64(limit))])
-        return try await lessons(named: rows.map { try $0.get(0, as: String.self) }, counting: counting)
+        try await lessons(named: pool.execute(SQL.lessonNames(after: name, limit: limit)), counting: counting)
     }
 
     func lessons(named names: [String], counting: Int = .max) async throws -> [LessonRecord] {
-        try await pool.execute(SQL.lessonList, [.textArray(names), .int64(Int64(counting))]).map { row in
-            try LessonRecord(
-                name: row.get("name"), title: row.get("title"), closed: row.get("closed"), done: row.get("done"),
-                running: row.get("running"), waiting: row.get("waiting"), stuck: row.get("stuck"),
-                discarded: row.get("discarded"), cancelled: row.get("cancelled"))
-        }
+        try await pool.execute(SQL.lessonList(names: names, tasksMax: counting))
     }
 
     /// The tasks of a lesson that are not done or cancelled. Those that need a person come first.
@@ -61,12 +52,8 @@ extension FleetStore {
     package func tasks(ofLesson name: String, atMost limit: Int, onlyCancellable: Bool = false, counting: Int = .max)
         async throws -> [TaskRecord]
     {
-        let values: [PostgresValue] = [
-            .text(name), .int64(Int64(limit)), .bool(onlyCancellable), .int64(Int64(counting)),
-        ]
-        return try await pool.execute(SQL.lessonTasks, values).map {
-            try TaskRecord(key: $0.get(0), title: $0.get(1), stage: $0.get(2), detail: $0.get(3))
-        }
+        try await pool.execute(
+            SQL.lessonTasks(name: name, tasksMax: counting, onlyCancellable: onlyCancellable, limit: limit))
     }
 
     /// Cancels some of the tasks of a lesson that wait or run.

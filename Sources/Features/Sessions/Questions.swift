@@ -34,31 +34,39 @@ package struct Question: Codable, Sendable {
     var age: String { Format.span(Double(ageMs) / 1_000) }
 }
 
+extension Question {
+    /// From a row of `SQL.questionList`.
+    init(
+        number: Int, task: String, title: String, session: String, state: String, age: Duration, question: String,
+        answer: String?
+    ) {
+        self.init(
+            number: number, task: task, title: title, session: session, state: state, ageMs: Int(age.milliseconds),
+            question: question, answer: answer)
+    }
+}
+
 extension FleetStore {
     /// The open questions of all tasks, or all questions of one task. The oldest comes first.
     package func questions(ofTask key: String? = nil, atMost limit: Int = 1_000) async throws -> [Question] {
-        try await pool.execute(SQL.questionList, [key.map { .text($0) } ?? .null, .limit(limit)]).map {
-            try Question(
-                number: $0.get(0), task: $0.get(1), title: $0.get(2), session: $0.get(3), state: $0.get(4),
-                ageMs: $0.get(5), question: $0.get(6), answer: $0.get(7))
-        }
+        try await pool.execute(SQL.questionList(key: key, limit: limit))
     }
 
-    func openQuestionCount() async throws -> Int { try await pool.execute(SQL.questionCount).single().get(0) }
+    func openQuestionCount() async throws -> Int { Int(try await pool.execute(SQL.questionCount())) }
 
     /// Stores the answer to an open question, and returns its task.
     ///
     /// - Throws: a ``Problem`` that says why the question takes no answer.
     @discardableResult
     package func answer(question number: Int, with text: String) async throws -> JobIdentity {
-        let row = try await pool.execute(SQL.questionAnswer, [.int64(Int64(number)), .text(text)]).single()
-        guard let key = try row.get(0, as: String?.self) else {
+        let row = try await pool.execute(SQL.questionAnswer(number: Int64(number), answer: text))
+        guard let key = row.task else {
             throw Problem(
                 .notFound,
                 "there is no question \(number); its task may have been deleted, erased or given a new payload")
         }
         let task = JobIdentity(subsystem: SessionTask.type.subsystem, key: key)
-        guard let refusal = try row.get(1, as: String?.self) else { return task }
+        guard let refusal = row.refusal else { return task }
         throw Problem(
             .conflict, code: "question_closed",
             "your answer to question \(number) of \(task) was not delivered: \(refusal)")

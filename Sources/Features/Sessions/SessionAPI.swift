@@ -28,10 +28,10 @@ struct SessionAPI: WebPart {
         }
         let tasks = Route(.get, "tasks", needs: .scoped("work"), about: .taskCounts) { call in
             try Self.requireSession(call.caller)
-            let rows = try await retryingOnce {
-                try await store.pool.execute(SQL.taskCounts, [.int64(Int64(TaskCounts.countMax))])
+            let counts = try await retryingOnce {
+                try await store.pool.execute(SQL.taskCounts(countMax: TaskCounts.countMax))
             }
-            return .json(.ok, Array(try rows.single().get(0, as: String.self).utf8))
+            return .json(.ok, Array(counts.utf8))
         }
         return [RouteGroup("/v1/sessions", isCrossOrigin: true, [list, tasks])] + operations
     }

@@ -108,5 +108,5 @@ package struct SessionTask: JobParameters, Equatable {
     package static let definition = JobDefinition(
         pulled: Self.self, summary: "a task for an AI coding session", retry: RetryPolicy(attemptsMax: 3))
 
-    package static let pullType = PullType(definition, match: SQL.sessionsMatch)
+    package static let pullType = PullType(definition) { SQL.sessionsMatch(waiting: $0, affinityWait: $1, limit: $2) }
 }

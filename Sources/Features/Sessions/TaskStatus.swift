@@ -27,9 +27,7 @@ package struct StuckTasks: Sendable, Equatable {
 extension FleetStore {
     /// The 20 reasons with the most tasks. None while the tasks are paused.
     package func stuckTasks() async throws -> [StuckTasks] {
-        try await pool.execute(SQL.tasksStuck, [.int64(Int64(FleetOverview.countMax))]).map {
-            try StuckTasks(reason: $0.get(0), count: $0.get(1), oldest: .milliseconds($0.get(2, as: Int.self)))
-        }
+        try await pool.execute(SQL.tasksStuck(countMax: FleetOverview.countMax))
     }
 }
 
@@ -44,7 +42,7 @@ extension DutyContext {
                 ("stuck_offer_seconds", "Age of the oldest task that no live session can take.", oldest / .seconds(1)),
                 ("open_questions", "Questions of tasks that wait for a person's answer.", Double(questions)),
             ])
-        try await store.pool.execute(SQL.sessionsTidy)
+        try await store.pool.execute(SQL.sessionsTidy())
         return .seconds(10)
     }
 }
@@ -99,40 +97,35 @@ struct TaskStatus: StatusPart {
 
     func explain(_ job: JobIdentity, _: JobDiagnostics, _ store: FleetStore) async throws -> Verdict? {
         guard job.subsystem == SessionTask.type.subsystem else { return nil }
-        if let number = try await store.pool.execute(SQL.questionAwaited, [.text(job.key)]).first?.get(0, as: Int.self)
-        {
+        if let number = try await store.pool.execute(SQL.questionAwaited(key: job.key)) {
             return (
                 "waiting-for-person",
                 "Its session waits for the answer to question \(number). See: \(shell: "gaia session questions \(job)")"
             )
         }
-        guard
-            let row = try await store.pool.execute(
-                SQL.taskExplain, [.text(job.key), .int64(affinityWait.milliseconds)]
-            ).first
-        else { return nil }
-        func text(_ column: String) throws -> String? { try row.get(column) }
-        if let reason = try text("stuck") {
+        guard let row = try await store.pool.execute(SQL.taskExplain(affinityWait: affinityWait, key: job.key)) else {
+            return nil
+        }
+        if let reason = row.stuck {
             return ("no-taker", "Nobody can take it: \(reason). Start a suitable session; see gaia session list")
         }
-        if let task = try text("path_task"), let name = try text("path_session") {
+        if let task = row.pathTask, let name = row.pathSession {
             return ("paths-in-use", "Its paths are used by the task \(task) on the session \(name).")
         }
-        if let task = try text("reserving_task") {
+        if let task = row.reservingTask {
             return ("paths-in-use", "Its paths are reserved for the task \(task), which must run first.")
         }
-        let free: Int = try row.get("free")
-        if free == 0, try row.get("alone", as: Bool.self) {
+        if row.free == 0, row.alone {
             return ("needs-idle-worker", "Two workers died with it, so it waits for a worker that has no other jobs.")
         }
-        if let lesson = try text("reserved_for") {
+        if let lesson = row.reservedFor {
             return (
                 "reserved",
                 "It is reserved for sessions that prefer the lesson \(lesson), until pull.affinity_wait_ms has passed."
             )
         }
-        return free == 0
+        return row.free == 0
             ? ("offered", "It waits for a session, but all that can take it are busy.")
-            : ("offered", "It waits for a claim. Sessions with a free slot for it: \(free).")
+            : ("offered", "It waits for a claim. Sessions with a free slot for it: \(row.free).")
     }
 }

@@ -40,7 +40,7 @@ final class ContextAPI: Sendable {
     private static let pauses = Duration.milliseconds(20) ... .milliseconds(250)
 
     init(_ web: WebContext) {
-        (self.web, steps) = (web, StepStore(web.store, statement: SQL.pullSteps, shared: web.configuration.shared))
+        (self.web, steps) = (web, StepStore(web.store, statement: PullCaller.writing, shared: web.configuration.shared))
     }
 
     /// Ends all waits for locks and permits.

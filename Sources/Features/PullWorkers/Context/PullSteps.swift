@@ -118,18 +118,18 @@ extension ContextAPI {
     ) async throws
         -> (state: String, step: String)
     {
-        let (answer, result) = try await steps.send(write, step: name, of: claim, sender: caller.texts, on: server)
-        switch answer {
+        let written = try await steps.send(write, step: name, of: claim, sender: caller.texts, on: server)
+        switch written.answer {
         case "stale":
             try await retryingOnce { try await web.store.check(caller) }
             throw Self.stale(claim)
-        case "invalid": throw Self.invalid(result ?? "")
+        case "invalid": throw Self.invalid(written.result ?? "")
         case "repeated":
             throw Problem(
                 .unprocessableContent, code: "step.repeated",
                 "this attempt has recorded the step '\(name)' already, with another output; give each step its own name, "
                     + "in a loop with a number")
-        default: return (answer, result ?? "{}")
+        default: return (written.answer, written.result ?? "{}")
         }
     }
 
@@ -186,6 +186,21 @@ extension ContextAPI {
         guard answer.state == "waiting" else { return .json(.ok, Array(answer.step.utf8)) }
         let next = #","next":"end this attempt with 'suspend'; the job is claimed again when the wait is over"}"#
         return .json(.ok, Array(answer.step.utf8.dropLast()) + Array(next.utf8))
+    }
+}
+
+extension PullCaller {
+    /// The caller as a sender of ``StepStore``.
+    fileprivate var texts: [String] { [credential.hash, credential.scopeLines, "\(owner.worker)", "\(owner.epoch)"] }
+
+    /// The statement for writes whose senders are ``texts``.
+    @Sendable static func writing(_ writes: StepWrites) -> PostgresQuery<[WrittenStep]> {
+        let senders = writes.senders
+        return SQL.pullSteps(
+            subsystems: writes.subsystems, keys: writes.keys, tokens: writes.tokens, verbs: writes.verbs,
+            names: writes.names, values: writes.values, times: writes.times, principals: senders.map { $0[0] },
+            scopes: senders.map { $0[1] }, workers: senders.map { $0[2] }, epochs: senders.map { $0[3] },
+            isShared: writes.isShared)
     }
 }
 

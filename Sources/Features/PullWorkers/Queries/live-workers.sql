@@ -1,8 +1,9 @@
 -- Live pull workers, for operators.
 
--- name: sessionList
+-- name: sessionList :many
+-- null: @name, @subsystem
 -- Live pull workers with their jobs, each as a `SessionRecord`.
--- $1 only this name, $2 only the workers and jobs of this subsystem, $3 at most
+-- With @subsystem, it has only the workers and jobs of that subsystem.
 select json_strip_nulls(json_build_object(
     'name', name, 'kind', profile -> 'kind', 'host', host, 'subsystems', subsystems, 'slots', slots,
     'status', case when status <> 'draining' and id in (select worker from gaia.waiting_claims()) then 'waiting' else status end,
@@ -17,21 +18,20 @@ select json_strip_nulls(json_build_object(
             'paths', coalesce(details -> 'paths', '[]'), 'attempt', attempt, 'running_ms', gaia.to_ms(now() - claimed_at),
             'fraction', progress -> 'fraction', 'note', progress -> 'note')
         from gaia.pull_claims_of(live.id, live.epoch), gaia.pull_details(subsystem, key) details
-        where subsystem = coalesce($2::text, subsystem)
+        where subsystem = coalesce(@subsystem::text, subsystem)
         order by taken_at, turn)))::text
 from gaia.live_pull_worker live
-where name = coalesce($1::text, name) and coalesce($2::text = any (subsystems), true)
+where name = coalesce(@name::text, name) and coalesce(@subsystem::text = any (subsystems), true)
 order by name
-limit $3;
+limit @limit;
 
--- name: sessionDrain
+-- name: sessionDrain :count
 -- The worker gets no more jobs. It learns this from its next claim or renewal.
--- $1 name
 with drained as (
-    update gaia.worker set state = 'draining' where name = $1 and mode = 'remote' and state <> 'gone' returning id
+    update gaia.worker set state = 'draining' where name = @name and mode = 'remote' and state <> 'gone' returning id
 )
 update gaia.pull_worker set drained = true where worker = (select id from drained);
 
--- name: sessionStates
-select id, case when status <> 'draining' and id in (select worker from gaia.waiting_claims()) then 'waiting' else status end
+-- name: sessionStates :many
+select id, case when status <> 'draining' and id in (select worker from gaia.waiting_claims()) then 'waiting' else status end as status
 from gaia.live_pull_worker;

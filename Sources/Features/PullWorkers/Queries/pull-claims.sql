@@ -1,28 +1,32 @@
 -- Pull workers: their claims, and how these end.
 
--- name: pullShared
+-- name: pullShared :count
 -- This transaction serves many requests, so it waits only a moment for a lock that one of them needs.
 select set_config('lock_timeout', '250ms', true);
 
--- name: pullClaim
--- $1 principals, $2 scopes, $3 workers, $4 epochs, $5 requests, $6 polls, $7 at most; $8 affinity wait in ms
-select * from gaia.claim_pulled($1, $2, $3, $4, $5, $6, $7, $8);
+-- name: pullClaim :many
+-- null: @polls[], @affinity_wait_ms
+select the_worker as worker, the_poll as poll, the_status as status, has_jobs
+from gaia.claim_pulled(
+    principals => @principals, scopes => @scopes, workers => @workers, epochs => @epochs, requests => @requests, polls => @polls,
+    wanted => @jobs_max, affinity_wait_ms => @affinity_wait_ms);
 
--- name: pullSingly
+-- name: pullSingly :count
 -- Makes the claim of this transaction use gaia.claim_singly.
 select set_config('gaia.claims_singly', 'on', true);
 
--- name: pullRefused
+-- name: pullRefused :one
 -- The subsystem, the key and the error of a job that gaia.claim_singly has left out in this transaction. Empty if there is none.
 select coalesce(nullif(current_setting('gaia.refused_claim', true), ''), '{}')::text[];
 
--- name: pullJobs
+-- name: pullJobs :many
+-- null: @requests[]
 -- The jobs that requests have claimed, as `ClaimedJob` in openapi.json.
 -- A worker that registers again passes no request, and gets all its jobs. But one token must not start a job twice, or an at-most-once
 -- step. So claims are left out that may have ended in a lost commit, or have begun such a step. To bound the answer, we also leave out
 -- claims with more than 4 MB of steps. A renewal lists all those claims, and the worker releases them.
 -- A step is left out if it has called a job that the worker cannot read. If the worker makes that call again, the error names the grant.
--- $1 workers, $2 epochs, $3 requests, $4 what each can read, separated by spaces
+-- @readable: what each worker can read, separated by spaces.
 select coalesce((
     select array_agg(json_build_object(
         'id', subsystem || '/' || key, 'token', token, 'type', type, 'key', key, 'payload', payload::json, 'idempotency_key', job_key,
@@ -45,32 +49,34 @@ select coalesce((
     where worker = given.worker and epoch = given.epoch
       and case when given.request is null then steps_started = 0 and step_bytes <= 4 << 20 and not gaia.may_have_ended(token)
           else request = given.request end), '{}')
-from unnest($1::int8[], $2::int4[], $3::text[], $4::text[]) with ordinality as given (worker, epoch, request, readable_words, number), (
+from unnest(@workers::int8[], @epochs::int4[], @requests::text[], @readable::text[])
+    with ordinality as given (worker, epoch, request, readable_words, number), (
     select jsonb_object_agg(name, claim_limit_ms) as claim_limits, array_agg(name) filter (where is_built_in) as built_in
     from gaia.pull_subsystem
 ) settings
 order by given.number;
 
--- name: pullMatch
+-- name: pullMatch :many
+-- null: wait_ms
 -- For each type with jobs in an open lane: how many are ready, which waiting workers can take them, and when a limit lets more start.
 -- A subsystem has one more row if it has jobs that only wait for a time. The statement locks nothing.
--- $1 the waiting workers, the one that has waited longest first; $2 the most jobs and workers of a row
+-- @waiting: the worker that has waited longest comes first. @limit: the most jobs and workers of a row.
 with served as materialized (
     select name, gaia.has_limits(name) as has_limits from gaia.subsystem where is_remote and chooser is null
 ), free as materialized (
     -- PostgreSQL computes only as many of these rows as are read.
     select worker.*
-    from unnest($1::int8[]) as waiting (id), lateral (select * from gaia.free_pull_worker where id = waiting.id offset 0) worker
+    from unnest(@waiting::int8[]) as waiting (id), lateral (select * from gaia.free_pull_worker where id = waiting.id offset 0) worker
     where jobs = 0 or worker.id <> all (array(select unnest(gaia.reserved_workers(array(select name from served)))))
 )
 select case when type is null then 1 else (
-        select greatest(count(*), 1) from (select from gaia.backlog where subsystem = served.name and state = 'ready' limit $2) ready)
-        end as jobs,
+        select greatest(count(*), 1) from (select from gaia.backlog where subsystem = served.name and state = 'ready' limit @limit) ready
+    ) end as jobs,
     array(
         select id from free
         where coalesce(wait_ms, 0) = 0 and served.name = any (subsystems) and coalesce(type = any (types), true)
           and (jobs = 0 or not needs_idle)
-        limit $2) as workers,
+        limit @limit) as workers,
     nullif(wait_ms, 0) as wait_ms
 from served, lateral (
     select null as type, false as needs_idle, wait_ms from gaia.backlog_wait_ms(served.name, false) wait_ms where wait_ms is not null
@@ -87,22 +93,24 @@ from served, lateral (
     where limits.opens_at is distinct from 'infinity' and not exists (select from gaia.pause where scope in ('*', served.name, open.type))
 ) offer;
 
--- name: pullWithdraw
--- $1 worker, $2 epoch, $3 request; $4 subsystems, $5 keys and $6 tokens of the response
-select gaia.withdraw_pulled($1, $2, $3, $4, $5, $6)::text;
+-- name: pullWithdraw :count
+select gaia.withdraw_pulled(@worker, @epoch, @request, @subsystems, @keys, @tokens)::text;
 
--- name: pullActors
+-- name: pullActors :many
+-- null: name
 -- For each request: the worker's name, or null if the principal cannot act as that worker; and whether the epoch lives.
--- $1 principals, $2 scopes, one per line; $3 workers, $4 epochs
+-- Each element of @scopes has one scope per line.
 select name, coalesce(caller.epoch = given.epoch and state <> 'gone', false) as is_live
-from unnest($1::text[], $2::text[], $3::int8[], $4::int4[]) with ordinality as given (principal, scopes, worker, epoch, number)
+from unnest(@principals::text[], @scopes::text[], @workers::int8[], @epochs::int4[])
+    with ordinality as given (principal, scopes, worker, epoch, number)
 left join gaia.owned_worker(principal, worker) caller on gaia.missing_work_grant(string_to_array(scopes, chr(10)), subsystems, name) is null
 order by number;
 
--- name: pullAttempts
+-- name: pullAttempts :many
+-- null: ended_as, taken_at, type, attempt, attempts_max, backoff, repeatable, reply_to, correlation_id, subject, traceparent
+-- null: age_ms, ran_ms, cancel_reason, started_step, is_waiting, wait_us, undo_reason
 -- One row for each claim. If the claim owns its job, the row has what is needed to decide about a retry and to publish the outcome.
 -- Otherwise `ended_as` has the state that an earlier request with this verb gave the job, if there was such a request.
--- $1 subsystems, $2 keys, $3 tokens, $4 workers, $5 epochs, $6 verbs
 select coalesce(state = 'running', false) as is_owned,
     case when state = 'running' then null when state = 'succeeded' and verb = 'complete' then state else (
         select state from gaia.pull_receipt
@@ -128,40 +136,43 @@ select coalesce(state = 'running', false) as is_owned,
     gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us,
     case when is_undoing then (
         select gaia.undo_reason(undone) from gaia.job undone where subsystem = given.subsystem and key = given.key) end as undo_reason
-from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[], $6::text[])
+from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @workers::int8[], @epochs::int4[], @verbs::text[])
     with ordinality as given (subsystem, key, token, worker, epoch, verb, number)
 left join gaia.job_by_key(given.subsystem, given.key) job on (job.token, job.worker, job.epoch) = (given.token, given.worker, given.epoch)
 order by number;
 
--- name: pullLock
+-- name: pullLock :count
 -- Locks the jobs that an epoch runs under these tokens, for the following statements of the transaction.
--- $1 worker, $2 epoch, $3 subsystems, $4 keys, $5 tokens
 select
-from (select * from unnest($3::text[], $4::text[], $5::int8[]) as given (subsystem, key, token) order by subsystem, key) given, lateral (
-    select from gaia.job where subsystem = given.subsystem and key = given.key and token = given.token and worker = $1 and epoch = $2
+from (
+    select * from unnest(@subsystems::text[], @keys::text[], @tokens::int8[]) as given (subsystem, key, token) order by subsystem, key
+) given, lateral (
+    select from gaia.job
+    where subsystem = given.subsystem and key = given.key and token = given.token and worker = @worker and epoch = @epoch
     for no key update
 ) locked;
 
--- name: pullProgress
+-- name: pullProgress :many
+-- null: @fractions[], @notes[], @questions[]
 -- Stores the progress of the claims that the epoch still owns, which extends them. A report without a fraction keeps the last fraction.
--- $1 worker, $2 epoch, $3 subsystems, $4 keys, $5 tokens, $6 fractions, $7 notes, $8 the longest note in gaia.job, $9 questions
 update gaia.job
 set progress = jsonb_strip_nulls(jsonb_build_object(
     'fraction', coalesce(to_jsonb(round(fraction::numeric, 4)::float8), progress -> 'fraction', '0'),
-    'note', coalesce(left(note, $8), progress ->> 'note'), 'at', gaia.time_text(now())))
-from unnest($3::text[], $4::text[], $5::int8[], $6::float8[], $7::text[], $9::text[])
+    'note', coalesce(left(note, @note_length_max), progress ->> 'note'), 'at', gaia.time_text(now())))
+from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @fractions::float8[], @notes::text[], @questions::text[])
     as given (subsystem, key, token, fraction, note, question)
 where job.subsystem = given.subsystem and job.key = given.key and job.token = given.token
-  and worker = $1 and epoch = $2 and state = 'running'
-returning job.subsystem, job.key, (progress - 'at')::text, gaia.pull_note(job.subsystem, job.key, $1, note)::text,
-    case when question is not null then gaia.pull_ask(job, question)::text end;
+  and worker = @worker and epoch = @epoch and state = 'running'
+returning job.subsystem, job.key, (progress - 'at')::text as progress,
+    gaia.pull_note(job.subsystem, job.key, @worker, note)::text as _noted,
+    case when question is not null then gaia.pull_ask(job, question)::text end as _asked;
 
--- name: pullReceipts
+-- name: pullReceipts :count
+-- null: @notes[]
 -- Follows `SQL.complete` in its transaction, and records the outcomes that this transaction has written.
--- $1 subsystems, $2 keys, $3 tokens, $4 workers, $5 epochs, $6 verbs, $7 notes
 with written as materialized (
     select given.*, job.state, gaia.pull_note(subsystem, key, worker, note)
-    from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[], $6::text[], $7::text[])
+    from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @workers::int8[], @epochs::int4[], @verbs::text[], @notes::text[])
         as given (subsystem, key, token, worker, epoch, verb, note), lateral (
         select state from gaia.job
         where subsystem = given.subsystem and key = given.key and token = given.token and xmin = pg_current_xact_id_if_assigned()::xid
@@ -173,40 +184,47 @@ select worker, epoch, subsystem, key, token, verb, state from written
 -- A receipt can exist already, because tokens start again when a deleted job's key is used again.
 on conflict on constraint pull_receipt_pkey do update set verb = excluded.verb, state = excluded.state, at = now();
 
--- name: pullSettle
--- $1 subsystems, $2 keys, $3 when they were taken, $4 whether their results are published, $5 whether they were released
-select gaia.settle_pulled($1, $2, $3, $4, $5)::text, (
+-- name: pullSettle :count
+select gaia.settle_pulled(@subsystems, @keys, @taken_ats, @are_published, @are_released)::text, (
     -- The sweep repairs a settlement that a crash has lost. But that of a task writes an event, which must not be written twice.
     select set_config('synchronous_commit', 'off', true)
-    where not exists (select from gaia.pull_subsystem where name = any ($1::text[]) and is_built_in));
+    where not exists (select from gaia.pull_subsystem where name = any (@subsystems::text[]) and is_built_in));
 
--- name: pullClaims
+-- name: pullClaims :many
+-- null: deadline_ms
 -- All claims of live pull workers, for the leader that watches their time limits. While a claim waits for a person, `last_report` changes
 -- with every call, so the claim does not expire before the job's deadline.
--- $1 term
 select subsystem, key, token, worker, claim.epoch,
     case when coalesce(deadline_at > now(), true) and (subsystem, key) in (select subsystem, key from gaia.waiting_claims())
         then now()::text else gaia.last_report(progress, steps, steps_started) end as last_report,
     coalesce((select claim_limit_ms from gaia.pull_subsystem where name = claim.subsystem), 600000) as limit_ms,
     gaia.to_ms(deadline_at - claimed_at) as deadline_ms
 from gaia.live_pull_worker live, gaia.pull_claims_of(live.id, live.epoch) claim
-where exists (select from gaia.leader where term = $1);
+where exists (select from gaia.leader where term = @term);
 
--- name: pullExpire
+-- name: pullHurry :script
+-- The leader ends an expired claim in a transaction of its own. One locked job must not hold it up.
+set local lock_timeout = '1ms';
+
+-- name: pullPatientCommit :count
+-- The last statement after `SQL.pullHurry`. A commit with NOTIFY waits for other such commits, which takes longer than that timeout.
+select set_config('lock_timeout', '1s', true);
+
+-- name: pullExpire :optional
+-- null: @last_report
 -- The worker's name, if the leader can end an attempt: it still leads, and no progress was reported since it looked.
--- $1 term, $2 subsystem, $3 key, $4 the last report, $5 whether the job's deadline has passed
 select worker.name
 from gaia.job join gaia.worker on worker.id = job.worker and worker.epoch = job.epoch and worker.state <> 'gone'
-where subsystem = $2 and key = $3 and gaia.last_report(progress, steps, steps_started) = $4::text
-  and ($5::bool or (subsystem, key) not in (select subsystem, key from gaia.waiting_claims()))
-  and exists (select from gaia.leader where term = $1);
+where subsystem = @subsystem and key = @key and gaia.last_report(progress, steps, steps_started) = @last_report::text
+  and (@is_past_deadline::bool or (subsystem, key) not in (select subsystem, key from gaia.waiting_claims()))
+  and exists (select from gaia.leader where term = @term);
 
--- name: pullTidy
+-- name: pullTidy :count
 -- Deletes receipts after an hour, and the rows of workers that retention has deleted.
--- $1 term, $2 the most receipts
 with orphans as (
     delete from gaia.pull_worker where (select id from gaia.worker where id = pull_worker.worker) is null
 )
 delete from gaia.pull_receipt
 where ctid = any (array(
-    select ctid from gaia.pull_receipt where at < now() - interval '1 hour' and exists (select from gaia.leader where term = $1) limit $2));
+    select ctid from gaia.pull_receipt where at < now() - interval '1 hour' and exists (select from gaia.leader where term = @term)
+    limit @limit));

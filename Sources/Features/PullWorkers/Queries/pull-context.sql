@@ -1,48 +1,57 @@
 -- What the running jobs of pull workers can ask for. The functions are in Schema/pull-holds.sql and Schema/pull-steps.sql.
 
--- name: contextOfClaim
--- A row if this worker owns the job with this token. $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token
+-- name: contextOfClaim :optional
+-- A row if this worker owns the job with this token.
 select type, attempt, subject, traceparent, group_name, run from gaia.job
-where subsystem = $3 and key = $4 and (state, token, worker, epoch) = ('running', $5::int8, $1::int8, $2::int4);
+where subsystem = @subsystem and key = @key and (state, token, worker, epoch) = ('running', @token::int8, @worker::int8, @epoch::int4);
 
--- name: unreadableTypes
--- $1 what the worker can read, $2 subsystems, $3 keys; $4 subsystem, $5 key and $6 name of the step that has the copy, or null
-select gaia.unreadable_type($1, subsystem, key, (select finished_at from gaia.step where subsystem = $4 and key = $5 and name = $6))
-from unnest($2::text[], $3::text[]) with ordinality as given (subsystem, key, number)
+-- name: unreadableTypes :many
+-- null: type, @step
+-- For each job: its type, if @readable does not allow it. @step is the step that has a copy of the result, if there is one.
+select gaia.unreadable_type(@readable, subsystem, key, (
+    select finished_at from gaia.step where subsystem = @step_subsystem and key = @step_key and name = @step)) as type
+from unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, number)
 order by number;
 
--- name: limitOfName
--- The limit that applies to a name. $1 name
-select name, rate, burst from gaia.limit_of($1);
+-- name: limitOfName :one
+-- null: name, rate, burst
+-- The limit that applies to a name.
+select name, rate, burst from gaia.limit_of(@name);
 
--- name: holdTake
--- $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token, $6 whether it is a permit, $7 name, $8 use, $9 the rest of the wait in ms
-select answer, lock_token, pause_ms from gaia.take_hold($1, $2, $3, $4, $5, $6, $7, $8, $9);
+-- name: holdTake :one
+-- null: lock_token, pause_ms
+-- @wait_ms: the rest of the wait.
+select answer, lock_token, pause_ms
+from gaia.take_hold(
+    the_worker => @worker, the_epoch => @epoch, the_subsystem => @subsystem, the_key => @key, the_token => @token,
+    wants_permit => @is_permit, the_name => @name, the_use => @use, wait_ms => @wait_ms);
 
--- name: holdReturn
--- $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token, $6 whether it is a permit, $7 name, $8 use
+-- name: holdReturn :count
 select gaia.release_holds(array(
     select hold from gaia.pull_hold hold
-    where worker = $1 and epoch = $2 and subsystem = $3 and key = $4 and token = $5 and is_permit = $6 and name = $7
-      and use_number <= $8))::text;
+    where worker = @worker and epoch = @epoch and subsystem = @subsystem and key = @key and token = @token and is_permit = @is_permit
+      and name = @name and use_number <= @use))::text;
 
--- name: holdsOfWorkersEnd
--- Releases the locks and permits of claims that have ended. $1 workers
+-- name: holdsOfWorkersEnd :count
+-- Releases the locks and permits of claims that have ended.
 select gaia.release_holds(array_agg(hold))::text from gaia.pull_hold hold
-where worker = any ($1::int8[]) and not gaia.hold_lives(hold)
+where worker = any (@workers::int8[]) and not gaia.hold_lives(hold)
 having count(*) > 0;
 
--- name: holdsEnd
+-- name: holdsEnd :count
 -- Releases the locks and permits of all claims that have ended.
 select gaia.release_holds(array(select hold from gaia.pull_hold hold where not gaia.hold_lives(hold) limit 1000))::text;
 
--- name: pullSteps
--- `SQL.writeSteps` for pull workers. $1 to $8 as there; $9 principals, $10 scopes, one per line; $11 workers, $12 epochs
+-- name: pullSteps :many
+-- returns: WrittenStep
+-- null: result, @values[], @times_ms[]
+-- `SQL.writeSteps` for pull workers. Each element of @scopes has one scope per line.
 select answer, result
 from unnest(
-        $1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[], $9::text[], $10::text[], $11::text[],
-        $12::text[])
+        @subsystems::text[], @keys::text[], @tokens::int8[], @verbs::text[], @names::text[], @values::text[], @times_ms::int8[],
+        @principals::text[], @scopes::text[], @workers::text[], @epochs::text[])
     with ordinality as given (subsystem, key, token, verb, name, value, time_ms, principal, scopes, worker, epoch, number),
     gaia.write_pulled_step(
-        principal, string_to_array(scopes, chr(10)), worker::int8, epoch::int4, subsystem, key, token, verb, name, value, time_ms, $8::bool)
+        principal, string_to_array(scopes, chr(10)), worker::int8, epoch::int4, subsystem, key, token, verb, name, value, time_ms,
+        @is_shared::bool)
 order by number;

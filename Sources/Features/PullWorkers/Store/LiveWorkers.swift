@@ -39,23 +39,20 @@ extension FleetStore {
         async throws
         -> [SessionRecord]
     {
-        let filters: [PostgresValue] = [name, subsystem].map { $0.map { .text($0) } ?? .null }
-        return try await pool.execute(SQL.sessionList, filters + [.limit(limit)]).map {
-            try PayloadCoding.decode(SessionRecord.self, from: Array($0.get(0, as: String.self).utf8), snakeCase: true)
+        try await pool.execute(SQL.sessionList(subsystem: subsystem, name: name, limit: limit)).map {
+            try PayloadCoding.decode(SessionRecord.self, from: Array($0.utf8), snakeCase: true)
         }
     }
 
     /// The status of each live pull worker, by its id.
     func pullWorkerStates() async throws -> [Int64: String] {
-        try await pool.execute(SQL.sessionStates).reduce(into: [:]) {
-            try $0[$1.get(0, as: Int64.self)] = $1.get(1, as: String.self)
-        }
+        try await pool.execute(SQL.sessionStates()).reduce(into: [:]) { $0[$1.id] = $1.status }
     }
 
     /// Gives a pull worker no more jobs.
     ///
     /// - Returns: false if no live worker has this name.
     package func drain(session name: String) async throws -> Bool {
-        try await pool.execute(SQL.sessionDrain, [.text(name)]).affectedRows > 0
+        try await pool.execute(SQL.sessionDrain(name: name)) > 0
     }
 }

@@ -24,23 +24,23 @@ package struct PulledAttempt: Sendable {
     /// only to a late copy of the request. Also false for `suspend` if the database may have lost the wait.
     let isWaiting: Bool?
 
-    /// From a row of `SQL.pullAttempts`; nil if the claim does not own its job.
-    fileprivate init?(_ row: PostgresRow, _ claim: ClaimID, worker: String) throws {
-        guard try row.get(0, as: Bool.self) else { return nil }
-        func time(_ column: Int) throws -> Duration { .milliseconds(max(0, try row.get(column, as: Int.self))) }
+    /// Nil if the claim does not own its job.
+    fileprivate init?(_ row: SQL.PullAttemptsRow, _ claim: ClaimID, worker: String) throws {
+        guard row.isOwned, let type = row.type, let attempt = row.attempt, let attemptsMax = row.attemptsMax,
+            let isRepeatable = row.repeatable
+        else { return nil }
         job = try Job(
-            type: JobType(validating: row.get(3)), key: claim.identity.key, payload: [], replyTo: row.get(8),
-            correlationID: row.get(9), subject: row.get(10), traceparent: row.get(11),
+            type: JobType(validating: type), key: claim.identity.key, payload: [], replyTo: row.replyTo,
+            correlationID: row.correlationID, subject: row.subject, traceparent: row.traceparent,
             // A backoff that was damaged by hand must not keep the attempt from ending. The default applies instead.
-            backoff: row.get(6, as: String?.self).flatMap { try? Backoff(parsing: $0) })
-        ownership = try Ownership(
-            token: claim.token, attempt: row.get(4), attemptsMax: row.get(5), remaining: nil, age: time(12),
-            wait: row.get("wait_us", as: Int64?.self).map { .microseconds($0) },
-            undoReason: row.get("undo_reason", as: String?.self))
-        (self.worker, duration) = try (worker, time(13))
-        (isRepeatable, mayHaveRun, cancelReason) = try (row.get(7), row.get(14), row.get(15))
-        (startedStep, isWaiting) = try (row.get(16), row.get(17))
-        delivery = try row.delivery(of: claim)
+            backoff: row.backoff.flatMap { try? Backoff(parsing: $0) })
+        ownership = Ownership(
+            token: claim.token, attempt: attempt, attemptsMax: attemptsMax, remaining: nil,
+            age: max(.zero, row.age ?? .zero), wait: row.waitUs.map { .microseconds($0) }, undoReason: row.undoReason)
+        (self.worker, duration) = (worker, max(.zero, row.ran ?? .zero))
+        (self.isRepeatable, mayHaveRun, cancelReason) = (isRepeatable, row.mayHaveRun, row.cancelReason)
+        (startedStep, isWaiting) = (row.startedStep, row.isWaiting)
+        delivery = row.delivery(of: claim)
     }
 
     /// Decides as a Swift worker does. A job that succeeded although it was cancelled has succeeded.
@@ -166,23 +166,19 @@ extension FleetStore {
         _ reports: [(claim: ClaimID, fraction: Double?, note: String?)], questions: [String?] = [],
         by caller: PullCaller
     ) async throws -> [(attempt: PulledAttempt, progress: String)?] {
-        let claims = caller.owner.values + reports.map(\.claim).values
-        let values: [PostgresValue] = [
-            .doubleArray(reports.map(\.fraction)), .textArray(reports.map(\.note)),
-            .int32(Int32(JobProgress.noteCharactersMax)), .textArray(questions),
-        ]
-        let answers = try await refusable([
-            (SQL.pullLock, claims), (SQL.pullProgress, claims + values),
-            (SQL.pullAttempts, Self.values(reports.map { ($0.claim, caller.owner, .progress) })), caller.check(),
-        ])
+        let (claims, owner) = (reports.map(\.claim), caller.owner)
+        let write = SQL.pullProgress(
+            noteLengthMax: JobProgress.noteCharactersMax, subsystems: claims.subsystems, keys: claims.keys,
+            tokens: claims.tokens, fractions: reports.map(\.fraction), notes: reports.map(\.note), questions: questions,
+            worker: owner.worker, epoch: owner.epoch)
+        let (written, rows, worker) = try await refusable(
+            write.after(Self.locking(claims, of: owner))
+                .and(Self.attempts(claims.map { ($0, owner, .progress) }), caller.check()))
         var progress: [JobIdentity: String] = [:]
-        for row in answers[1] {
-            try progress[JobIdentity(subsystem: row.get(0), key: row.get(1))] = row.get(2, as: String.self)
-        }
-        let name: String = try answers[3].single().get(0)
-        return try zip(reports, answers[2]).map { report, row in
-            guard let progress = progress[report.claim.identity] else { return nil }
-            return try PulledAttempt(row, report.claim, worker: name).map { ($0, progress) }
+        for row in written { progress[JobIdentity(subsystem: row.subsystem, key: row.key)] = row.progress }
+        return try zip(claims, rows).map { claim, row in
+            guard let progress = progress[claim.identity] else { return nil }
+            return try PulledAttempt(row, claim, worker: worker.name).map { ($0, progress) }
         }
     }
 
@@ -191,7 +187,7 @@ extension FleetStore {
     /// - Returns: a receipt for each, in the same order.
     package func complete(_ report: PullReport, retryAgeMax: Duration) async throws -> [PullReceipt] {
         if let receipts = try await complete([report], retryAgeMax, isShared: false)[0] { return receipts }
-        _ = try await refusable([report.caller.check(epoch: false)])
+        _ = try await refusable(report.caller.check(epoch: false))
         return report.outcomes.map { _ in .stale }
     }
 
@@ -206,28 +202,30 @@ extension FleetStore {
         -> [[PullReceipt]?]
     {
         let claims = reports.flatMap { report in report.outcomes.map { ($0.claim, report.caller.owner, report.verb) } }
-        let read = try await pool.pipeline([
-            (SQL.pullActors, reports.map(\.caller).values), (SQL.pullAttempts, Self.values(claims)),
-        ])
-        var rows = Array(read[1])[...]
+        let callers = reports.map(\.caller)
+        let (actors, attempts) = try await pool.execute(
+            SQL.pullActors(
+                principals: callers.map(\.credential.hash), scopes: callers.map(\.credential.scopeLines),
+                workers: callers.map(\.owner.worker), epochs: callers.map(\.owner.epoch)
+            ).and(Self.attempts(claims)))
+        var rows = attempts[...]
         var receipts = [[PullReceipt]?](repeating: nil, count: reports.count)
         var owned: [(report: Int, outcome: Int, attempt: PulledAttempt, completion: Completion)] = []
         var seen = Set<JobIdentity>(minimumCapacity: claims.count)
-        for (index, actor) in read[0].enumerated() {
+        for (index, actor) in actors.enumerated() {
             let report = reports[index]
             let own = rows.prefix(report.outcomes.count)
             rows.removeFirst(own.count)
-            guard let name = try actor.get(0, as: String?.self),
+            guard let name = actor.name,
                 report.outcomes.allSatisfy({ seen.insert($0.claim.identity).inserted })
             else { continue }
-            let isLive: Bool = try actor.get(1)
-            if isLive, let refusal = try Self.refusal(of: report, own) {
+            if actor.isLive, let refusal = try Self.refusal(of: report, own) {
                 if isShared { continue }
                 throw refusal
             }
             receipts[index] = try zip(report.outcomes, own).enumerated().map { number, pair in
                 let (outcome, row) = pair
-                if isLive, let attempt = try PulledAttempt(row, outcome.claim, worker: name) {
+                if actor.isLive, let attempt = try PulledAttempt(row, outcome.claim, worker: name) {
                     var completion = attempt.completion(
                         outcome.outcome, by: report.caller.owner, retryAgeMax: retryAgeMax)
                     completion.requireJobs(
@@ -235,23 +233,20 @@ extension FleetStore {
                         isUndoing: attempt.ownership.undoReason != nil)
                     owned.append((index, number, attempt, completion))
                 }
-                guard let name = try row.get(1, as: String?.self) else { return .stale }
+                guard let name = row.endedAs else { return .stale }
                 guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
-                return .repeated(state, try row.delivery(of: outcome.claim))
+                return .repeated(state, row.delivery(of: outcome.claim))
             }
         }
-        let noted = owned.filter { $0.completion.settlement.state != .succeeded || $0.completion.isConditional }.map {
-            (reports[$0.report], $0.outcome)
-        }
-        let values =
-            Self.values(noted.map { ($0.outcomes[$1].claim, $0.caller.owner, $0.verb) })
-            + [.textArray(noted.map { $0.outcomes[$1].note })]
-        let releasing = owned.isEmpty ? [] : [Self.releasingEndedHolds(of: reports.map(\.caller.owner.worker))]
+        let noted = owned.filter { $0.completion.settlement.state != .succeeded || $0.completion.isConditional }
+        let receipting = Self.writingReceipts(
+            noted.map { (reports[$0.report], reports[$0.report].outcomes[$0.outcome]) })
+        let releasing = SQL.holdsOfWorkersEnd(workers: callers.map(\.owner.worker))
         var store = self
         store.isImpatient = isShared
         var completions = owned.map(\.completion)
         let answers = try await store.complete(
-            deciding: &completions, worker: "", then: (noted.isEmpty ? [] : [(SQL.pullReceipts, values)]) + releasing)
+            deciding: &completions, worker: "", then: receipting.and(releasing).map { _ in })
         for (one, (completion, answer)) in zip(owned, zip(completions, answers)) {
             guard case .settled(let finishedAt, _, let waiters) = answer else { continue }
             receipts[one.report]?[one.outcome] = .written(
@@ -260,8 +255,8 @@ extension FleetStore {
         return receipts
     }
 
-    /// - Parameter rows: those of `SQL.pullAttempts` for its outcomes.
-    private static func refusal(of report: PullReport, _ rows: ArraySlice<PostgresRow>) throws -> PullRefusal? {
+    /// - Parameter rows: one for each of its outcomes.
+    private static func refusal(of report: PullReport, _ rows: ArraySlice<SQL.PullAttemptsRow>) throws -> PullRefusal? {
         guard report.verb == .suspend else { return nil }
         for (outcome, row) in zip(report.outcomes, rows) {
             guard let attempt = try PulledAttempt(row, outcome.claim, worker: ""), attempt.isWaiting == nil else {
@@ -279,32 +274,45 @@ extension FleetStore {
     ///
     /// - Parameter isShared: whether they are from many requests. Then it waits only a moment for a lock.
     package func settle(pulled deliveries: [PulledDelivery], isShared: Bool = false) async throws {
-        let values: [PostgresValue] = [
-            .textArray(deliveries.map(\.delivery.identity.subsystem)),
-            .textArray(deliveries.map(\.delivery.identity.key)),
-            .timestampArray(deliveries.map(\.delivery.takenAt)), .boolArray(deliveries.map(\.isPublished)),
-            .boolArray(deliveries.map(\.isReleased)),
-        ]
-        _ = try await pool.pipeline((isShared ? [(SQL.pullShared, [])] : []) + [(SQL.pullSettle, values)])
+        let jobs = deliveries.map(\.delivery.identity)
+        let settling = SQL.pullSettle(
+            subsystems: jobs.subsystems, keys: jobs.keys, takenAts: deliveries.map(\.delivery.takenAt),
+            arePublished: deliveries.map(\.isPublished), areReleased: deliveries.map(\.isReleased))
+        try await pool.execute(isShared ? settling.after(SQL.pullShared()) : settling)
     }
 
-    /// Subsystems, keys, tokens, workers, epochs and verbs.
-    private static func values(_ claims: [(ClaimID, WorkerEpoch, PullVerb)]) -> [PostgresValue] {
-        claims.map(\.0).values + [
-            .int64Array(claims.map(\.1.worker)), .integerArray(claims.map(\.1.epoch)),
-            .textArray(claims.map(\.2.rawValue)),
-        ]
+    private static func locking(_ claims: [ClaimID], of owner: WorkerEpoch) -> PostgresQuery<Int> {
+        SQL.pullLock(
+            subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens, worker: owner.worker,
+            epoch: owner.epoch)
+    }
+
+    private static func attempts(_ asked: [(claim: ClaimID, owner: WorkerEpoch, verb: PullVerb)]) -> PostgresQuery<
+        [SQL.PullAttemptsRow]
+    > {
+        let claims = asked.map(\.claim)
+        return SQL.pullAttempts(
+            subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens, workers: asked.map(\.owner.worker),
+            epochs: asked.map(\.owner.epoch), verbs: asked.map(\.verb.rawValue))
+    }
+
+    private static func writingReceipts(_ ended: [(report: PullReport, outcome: PulledOutcome)]) -> PostgresQuery<Int> {
+        if ended.isEmpty { return .skipped(0) }
+        let (claims, owners) = (ended.map(\.outcome.claim), ended.map(\.report.caller.owner))
+        return SQL.pullReceipts(
+            subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens, workers: owners.map(\.worker),
+            epochs: owners.map(\.epoch), verbs: ended.map(\.report.verb.rawValue), notes: ended.map(\.outcome.note))
     }
 
     // MARK: The leader
 
     /// All claims of live pull workers.
     package func timedClaims(term: Int64) async throws -> [TimedClaim] {
-        try await pool.execute(SQL.pullClaims, [.int64(term)]).map { row in
-            try TimedClaim(
-                id: ClaimID(row), owner: WorkerEpoch(worker: row.get(3), epoch: row.get(4)), reportedAt: row.get(5),
-                limit: .milliseconds(row.get(6, as: Int.self)),
-                deadline: row.get(7, as: Int?.self).map { .milliseconds($0) })
+        try await pool.execute(SQL.pullClaims(term: term)).map { row in
+            TimedClaim(
+                id: ClaimID(subsystem: row.subsystem, key: row.key, token: row.token),
+                owner: WorkerEpoch(worker: row.worker, epoch: row.epoch), reportedAt: row.lastReport, limit: row.limit,
+                deadline: row.deadline)
         }
     }
 
@@ -312,27 +320,23 @@ extension FleetStore {
     /// becomes indeterminate. If the job has ended, the leader publishes its result and its events.
     package func expire(_ claim: TimedClaim, with failure: JobFailure, term: Int64) async throws -> PullReceipt {
         let identity = claim.id.identity
-        let unchanged: [PostgresValue] = [
-            .int64(term), .text(identity.subsystem), .text(identity.key), claim.reportedAt.map { .text($0) } ?? .null,
-            // The wait for a person does not extend a deadline.
-            .bool(failure.kind == .permanent),
-        ]
+        // The wait for a person does not extend a deadline.
+        let unchanged = SQL.pullExpire(
+            subsystem: identity.subsystem, key: identity.key, lastReport: claim.reportedAt,
+            isPastDeadline: failure.kind == .permanent, term: term)
         let receipt: PullReceipt = try await pool.withTransaction { session in
-            // One locked job must not hold up the leader.
-            try await session.script("set local lock_timeout = '1ms'")
-            let answers = try await session.pipeline([
-                (SQL.pullLock, claim.owner.values + [claim.id].values), (SQL.pullExpire, unchanged),
-                (SQL.pullAttempts, Self.values([(claim.id, claim.owner, .fail)])),
-            ])
-            guard let name = try answers[1].first?.get(0, as: String.self),
-                let attempt = try PulledAttempt(answers[2].single(), claim.id, worker: name)
+            try await session.script(SQL.pullHurry)
+            let (name, rows) = try await session.execute(
+                unchanged.after(Self.locking([claim.id], of: claim.owner))
+                    .and(Self.attempts([(claim.id, claim.owner, .fail)])))
+            guard let name, let row = rows.first, let attempt = try PulledAttempt(row, claim.id, worker: name)
             else { return .stale }
             let failure =
                 attempt.isRepeatable ? failure : JobFailure(.unsafe, code: failure.code, message: failure.message)
             // The number of attempts ends these retries, however old the job is.
             let completion = attempt.completion(
                 .failed(failure), by: claim.owner, retryAgeMax: attempt.ownership.age + RetryPolicy.ageDefault)
-            _ = try await session.pipeline([Self.completing([completion], worker: name), (Self.patientCommit, [])])
+            try await session.execute(Self.completing([completion], worker: name).before(SQL.pullPatientCommit()))
             return .written(attempt, completion.settlement, finishedAt: nil, waiters: [])
         }
         if let delivery = receipt.delivery(isPublished: false, verb: .fail) { try await settle(pulled: [delivery]) }
@@ -341,13 +345,12 @@ extension FleetStore {
 
     /// Deletes the receipts that no repeat needs any more, and the rows of workers that retention has deleted.
     package func tidyReceipts(term: Int64) async throws {
-        try await pool.execute(SQL.pullTidy, [.int64(term), .int64(100_000)])
+        try await pool.execute(SQL.pullTidy(term: term, limit: 100_000))
     }
 }
 
-extension PostgresRow {
-    /// From a row of `SQL.pullAttempts`.
-    fileprivate func delivery(of claim: ClaimID) throws -> BacklogDelivery? {
-        try get(2, as: PostgresTimestamp?.self).map { BacklogDelivery(claim.identity, takenAt: $0) }
+extension SQL.PullAttemptsRow {
+    fileprivate func delivery(of claim: ClaimID) -> BacklogDelivery? {
+        takenAt.map { BacklogDelivery(claim.identity, takenAt: $0) }
     }
 }

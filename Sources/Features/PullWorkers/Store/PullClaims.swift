@@ -50,8 +50,8 @@ extension FleetStore {
             if let answer = try await claim([request], affinityWait, .singly)[0] { return answer }
         }
         // The claim was refused. Find out why.
-        let slots = try await refusable([request.caller.check()])[0].single().get(1, as: Int32.self)
-        guard request.jobsMax <= Int(slots) else {
+        let slots = try await refusable(request.caller.check()).slots
+        guard request.jobsMax <= slots else {
             throw PullRefusal(
                 .invalid,
                 "'max' is \(request.jobsMax), but the worker has \(slots) slots; claim fewer jobs, or register with more 'slots'"
@@ -82,29 +82,25 @@ extension FleetStore {
     private func claim(_ requests: [PullRequest], _ affinityWait: Duration?, _ way: ClaimWay) async throws
         -> [PullAnswer?]
     {
-        let wait: PostgresValue = affinityWait.map { .int64($0.milliseconds) } ?? .null
-        let values: [PostgresValue] = [
-            .textArray(requests.map(\.id)), .int64Array(requests.map(\.poll)),
-            .int32Array(requests.map { Int32(clamping: $0.jobsMax) }), wait,
-        ]
-        let claim = (SQL.pullClaim, requests.map(\.caller).values + values)
-        let rows: PostgresRows
+        let callers = requests.map(\.caller)
+        let claim = SQL.pullClaim(
+            principals: callers.map(\.credential.hash), scopes: callers.map(\.credential.scopeLines),
+            workers: callers.map(\.owner.worker), epochs: callers.map(\.owner.epoch), requests: requests.map(\.id),
+            polls: requests.map(\.poll), jobsMax: requests.map(\.jobsMax), affinityWait: affinityWait)
+        let rows: [SQL.PullClaimRow]
         var refused: (job: JobIdentity, error: String)?
         switch way {
-        case .alone: rows = try await refusable([claim])[0]
-        case .shared: rows = try await refusable([(SQL.pullShared, []), claim])[1]
+        case .alone: rows = try await refusable(claim)
+        case .shared: rows = try await refusable(claim.after(SQL.pullShared()))
         case .singly:
-            let results = try await refusable([(SQL.pullSingly, []), claim, (SQL.pullRefused, [])])
-            let parts: [String] = try results[2].single().get(0)
+            let (claimed, parts) = try await refusable(claim.after(SQL.pullSingly()).and(SQL.pullRefused()))
             if parts.count == 3 { refused = (JobIdentity(subsystem: parts[0], key: parts[1]), parts[2]) }
-            rows = results[1]
+            rows = claimed
         }
-        var served: Set<Int64> = []
+        let served = Set(rows.filter(\.hasJobs).map(\.worker))
         var answers: [Int64: PullAnswer] = [:]
         for row in rows {
-            let worker: Int64 = try row.get(0)
-            answers[worker] = try PullAnswer(poll: row.get(1), status: row.get(2), jobs: [], refused: refused)
-            if try row.get(3, as: Bool.self) { served.insert(worker) }
+            answers[row.worker] = PullAnswer(poll: row.poll, status: row.status, jobs: [], refused: refused)
         }
         // In a second transaction, so that a process that stops reading a large answer does not keep the backlog locked.
         let lucky = requests.filter { served.contains($0.caller.owner.worker) }
@@ -117,12 +113,11 @@ extension FleetStore {
     /// The jobs of each request as JSON. Without a request, all jobs of the worker.
     func claimedJobs(_ requests: [(caller: PullCaller, id: String?)]) async throws -> [[String]] {
         if requests.isEmpty { return [] }
-        let values: [PostgresValue] = [
-            .int64Array(requests.map(\.caller.owner.worker)), .integerArray(requests.map(\.caller.owner.epoch)),
-            .textArray(requests.map(\.id)),
-            .textArray(requests.map { $0.caller.credential.readable.joined(separator: " ") }),
-        ]
-        return try await pool.execute(SQL.pullJobs, values).map { try $0.get(0, as: [String].self) }
+        return try await pool.execute(
+            SQL.pullJobs(
+                workers: requests.map(\.caller.owner.worker), epochs: requests.map(\.caller.owner.epoch),
+                requests: requests.map(\.id),
+                readable: requests.map { $0.caller.credential.readable.joined(separator: " ") }))
     }
 
     /// For each of these jobs: its type, if the worker that runs `job` must not get its output or its error message.
@@ -131,10 +126,10 @@ extension FleetStore {
     ) async throws
         -> [String?]
     {
-        let lists = [credential.readable + [job.subsystem], others.map(\.subsystem), others.map(\.key)]
-        let values: [PostgresValue] =
-            lists.map { .textArray($0) } + [.text(job.subsystem), .text(job.key), step.map { .text($0) } ?? .null]
-        return try await retryingOnce { try await pool.execute(SQL.unreadableTypes, values).map { try $0.get(0) } }
+        let query = SQL.unreadableTypes(
+            readable: credential.readable + [job.subsystem], stepSubsystem: job.subsystem, stepKey: job.key, step: step,
+            subsystems: others.subsystems, keys: others.keys)
+        return try await retryingOnce { try await pool.execute(query) }
     }
 
     /// Chooses the waiting workers whose claim would probably succeed now: about one for each job.
@@ -142,27 +137,28 @@ extension FleetStore {
     /// - Parameter waiting: worker ids, the one that has waited longest first.
     /// - Returns: also how long until time alone lets more jobs start.
     package func match(_ waiting: [Int64], atMost limit: Int) async throws -> (workers: [Int64], wait: Duration?) {
-        var (chosen, waits): ([Int64], [Int64]) = ([], [])
-        for row in try await pool.execute(SQL.pullMatch, [.int64Array(waiting), .int64(Int64(limit))]) {
-            let fresh = try row.get(1, as: [Int64].self).filter { !chosen.contains($0) }
-            chosen += fresh.prefix(try row.get(0, as: Int.self))
-            if let wait = try row.get(2, as: Int64?.self) { waits.append(wait) }
+        let rows = try await pool.execute(SQL.pullMatch(waiting: waiting, limit: limit))
+        var chosen: [Int64] = []
+        for row in rows {
+            let fresh = row.workers.filter { !chosen.contains($0) }
+            chosen += fresh.prefix(Int(row.jobs))
         }
-        return (chosen, waits.min().map { .milliseconds($0) })
+        return (chosen, rows.compactMap(\.wait).min())
     }
 
     /// The same for a built-in subsystem.
     package func match(_ waiting: [Int64], atMost limit: Int, for type: PullType, affinityWait: Duration) async throws
         -> [Int64]
     {
-        let values: [PostgresValue] = [
-            .int64Array(waiting), .int64(affinityWait.milliseconds), .int32(Int32(clamping: limit)),
-        ]
-        return try await pool.execute(type.match, values).single().get(0)
+        try await pool.execute(type.match(waiting, affinityWait, limit))
     }
 
     /// Frees the jobs of a request, because its response was not sent. Call it at most once for each answer.
     package func withdraw(_ claims: [ClaimID], of request: PullRequest) async throws {
-        try await pool.execute(SQL.pullWithdraw, request.caller.owner.values + [.text(request.id)] + claims.values)
+        let owner = request.caller.owner
+        try await pool.execute(
+            SQL.pullWithdraw(
+                worker: owner.worker, epoch: owner.epoch, request: request.id, subsystems: claims.subsystems,
+                keys: claims.keys, tokens: claims.tokens))
     }
 }

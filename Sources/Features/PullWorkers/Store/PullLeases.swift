@@ -76,7 +76,7 @@ package struct PullCredential: Sendable {
     let readable: [String]
 
     /// A principal can be the id of a person, so the ledger gets only its hash.
-    fileprivate let hash: String
+    let hash: String
 
     package init(principal: String, scopes: [String], readable: [String] = []) {
         // No worker has a line break in its name, and statements for many requests take one scope per line.
@@ -85,7 +85,8 @@ package struct PullCredential: Sendable {
         hash = Digest.sha256(principal)
     }
 
-    var values: [PostgresValue] { [.text(hash), .textArray(scopes)] }
+    /// For the statements that serve many requests.
+    var scopeLines: String { scopes.joined(separator: "\n") }
 
     /// Whether a grant allows a subsystem, for any name of a worker.
     func allows(_ subsystem: String) -> Bool { scopes.contains { $0 == "*" || $0.prefix { $0 != "@" } == subsystem } }
@@ -107,24 +108,11 @@ package struct PullCaller: Sendable {
         (self.credential, self.owner) = (credential, owner)
     }
 
-    /// For ``StepStore``: the principal, the scopes, the worker and the epoch.
-    var texts: [String] {
-        [credential.hash, credential.scopes.joined(separator: "\n"), "\(owner.worker)", "\(owner.epoch)"]
-    }
-
     /// A statement that fails unless the credential can act as the worker and, with `epoch`, the epoch has not ended.
-    func check(epoch: Bool = true) -> (PostgresStatement, [PostgresValue]) {
-        (SQL.pullCheck, credential.values + [.int64(owner.worker), epoch ? .integer(owner.epoch) : .null])
-    }
-}
-
-extension [PullCaller] {
-    /// Principals, scopes, workers and epochs.
-    var values: [PostgresValue] {
-        [
-            .textArray(map(\.credential.hash)), .textArray(map { $0.credential.scopes.joined(separator: "\n") }),
-            .int64Array(map(\.owner.worker)), .integerArray(map(\.owner.epoch)),
-        ]
+    func check(epoch: Bool = true) -> PostgresQuery<SQL.PullCheckRow> {
+        SQL.pullCheck(
+            principal: credential.hash, scopes: credential.scopes, worker: owner.worker,
+            epoch: epoch ? owner.epoch : nil)
     }
 }
 
@@ -175,32 +163,27 @@ extension FleetStore {
         _ profile: PullProfile, with credential: PullCredential, lease: Duration,
         workersMax: Int = PullSettings().workersMax
     ) async throws -> (owner: WorkerEpoch, jobs: [String]) {
-        func json(_ value: some Encodable) throws -> PostgresValue {
-            .text(String(decoding: try JSONEncoder().encode(value), as: UTF8.self))
+        func json(_ value: some Encodable) throws -> String {
+            String(decoding: try JSONEncoder().encode(value), as: UTF8.self)
         }
         var profile = profile
         let types = profile.types.take() ?? []
         profile.unrepeatable = types.filter { $0.repeatable == false }.map(\.name)
         let schemas = Dictionary(types.map { ($0.name, $0.schema.text) }) { $1 }
-        let values: [PostgresValue] = try [
-            json(profile), json(schemas), .int64(lease.milliseconds), .int32(Int32(workersMax)),
-        ]
-        var statements = [(SQL.pullRegister, credential.values + values)]
+        var registration = try SQL.pullRegister(
+            principal: credential.hash, scopes: credential.scopes, profile: json(profile), schemas: json(schemas),
+            lease: lease, workersMax: workersMax)
         if !types.isEmpty {
-            let columns: [PostgresValue] = [
-                .textArray(types.map(\.name)), .textArray(types.map(\.summary)), .textArray(types.map(\.schema.text)),
-                .int32Array(types.map { $0.maxAttempts.map { Int32(clamping: $0) } }),
-                .boolArray(types.map(\.repeatable)), .textArray(types.map(\.backoff)),
-                .int64Array(types.map(\.timeoutMs)),
-            ]
-            let bound: [PostgresValue] = [
-                .textArray(profile.subsystems), .int32(Int32(PullLimit.subsystemTypes)),
-                .textArray(types.filter { $0.repeatable == true }.map(\.name)),
-            ]
-            statements += [(SQL.pullTypes, columns), (SQL.pullTypesCheck, bound)]
+            let remembering = SQL.pullTypes(
+                names: types.map(\.name), summaries: types.map(\.summary), schemas: types.map(\.schema.text),
+                attemptsMax: types.map(\.maxAttempts), repeatable: types.map(\.repeatable),
+                backoffs: types.map(\.backoff), timeouts: types.map { $0.timeoutMs.map { .milliseconds($0) } })
+            let check = SQL.pullTypesCheck(
+                subsystems: profile.subsystems, typesMax: PullLimit.subsystemTypes,
+                repeatableTypes: types.filter { $0.repeatable == true }.map(\.name))
+            registration = registration.before(remembering).before(check)
         }
-        let row = try await refusable(statements)[0].single()
-        let owner = try WorkerEpoch(worker: row.get(0), epoch: row.get(1))
+        let owner = try await refusable(registration)
         return (owner, try await claimedJobs([(PullCaller(credential, owner: owner), nil)])[0])
     }
 
@@ -214,35 +197,34 @@ extension FleetStore {
     package func renew(
         _ caller: PullCaller, lease: Duration, busy: Duration? = nil, notStopping: [String] = []
     ) async throws -> String {
-        let values: [PostgresValue] = [
-            .int64(lease.milliseconds), busy.map { .int64($0.milliseconds) } ?? .null, .bool(!notStopping.isEmpty),
-        ]
-        let worker = [PostgresValue.int64(caller.owner.worker)]
+        let (worker, epoch) = (caller.owner.worker, caller.owner.epoch)
         // The check comes after the update has locked the row, so the epoch cannot end in between.
-        let renewal = [(SQL.pullRenew, caller.owner.values + values), caller.check()]
-        let stuck = notStopping.isEmpty ? [] : [(SQL.pullNotStopping, caller.owner.values + [.textArray(notStopping)])]
+        let renewal = SQL.pullRenew(
+            lease: lease, hasStuckHandlers: !notStopping.isEmpty, worker: worker, epoch: epoch, busy: busy
+        ).before(caller.check())
+        let stuck: PostgresQuery<Int> =
+            notStopping.isEmpty ? .skipped(0) : SQL.pullNotStopping(worker: worker, epoch: epoch, jobs: notStopping)
         do {
-            let statements = renewal + [(Self.impatient, [])] + stuck + [(SQL.pullStatus, worker)]
-            return try await refusable(statements + [(Self.patientCommit, [])])[statements.count - 1].single().get(0)
+            return try await refusable(SQL.pullStatus(worker: worker).after(stuck).impatient.after(renewal))
         } catch  where DatabaseFault.isLock(error) {
             // Maintenance has locked a table of jobs. The lease must not end for that.
-            return try await refusable(renewal + [(SQL.pullStatusWithoutJobs, worker)])[2].single().get(0)
+            return try await refusable(SQL.pullStatusWithoutJobs(worker: worker).after(renewal))
         }
     }
 
     /// Ends a lease. The worker's jobs go to others at once, unless they must not be repeated.
     package func leave(_ caller: PullCaller) async throws {
-        let answers = try await refusable([
-            caller.check(epoch: false), Self.releasing(caller.owner), (SQL.pullLeft, caller.owner.values),
-        ])
-        if answers[2].isEmpty { try await check(caller) }
+        let owner = caller.owner
+        let leaving = Self.releasing(owner).after(caller.check(epoch: false))
+        let left = try await refusable(SQL.pullLeft(worker: owner.worker, epoch: owner.epoch).after(leaving))
+        if left == 0 { try await check(caller) }
     }
 
     /// Throws unless the credential can act as the worker and its epoch has not ended.
-    package func check(_ caller: PullCaller) async throws { _ = try await refusable([caller.check()]) }
+    package func check(_ caller: PullCaller) async throws { _ = try await refusable(caller.check()) }
 
     /// Runs statements in one transaction, and turns the errors of the ledger's functions into ``PullRefusal``.
-    func refusable(_ statements: [(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows] {
-        do { return try await pool.pipeline(statements) } catch { throw PullRefusal(error) ?? error }
+    func refusable<Answer>(_ query: PostgresQuery<Answer>) async throws -> Answer {
+        do { return try await pool.execute(query) } catch { throw PullRefusal(error) ?? error }
     }
 }

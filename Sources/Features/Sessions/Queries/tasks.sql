@@ -1,23 +1,23 @@
 -- Tasks that wait for a session.
 
--- name: sessionsMatch
--- $1 the waiting sessions, $2 affinity wait in ms, $3 at most
-select gaia.match_sessions($1, gaia.from_ms($2::int8), $3);
+-- name: sessionsMatch :one
+select gaia.match_sessions(@waiting, gaia.from_ms(@affinity_wait_ms::int8), @limit);
 
--- name: tasksStuck
--- Tasks that no live session can take, by reason.
--- $1 the most to count in a bucket
-select reason, sum(counted.tasks)::int8 as tasks, gaia.to_ms(now() - min(since)) as oldest_ms
+-- name: tasksStuck :many
+-- returns: StuckTasks
+-- Tasks that no live session can take, by reason. It counts at most @count_max tasks in a bucket.
+select reason, sum(counted.tasks)::int8 as count, gaia.to_ms(now() - min(since)) as oldest_ms
 from gaia.stuck_bucket stuck, lateral (
-    select count(*) as tasks from (select from gaia.ready_task where bucket = stuck.bucket order by since limit $1::int8) oldest) counted
+    select count(*) as tasks from (select from gaia.ready_task where bucket = stuck.bucket order by since limit @count_max) oldest
+) counted
 where not exists (select from gaia.pause where scope in ('*', 'session', 'session.task.v1'))
 group by reason
-order by tasks desc, reason
+order by count desc, reason
 limit 20;
 
--- name: taskExplain
+-- name: taskExplain :optional
+-- null: path_task, path_session, reserving_task, stuck, reserved_for
 -- What keeps a task from the sessions. There is no row if the task is not ready.
--- $1 key, $2 affinity wait in ms
 select priority = 2000 as alone, path_task,
     (select name from gaia.worker where id = (select worker from gaia.backlog where key = path_task and subsystem = 'session'))
         as path_session,
@@ -27,12 +27,12 @@ select priority = 2000 as alone, path_task,
     (select reason from gaia.stuck_bucket where bucket = task.bucket) as stuck,
     case when gaia.is_recent(since, affinity_wait) and gaia.is_preferred(task, affinity_wait) then lesson end as reserved_for,
     (select count(*) from gaia.free_session session where gaia.can_run(session, task, '0')) as free
-from gaia.ready_task task, gaia.path_user(task) path_task, gaia.from_ms($2::int8) affinity_wait
-where key = $1;
+from gaia.ready_task task, gaia.path_user(task) path_task, gaia.from_ms(@affinity_wait_ms::int8) affinity_wait
+where key = @key;
 
--- name: taskCounts
+-- name: taskCounts :one
 -- Counts tasks by stage (`TaskCounts` in openapi.json). gaia.job has no index on its state, so this reads the smaller tables.
--- $1 the most to count in a stage
+-- It counts at most @count_max tasks in a stage.
 with stuck as materialized (
     select bucket from gaia.stuck_bucket
 ), asking as materialized (
@@ -40,7 +40,9 @@ with stuck as materialized (
 ), missing as materialized (
     -- Tasks that wait for a task that does not exist.
     select distinct key
-    from (select * from gaia.dependency where subsystem = 'session' and state = 'waiting' order by key limit 10 * $1::int8) waiting
+    from (
+        select * from gaia.dependency where subsystem = 'session' and state = 'waiting' order by key limit 10 * @count_max::int8
+    ) waiting
     where upstream_subsystem = 'session' and not exists (select from gaia.job_by_key('session', upstream_key))
       and not exists (select from gaia.dependency where subsystem = 'session' and key = waiting.key and state = 'blocked' offset 0)
 ), staged (stage, key) as not materialized (
@@ -95,11 +97,11 @@ select (jsonb_object_agg(wanted, (
         select from (select key from staged where stage = wanted offset 0) task
         -- The tables above can still have a row for a task that has ended.
         where (select finished_at is null or state = wanted from gaia.job where subsystem = 'session' and key = task.key)
-        limit $1::int8) counted))
+        limit @count_max::int8) counted))
     || jsonb_build_object('paused', exists (select from gaia.pause where scope in ('*', 'session', 'session.task.v1'))))::text
 from unnest('{running, asking, ready, scheduled, later, waiting, missing, stuck, blocked, discarded, indeterminate}'::text[]) wanted;
 
--- name: sessionsTidy
+-- name: sessionsTidy :count
 -- Deletes old cursors, and the preferences of sessions that are gone. A session that comes back stores its preferences again.
 -- It also withdraws the open questions of tasks that have succeeded, so that gaia.open_question need not skip them until retention.
 with cursors as (
