@@ -172,7 +172,7 @@ extension SQL {
             """###)
         let _values: [PostgresValue] = [
             .text(subsystem),
-            types.map { .textArray($0.map { .some($0) }) } ?? .null,
+            .orNull(types) { .textArray($0.map { .some($0) }) },
             .int64Array(workers.map { .some($0) }),
             .integerArray(epochs.map { .some($0) }),
             .textArray(requests.map { .some($0) }),
@@ -257,7 +257,7 @@ extension SQL {
             .textArray(keys.map { .some($0) }),
             .timestampArray(takenAts.map { .some($0) }),
             .bool(isPublished),
-            pause.map { .int64($0.milliseconds) } ?? .null
+            .orNull(pause) { .int64($0.milliseconds) }
         ]
         return _statement.count(_values)
     }

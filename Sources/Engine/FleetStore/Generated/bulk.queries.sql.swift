@@ -37,8 +37,8 @@ extension SQL {
             .text(verb),
             .text(filter),
             .bool(includesCleanup),
-            patch.map { .text($0) } ?? .null,
-            sender.map { .text($0) } ?? .null
+            .orNull(patch) { .text($0) },
+            .orNull(sender) { .text($0) }
         ]
         return _statement.one(_values) { row throws(PostgresError) -> String in
             try row.text(0)
@@ -228,9 +228,9 @@ extension SQL {
             """###)
         let _values: [PostgresValue] = [
             .text(actor),
-            jobsMax.map { .int64($0) } ?? .null,
+            .orNull(jobsMax) { .int64($0) },
             .bool(continues),
-            reason.map { .text($0) } ?? .null,
+            .orNull(reason) { .text($0) },
             .text(id),
             .text(expectedState),
             .integer(runningMax)
@@ -259,7 +259,7 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(id),
             .text(cursor),
-            nextCursor.map { .text($0) } ?? .null,
+            .orNull(nextCursor) { .text($0) },
             .textArray(subsystems.map { .some($0) }),
             .textArray(keys.map { .some($0) })
         ]

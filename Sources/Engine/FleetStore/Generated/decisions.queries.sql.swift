@@ -71,13 +71,13 @@ extension SQL {
                 end as answer
             """###)
         let _values: [PostgresValue] = [
-            token.map { .int64($0) } ?? .null,
+            .orNull(token) { .int64($0) },
             .text(subsystem),
             .text(key),
             .text(decision),
-            output.map { .text($0) } ?? .null,
+            .orNull(output) { .text($0) },
             .text(reason),
-            step.map { .text($0) } ?? .null
+            .orNull(step) { .text($0) }
         ]
         return _statement.one(_values) { row throws(PostgresError) -> String in
             try row.text(0)
@@ -96,10 +96,10 @@ extension SQL {
                 else gaia.retry($2, $3, $4, $5::text[]) end as answer
             """###)
         let _values: [PostgresValue] = [
-            token.map { .int64($0) } ?? .null,
+            .orNull(token) { .int64($0) },
             .text(subsystem),
             .text(key),
-            payload.map { .text($0) } ?? .null,
+            .orNull(payload) { .text($0) },
             .textArray(repeatedSteps.map { .some($0) })
         ]
         return _statement.one(_values) { row throws(PostgresError) -> String in
@@ -131,11 +131,11 @@ extension SQL {
             order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2
             """###)
         let _values: [PostgresValue] = [
-            subsystem.map { .text($0) } ?? .null,
-            key.map { .text($0) } ?? .null,
-            payload.map { .text($0) } ?? .null,
+            .orNull(subsystem) { .text($0) },
+            .orNull(key) { .text($0) },
+            .orNull(payload) { .text($0) },
             .textArray(repeated.map { .some($0) }),
-            run.map { .text($0) } ?? .null
+            .orNull(run) { .text($0) }
         ]
         return _statement.many(_values) { row throws(PostgresError) -> RetryLine in
             try RetryLine(

@@ -80,11 +80,11 @@ extension SQL {
             .text(subsystem),
             .text(key),
             .text(type),
-            payloads.map { .textArray($0.map { .some($0) }) } ?? .null,
+            .orNull(payloads) { .textArray($0.map { .some($0) }) },
             .int64(payloadBytes),
             .text(error),
-            replyTo.map { .text($0) } ?? .null,
-            correlationID.map { .text($0) } ?? .null
+            .orNull(replyTo) { .text($0) },
+            .orNull(correlationID) { .text($0) }
         ]
         return _statement.optional(_values) { row throws(PostgresError) -> RefuseRow in
             try RefuseRow(
@@ -323,10 +323,10 @@ extension SQL {
             limit $2
             """###)
         let _values: [PostgresValue] = [
-            groupName.map { .text($0) } ?? .null,
+            .orNull(groupName) { .text($0) },
             .int64(Int64(atMost)),
-            key.map { .text($0) } ?? .null,
-            subsystem.map { .text($0) } ?? .null,
+            .orNull(key) { .text($0) },
+            .orNull(subsystem) { .text($0) },
             .bool(withPayloads),
             .int64(bytesMax)
         ]

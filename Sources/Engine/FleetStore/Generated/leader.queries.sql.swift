@@ -25,7 +25,7 @@ extension SQL {
             where $2::int8 is null or leader.term = $2::int8 and not leader.is_leased
             returning term
             """###)
-        let _values: [PostgresValue] = [.text(name), endedTerm.map { .int64($0) } ?? .null]
+        let _values: [PostgresValue] = [.text(name), .orNull(endedTerm) { .int64($0) }]
         return _statement.optional(_values) { row throws(PostgresError) -> Int64 in
             try row.integer(0)
         }

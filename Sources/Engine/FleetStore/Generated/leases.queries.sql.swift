@@ -36,7 +36,7 @@ extension SQL {
             .textArray(subsystems.map { .some($0) }),
             .integer(slots),
             .text(mode),
-            release.map { .text($0) } ?? .null,
+            .orNull(release) { .text($0) },
             .text(types),
             .text(unserved),
             .int64(lease.milliseconds),
@@ -106,7 +106,7 @@ extension SQL {
             .textArray(subsystems.map { .some($0) }),
             .integer(slots),
             .text(mode),
-            release.map { .text($0) } ?? .null,
+            .orNull(release) { .text($0) },
             .text(types),
             .text(unserved),
             .int64(worker),
@@ -242,7 +242,7 @@ extension SQL {
             .int64(worker),
             .integer(epoch),
             .int64(term),
-            renewedAt.map { .timestamp($0) } ?? .null,
+            .orNull(renewedAt) { .timestamp($0) },
             .int64(lockClass)
         ]
         return _statement.count(_values)

@@ -170,8 +170,8 @@ extension SQL {
             .integer(version),
             .text(release),
             .text(oldestRelease),
-            functionsHash.map { .int64($0) } ?? .null,
-            functions.map { .text($0) } ?? .null
+            .orNull(functionsHash) { .int64($0) },
+            .orNull(functions) { .text($0) }
         ]
         return _statement.many(_values) { row throws(PostgresError) -> String in
             try row.text(0)

@@ -175,7 +175,7 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(subsystem),
             .int64(Int64(countMax)),
-            subject.map { .text($0) } ?? .null,
+            .orNull(subject) { .text($0) },
             .int64(Int64(limit))
         ]
         return _statement.many(_values) { row throws(PostgresError) -> SubjectBacklog in
@@ -304,8 +304,8 @@ extension SQL {
             where name = $4 and ($1 is not null or gaia.uses_backlog(name))
             """###)
         let _values: [PostgresValue] = [
-            messages.map { .int64($0) } ?? .null,
-            consumers.map { .int64($0) } ?? .null,
+            .orNull(messages) { .int64($0) },
+            .orNull(consumers) { .int64($0) },
             .integer(countMax),
             .text(subsystem)
         ]

@@ -178,7 +178,7 @@ extension SQL {
             """###)
         let _values: [PostgresValue] = [
             .int64(worker),
-            sinceReturn.map { .int64($0.milliseconds) } ?? .null,
+            .orNull(sinceReturn) { .int64($0.milliseconds) },
             .timestamp(reportedAt)
         ]
         return _statement.count(_values)
@@ -196,7 +196,7 @@ extension SQL {
             """###)
         let _values: [PostgresValue] = [
             .int64(span.milliseconds),
-            subsystems.map { .textArray($0.map { .some($0) }) } ?? .null
+            .orNull(subsystems) { .textArray($0.map { .some($0) }) }
         ]
         return _statement.count(_values)
     }

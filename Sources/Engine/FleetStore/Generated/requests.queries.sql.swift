@@ -42,12 +42,12 @@ extension SQL {
             .text(principal),
             .text(id),
             .bytes(content),
-            sentUnixMilliseconds.map { .int64($0) } ?? .null,
-            scope.map { .bytes($0) } ?? .null,
-            parent.map { .bytes($0) } ?? .null,
+            .orNull(sentUnixMilliseconds) { .int64($0) },
+            .orNull(scope) { .bytes($0) },
+            .orNull(parent) { .bytes($0) },
             .bytes(effect),
-            jobSubsystem.map { .text($0) } ?? .null,
-            jobKey.map { .text($0) } ?? .null
+            .orNull(jobSubsystem) { .text($0) },
+            .orNull(jobKey) { .text($0) }
         ]
         return _statement.one(_values) { row throws(PostgresError) -> String? in
             try row.text(0) as _?
@@ -81,7 +81,7 @@ extension SQL {
             """###)
         let _values: [PostgresValue] = [
             .text(outcome),
-            actionID.map { .int64($0) } ?? .null,
+            .orNull(actionID) { .int64($0) },
             .bool(bindsOthers),
             .text(answer),
             .text(principal),
@@ -108,7 +108,7 @@ extension SQL {
             order by id desc
             limit $3
             """###)
-        let _values: [PostgresValue] = [.int64(highestID), target.map { .text($0) } ?? .null, .int64(Int64(atMost))]
+        let _values: [PostgresValue] = [.int64(highestID), .orNull(target) { .text($0) }, .int64(Int64(atMost))]
         return _statement.many(_values) { row throws(PostgresError) -> OperatorAction in
             try OperatorAction(
                 id: row.integer(0),

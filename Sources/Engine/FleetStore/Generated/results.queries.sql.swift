@@ -107,7 +107,7 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(subsystem),
             .text(key),
-            replyTo.map { .text($0) } ?? .null,
+            .orNull(replyTo) { .text($0) },
             .text(correlationID)
         ]
         return _statement.optional(_values) { row throws(PostgresError) -> String in
@@ -122,7 +122,7 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(subsystem),
             .text(key),
-            replyTo.map { .text($0) } ?? .null,
+            .orNull(replyTo) { .text($0) },
             .text(correlationID)
         ]
         return _statement.count(_values)

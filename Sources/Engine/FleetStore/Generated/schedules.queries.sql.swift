@@ -104,7 +104,7 @@ extension SQL {
             .text(expression),
             .text(zone),
             .text(catchUp),
-            waitsFor.map { .text($0) } ?? .null,
+            .orNull(waitsFor) { .text($0) },
             .timestampArray(ticks.map { .some($0) }),
             .integer(outdated)
         ]
@@ -206,18 +206,18 @@ extension SQL {
             .text(overlap),
             .text(firstTick),
             .bool(isHourly),
-            replyTo.map { .text($0) } ?? .null,
-            correlationID.map { .text($0) } ?? .null,
-            subject.map { .text($0) } ?? .null,
+            .orNull(replyTo) { .text($0) },
+            .orNull(correlationID) { .text($0) },
+            .orNull(subject) { .text($0) },
             .integer(attemptsMax),
-            deadline.map { .double(Double($0.milliseconds)) } ?? .null,
-            backoff.map { .text($0) } ?? .null,
+            .orNull(deadline) { .double(Double($0.milliseconds)) },
+            .orNull(backoff) { .text($0) },
             .integer(priority),
-            groupName.map { .text($0) } ?? .null,
+            .orNull(groupName) { .text($0) },
             .bool(groupSkips),
-            debounce.map { .double(Double($0.milliseconds)) } ?? .null,
-            debounceMax.map { .double(Double($0.milliseconds)) } ?? .null,
-            expiresIn.map { .double(Double($0.milliseconds)) } ?? .null,
+            .orNull(debounce) { .double(Double($0.milliseconds)) },
+            .orNull(debounceMax) { .double(Double($0.milliseconds)) },
+            .orNull(expiresIn) { .double(Double($0.milliseconds)) },
             .text(sender),
             .bool(movesTicks)
         ]
@@ -444,7 +444,7 @@ extension SQL {
                 retry_at = case when not $1 then retry_at end
             where name = $3
             """###)
-        let _values: [PostgresValue] = [.bool(paused), fault.map { .text($0) } ?? .null, .text(name)]
+        let _values: [PostgresValue] = [.bool(paused), .orNull(fault) { .text($0) }, .text(name)]
         return _statement.count(_values)
     }
 

@@ -80,7 +80,7 @@ extension SQL {
             """###)
         let _values: [PostgresValue] = [
             .text(subsystem),
-            key.map { .text($0) } ?? .null,
+            .orNull(key) { .text($0) },
             .int64(Int64(limit)),
             .double(seconds),
             .int64(term)

@@ -128,8 +128,8 @@ extension SQL {
             """###)
         let _values: [PostgresValue] = [
             .text(type),
-            schema.map { .text($0) } ?? .null,
-            release.map { .text($0) } ?? .null,
+            .orNull(schema) { .text($0) },
+            .orNull(release) { .text($0) },
             .text(version)
         ]
         return _statement.many(_values) { row throws(PostgresError) -> OtherHandlersRow in
@@ -226,7 +226,7 @@ extension SQL {
         let _statement = PostgresStatement(name: "FleetStore.subsystemRemoving", sql: ###"""
             update gaia.subsystem set removing_until = now() + gaia.from_ms($1::int8) where name = $2
             """###)
-        let _values: [PostgresValue] = [span.map { .int64($0.milliseconds) } ?? .null, .text(subsystem)]
+        let _values: [PostgresValue] = [.orNull(span) { .int64($0.milliseconds) }, .text(subsystem)]
         return _statement.count(_values)
     }
 

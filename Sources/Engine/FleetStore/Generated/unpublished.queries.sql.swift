@@ -147,7 +147,7 @@ extension SQL {
             )
             select count(*) from changed
             """###)
-        let _values: [PostgresValue] = [destination.map { .text($0) } ?? .null]
+        let _values: [PostgresValue] = [.orNull(destination) { .text($0) }]
         return _statement.one(_values) { row throws(PostgresError) -> Int64 in
             try row.integer(0)
         }
@@ -160,7 +160,7 @@ extension SQL {
             )
             select count(*) from dropped
             """###)
-        let _values: [PostgresValue] = [destination.map { .text($0) } ?? .null]
+        let _values: [PostgresValue] = [.orNull(destination) { .text($0) }]
         return _statement.one(_values) { row throws(PostgresError) -> Int64 in
             try row.integer(0)
         }

@@ -43,7 +43,7 @@ extension SQL {
             .text(state),
             .text(metadata),
             .int64(ttl.milliseconds),
-            owner.map { .text($0) } ?? .null,
+            .orNull(owner) { .text($0) },
             .int64(perServiceMax),
             .int64(totalMax)
         ]
@@ -54,7 +54,7 @@ extension SQL {
         let _statement = PostgresStatement(name: "Gateway.instanceRemove", sql: ###"""
             delete from gaia.instance where service = $1 and name = coalesce($2::text, name)
             """###)
-        let _values: [PostgresValue] = [.text(service), name.map { .text($0) } ?? .null]
+        let _values: [PostgresValue] = [.text(service), .orNull(name) { .text($0) }]
         return _statement.count(_values)
     }
 
@@ -236,11 +236,11 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(host),
             .text(prefix),
-            service.map { .text($0) } ?? .null,
-            web.map { .text($0) } ?? .null,
+            .orNull(service) { .text($0) },
+            .orNull(web) { .text($0) },
             .bool(isPublic),
             .bool(stripsPrefix),
-            healthPath.map { .text($0) } ?? .null
+            .orNull(healthPath) { .text($0) }
         ]
         return _statement.count(_values)
     }

@@ -47,12 +47,12 @@ extension SQL {
             .text(metadata),
             .text(session),
             .text(source),
-            replaces.map { .int64($0) } ?? .null,
+            .orNull(replaces) { .int64($0) },
             .integer(memoriesMax),
-            jobKey.map { .text($0) } ?? .null,
+            .orNull(jobKey) { .text($0) },
             .int64(quotaMemories),
             .int64(quotaBytes),
-            happenedAt.map { .timestamp($0) } ?? .null
+            .orNull(happenedAt) { .timestamp($0) }
         ]
         return _statement.one(_values) { row throws(PostgresError) -> AddRow in
             try AddRow(document: row.json(0), isNew: row.bool(1))
@@ -81,15 +81,15 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(principal),
             .int64(id),
-            type.map { .text($0) } ?? .null,
-            content.map { .text($0) } ?? .null,
-            tags.map { .textArray($0.map { .some($0) }) } ?? .null,
-            metadata.map { .text($0) } ?? .null,
-            session.map { .text($0) } ?? .null,
-            source.map { .text($0) } ?? .null,
+            .orNull(type) { .text($0) },
+            .orNull(content) { .text($0) },
+            .orNull(tags) { .textArray($0.map { .some($0) }) },
+            .orNull(metadata) { .text($0) },
+            .orNull(session) { .text($0) },
+            .orNull(source) { .text($0) },
             .int64(quotaMemories),
             .int64(quotaBytes),
-            happenedAt.map { .timestamp($0) } ?? .null
+            .orNull(happenedAt) { .timestamp($0) }
         ]
         return _statement.one(_values) { row throws(PostgresError) -> String? in
             try row.json(0) as _?
@@ -100,11 +100,7 @@ extension SQL {
         let _statement = PostgresStatement(name: "Memory.delete", sql: ###"""
             select gaia.memory_delete($1, $2::text, $3::int8)
             """###)
-        let _values: [PostgresValue] = [
-            .text(principal),
-            user.map { .text($0) } ?? .null,
-            id.map { .int64($0) } ?? .null
-        ]
+        let _values: [PostgresValue] = [.text(principal), .orNull(user) { .text($0) }, .orNull(id) { .int64($0) }]
         return _statement.one(_values) { row throws(PostgresError) -> Int in
             try row.integer(0)
         }
@@ -157,11 +153,11 @@ extension SQL {
             .text(principal),
             .text(user),
             .int64(belowID),
-            type.map { .text($0) } ?? .null,
-            tags.map { .textArray($0.map { .some($0) }) } ?? .null,
-            session.map { .text($0) } ?? .null,
-            since.map { .timestamp($0) } ?? .null,
-            until.map { .timestamp($0) } ?? .null,
+            .orNull(type) { .text($0) },
+            .orNull(tags) { .textArray($0.map { .some($0) }) },
+            .orNull(session) { .text($0) },
+            .orNull(since) { .timestamp($0) },
+            .orNull(until) { .timestamp($0) },
             .bool(replaced),
             .int64(Int64(limit))
         ]
@@ -192,11 +188,11 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(principal),
             .text(user),
-            type.map { .text($0) } ?? .null,
-            tags.map { .textArray($0.map { .some($0) }) } ?? .null,
-            session.map { .text($0) } ?? .null,
-            since.map { .timestamp($0) } ?? .null,
-            until.map { .timestamp($0) } ?? .null,
+            .orNull(type) { .text($0) },
+            .orNull(tags) { .textArray($0.map { .some($0) }) },
+            .orNull(session) { .text($0) },
+            .orNull(since) { .timestamp($0) },
+            .orNull(until) { .timestamp($0) },
             .bool(replaced),
             .int64(Int64(limit))
         ]
@@ -300,11 +296,11 @@ extension SQL {
         let _values: [PostgresValue] = [
             .bool(readsIDs),
             .bool(isFiltered),
-            type.map { .text($0) } ?? .null,
-            tags.map { .textArray($0.map { .some($0) }) } ?? .null,
-            session.map { .text($0) } ?? .null,
-            since.map { .timestamp($0) } ?? .null,
-            until.map { .timestamp($0) } ?? .null,
+            .orNull(type) { .text($0) },
+            .orNull(tags) { .textArray($0.map { .some($0) }) },
+            .orNull(session) { .text($0) },
+            .orNull(since) { .timestamp($0) },
+            .orNull(until) { .timestamp($0) },
             .bool(replaced),
             .text(principal),
             .text(user)
@@ -409,11 +405,11 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(query),
             .int64(owner),
-            type.map { .text($0) } ?? .null,
-            tags.map { .textArray($0.map { .some($0) }) } ?? .null,
-            session.map { .text($0) } ?? .null,
-            since.map { .timestamp($0) } ?? .null,
-            until.map { .timestamp($0) } ?? .null,
+            .orNull(type) { .text($0) },
+            .orNull(tags) { .textArray($0.map { .some($0) }) },
+            .orNull(session) { .text($0) },
+            .orNull(since) { .timestamp($0) },
+            .orNull(until) { .timestamp($0) },
             .bool(replaced),
             .int64(Int64(limit))
         ]

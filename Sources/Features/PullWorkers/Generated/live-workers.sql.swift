@@ -31,8 +31,8 @@ extension SQL {
             limit $3
             """###)
         let _values: [PostgresValue] = [
-            subsystem.map { .text($0) } ?? .null,
-            name.map { .text($0) } ?? .null,
+            .orNull(subsystem) { .text($0) },
+            .orNull(name) { .text($0) },
             .int64(Int64(limit))
         ]
         return _statement.many(_values) { row throws(PostgresError) -> String in

@@ -46,7 +46,7 @@ extension SQL {
             .textArray(requests.map { .some($0) }),
             .int64Array(polls),
             .integerArray(jobsMax.map { .some($0) }),
-            affinityWait.map { .int64($0.milliseconds) } ?? .null
+            .orNull(affinityWait) { .int64($0.milliseconds) }
         ]
         return _statement.many(_values) { row throws(PostgresError) -> PullClaimRow in
             try PullClaimRow(worker: row.integer(0), poll: row.integer(1), status: row.text(2), hasJobs: row.bool(3))
@@ -505,7 +505,7 @@ extension SQL {
         let _values: [PostgresValue] = [
             .text(subsystem),
             .text(key),
-            lastReport.map { .text($0) } ?? .null,
+            .orNull(lastReport) { .text($0) },
             .bool(isPastDeadline),
             .int64(term)
         ]

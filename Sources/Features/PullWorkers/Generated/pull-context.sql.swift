@@ -58,7 +58,7 @@ extension SQL {
             .textArray(readable.map { .some($0) }),
             .text(stepSubsystem),
             .text(stepKey),
-            step.map { .text($0) } ?? .null,
+            .orNull(step) { .text($0) },
             .textArray(subsystems.map { .some($0) }),
             .textArray(keys.map { .some($0) })
         ]

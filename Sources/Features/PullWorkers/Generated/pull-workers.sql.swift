@@ -42,9 +42,9 @@ extension SQL {
             """###)
         let _values: [PostgresValue] = [
             .text(name),
-            attemptsMax.map { .integer($0) } ?? .null,
-            claimLimit.map { .int64($0.milliseconds) } ?? .null,
-            repeatable.map { .bool($0) } ?? .null
+            .orNull(attemptsMax) { .integer($0) },
+            .orNull(claimLimit) { .int64($0.milliseconds) },
+            .orNull(repeatable) { .bool($0) }
         ]
         return _statement.optional(_values) { row throws(PostgresError) -> String in
             try row.text(0)
@@ -92,7 +92,7 @@ extension SQL {
             .text(principal),
             .textArray(scopes.map { .some($0) }),
             .int64(worker),
-            epoch.map { .integer($0) } ?? .null
+            .orNull(epoch) { .integer($0) }
         ]
         return _statement.one(_values) { row throws(PostgresError) -> PullCheckRow in
             try PullCheckRow(name: row.text(0), slots: row.integer(1))
@@ -199,7 +199,7 @@ extension SQL {
             .bool(hasStuckHandlers),
             .int64(worker),
             .integer(epoch),
-            busy.map { .int64($0.milliseconds) } ?? .null
+            .orNull(busy) { .int64($0.milliseconds) }
         ]
         return _statement.count(_values)
     }

@@ -14,11 +14,7 @@ extension SQL {
             on conflict (name) do update set title = coalesce($2::text, lesson.title), closed = coalesce($3::bool, lesson.closed)
             returning closed
             """###)
-        let _values: [PostgresValue] = [
-            .text(name),
-            title.map { .text($0) } ?? .null,
-            isClosed.map { .bool($0) } ?? .null
-        ]
+        let _values: [PostgresValue] = [.text(name), .orNull(title) { .text($0) }, .orNull(isClosed) { .bool($0) }]
         return _statement.one(_values) { row throws(PostgresError) -> Bool in
             try row.bool(0)
         }

@@ -23,7 +23,7 @@ extension SQL {
             where number = any (array(select number from listed))
             order by number
             """###)
-        let _values: [PostgresValue] = [key.map { .text($0) } ?? .null, .int64(Int64(limit))]
+        let _values: [PostgresValue] = [.orNull(key) { .text($0) }, .int64(Int64(limit))]
         return _statement.many(_values) { row throws(PostgresError) -> Question in
             try Question(
                 number: row.integer(0),

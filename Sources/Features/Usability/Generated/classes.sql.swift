@@ -19,7 +19,7 @@ extension SQL {
             where $1::text is null or c.id = $1
             order by c.id
             """###)
-        let _values: [PostgresValue] = [classID.map { .text($0) } ?? .null]
+        let _values: [PostgresValue] = [.orNull(classID) { .text($0) }]
         return _statement.many(_values) { row throws(PostgresError) -> UsabilityStore.ClassRecord in
             try UsabilityStore.ClassRecord(
                 id: row.text(0),
@@ -54,12 +54,12 @@ extension SQL {
             where id = $7
             """###)
         let _values: [PostgresValue] = [
-            title.map { .text($0) } ?? .null,
-            teacher.map { .text($0) } ?? .null,
-            threshold.map { .double($0) } ?? .null,
-            alertsMax.map { .integer($0) } ?? .null,
-            escalateAfterSeconds.map { .integer($0) } ?? .null,
-            budget.map { .double($0) } ?? .null,
+            .orNull(title) { .text($0) },
+            .orNull(teacher) { .text($0) },
+            .orNull(threshold) { .double($0) },
+            .orNull(alertsMax) { .integer($0) },
+            .orNull(escalateAfterSeconds) { .integer($0) },
+            .orNull(budget) { .double($0) },
             .text(classID)
         ]
         return _statement.count(_values)

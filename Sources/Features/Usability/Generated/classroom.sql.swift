@@ -29,7 +29,7 @@ extension SQL {
             .text(actor),
             .text(note),
             .int64(alert),
-            classes.map { .textArray($0.map { .some($0) }) } ?? .null
+            .orNull(classes) { .textArray($0.map { .some($0) }) }
         ]
         return _statement.optional(_values) { row throws(PostgresError) -> PageAnswerRow in
             try PageAnswerRow(classID: row.text(0), isChanged: row.bool(1))
@@ -58,7 +58,7 @@ extension SQL {
                 from usability.alert where class = c.id and closed_at is null) a
             where c.id = $1 and ($2::text[] is null or c.id = any ($2))
             """###)
-        let _values: [PostgresValue] = [.text(classID), classes.map { .textArray($0.map { .some($0) }) } ?? .null]
+        let _values: [PostgresValue] = [.text(classID), .orNull(classes) { .textArray($0.map { .some($0) }) }]
         return _statement.optional(_values) { row throws(PostgresError) -> Classroom in
             try Classroom(
                 id: row.text(0),
@@ -94,7 +94,7 @@ extension SQL {
             order by c.escalated desc, c.teacher is not null, c.waiting desc, c.id
             """###)
         let _values: [PostgresValue] = [
-            classes.map { .textArray($0.map { .some($0) }) } ?? .null,
+            .orNull(classes) { .textArray($0.map { .some($0) }) },
             .text(text),
             .integer(limit)
         ]
@@ -123,7 +123,7 @@ extension SQL {
             order by a.waiting desc, c.id
             limit 10
             """###)
-        let _values: [PostgresValue] = [.text(classID), classes.map { .textArray($0.map { .some($0) }) } ?? .null]
+        let _values: [PostgresValue] = [.text(classID), .orNull(classes) { .textArray($0.map { .some($0) }) }]
         return _statement.many(_values) { row throws(PostgresError) -> Classroom.OtherClass in
             try Classroom.OtherClass(id: row.text(0), title: row.text(1), waiting: row.integer(2))
         }
@@ -281,7 +281,7 @@ extension SQL {
             order by lower(normalize(coalesce(name, learner), nfd) collate "default"), learner
             limit 500
             """###)
-        let _values: [PostgresValue] = [.text(classID), learner.map { .text($0) } ?? .null]
+        let _values: [PostgresValue] = [.text(classID), .orNull(learner) { .text($0) }]
         return _statement.many(_values) { row throws(PostgresError) -> Classroom.Learner in
             try Classroom.Learner(
                 id: row.text(0),

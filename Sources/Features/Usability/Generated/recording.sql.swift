@@ -420,7 +420,7 @@ extension SQL {
             .text(lesson),
             .text(app),
             .integer(rating),
-            comment.map { .text($0) } ?? .null
+            .orNull(comment) { .text($0) }
         ]
         return _statement.one(_values) { row throws(PostgresError) -> Bool in
             try row.bool(0)

@@ -30,9 +30,9 @@ extension SQL {
             .text(name),
             .text(principal),
             .textArray(grants.map { .some($0) }),
-            lifetime.map { .int64($0.milliseconds) } ?? .null,
-            rate.map { .int64($0) } ?? .null,
-            quota.map { .int64($0) } ?? .null,
+            .orNull(lifetime) { .int64($0.milliseconds) },
+            .orNull(rate) { .int64($0) },
+            .orNull(quota) { .int64($0) },
             .text(hash)
         ]
         return _statement.optional(_values) { row throws(PostgresError) -> Int64 in
@@ -56,10 +56,10 @@ extension SQL {
             where name = $5
             """###)
         let _values: [PostgresValue] = [
-            grants.map { .textArray($0.map { .some($0) }) } ?? .null,
-            lifetime.map { .int64($0.milliseconds) } ?? .null,
-            rate.map { .int64($0) } ?? .null,
-            quota.map { .int64($0) } ?? .null,
+            .orNull(grants) { .textArray($0.map { .some($0) }) },
+            .orNull(lifetime) { .int64($0.milliseconds) },
+            .orNull(rate) { .int64($0) },
+            .orNull(quota) { .int64($0) },
             .text(name)
         ]
         return _statement.count(_values)
@@ -74,7 +74,7 @@ extension SQL {
             where $1::text is null or t.name = $1
             order by t.name
             """###)
-        let _values: [PostgresValue] = [name.map { .text($0) } ?? .null]
+        let _values: [PostgresValue] = [.orNull(name) { .text($0) }]
         return _statement.many(_values) { row throws(PostgresError) -> StoredToken in
             try StoredToken(
                 id: row.integer(0),
@@ -229,7 +229,7 @@ extension SQL {
             delete from gaia.token_secret s using gaia.token t
             where t.name = $1 and s.token_id = t.id and s.is_session and ($2::text is null or s.device = $2)
             """###)
-        let _values: [PostgresValue] = [.text(name), device.map { .text($0) } ?? .null]
+        let _values: [PostgresValue] = [.text(name), .orNull(device) { .text($0) }]
         return _statement.count(_values)
     }
 
