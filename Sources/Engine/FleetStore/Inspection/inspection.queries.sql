@@ -201,8 +201,8 @@ select id, name, host, process_id, version, release, state, subsystems, unserved
     coalesce(case mode when 'remote' then (
         select jsonb_object_agg(subsystem, jsonb_build_object('busy', remote.busy, 'slots', remote.slots))
         from gaia.remote_load remote where remote.worker = worker.id) end, load) as load_by_name,
-    -- How long ago the worker was lost. Null if it is alive or has drained: a drain ends the lease, so `lease_until` equals `gone_at`.
-    case when state = 'gone' and lease_until <> gone_at then extract(epoch from now() - gone_at)::float8 end as lost_seconds
+    -- How long ago the worker was lost. Null if it is alive or has drained.
+    case when gone_reason = 'lost' then extract(epoch from now() - gone_at)::float8 end as lost_seconds
 from gaia.worker left join reported using (id)
 where state <> 'gone' or gone_at > now() - interval '1 hour'
 order by state = 'gone', mode = 'remote', id
@@ -269,9 +269,8 @@ with discards as materialized (
     ) recent
     group by 1
 ), recent_workers as materialized (
-    -- A worker that drains ends its own lease, so its `lease_until` equals `gone_at`.
     select subsystems, not_stopping, state = 'gone' as is_lost from gaia.worker
-    where state <> 'gone' or lease_until <> gone_at and gone_at > now() - interval '15 minutes'
+    where state <> 'gone' or gone_reason = 'lost' and gone_at > now() - interval '15 minutes'
 )
 select name as subsystem,
     (select count(*) from (select from gaia.indeterminate_job where subsystem = known.name limit $1) sample) as indeterminate_jobs,

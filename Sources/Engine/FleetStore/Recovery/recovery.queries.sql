@@ -150,7 +150,7 @@ where id = any (array(
 -- $1 term, $2 the most messages that a worker can have from one queue
 with dead as materialized (
     select id, renewed_at, gone_at from gaia.worker
-    where state = 'gone' and lease_until <> gone_at and renewed_at <= doubted_until
+    where gone_reason = 'lost' and renewed_at <= doubted_until
       and exists (select from gaia.leader where term = $1)
     order by id
     for no key update

@@ -23,10 +23,10 @@ begin
     return exists (select from gaia.worker where id = the_worker and epoch = the_epoch and state <> 'gone');
 end $$;
 
--- Whether the worker ended this epoch itself, in an orderly stop. We can tell because `SQL.releaseWorker` sets lease_until = gone_at.
+-- Whether the worker ended this epoch itself, in an orderly stop.
 create or replace function gaia.has_left(the_worker bigint, the_epoch integer) returns boolean
 language sql stable as $$
-    select exists (select from gaia.worker where id = the_worker and epoch = the_epoch + 1 and lease_until = gone_at)
+    select exists (select from gaia.worker where id = the_worker and epoch = the_epoch + 1 and gone_reason = 'left')
 $$;
 
 -- Whether the worker survived the end of this epoch: it stopped in an orderly way, or it has begun another epoch since.

@@ -23,8 +23,9 @@ returning epoch;
 -- the last epoch that the worker knows. So the worker's next epoch is higher than all its earlier ones.
 -- $1 to $10 as for `SQL.registerWorker`, $11 worker, $12 its last epoch
 insert into gaia.worker (
-    name, host, process_id, version, subsystems, slots, mode, release, types, types_hash, unserved, id, epoch, state, lease_until, gone_at)
-values ($1, $2, $3, $4, $5, $6, $7, $8, $9::text::jsonb, gaia.text_hash($9::text), $10::text::jsonb, $11, $12, 'gone', now(), now())
+    name, host, process_id, version, subsystems, slots, mode, release, types, types_hash, unserved, id, epoch, state, lease_until, gone_at,
+    gone_reason)
+values ($1, $2, $3, $4, $5, $6, $7, $8, $9::text::jsonb, gaia.text_hash($9::text), $10::text::jsonb, $11, $12, 'gone', now(), now(), 'left')
 on conflict (id) do update set epoch = excluded.epoch, state = 'gone' where worker.epoch < excluded.epoch;
 
 -- name: epochOf
@@ -35,7 +36,7 @@ select epoch from gaia.worker where id = $1;
 -- Begins a worker's next epoch after its last one has ended. We require the old epoch $2, so that a delayed copy of this call does nothing.
 -- $1 worker, $2 epoch, $3 lease in ms
 update gaia.worker
-set epoch = epoch + 1, state = 'live', gone_at = null, lease_until = now() + gaia.from_ms($3),
+set epoch = epoch + 1, state = 'live', gone_at = null, gone_reason = null, lease_until = now() + gaia.from_ms($3),
     renewed_at = now(), busy = 0, not_stopping = '{}', doubted_until = nullif(doubted_until, '-infinity')
 where id = $1 and epoch = $2
 returning epoch;
@@ -44,7 +45,7 @@ returning epoch;
 -- Ends the epoch of a worker that has drained. Jobs that it still owns can be claimed at once.
 -- $1 worker, $2 epoch
 update gaia.worker
-set epoch = epoch + 1, state = 'gone', gone_at = now(), lease_until = now(), busy = 0
+set epoch = epoch + 1, state = 'gone', gone_at = now(), gone_reason = 'left', lease_until = now(), busy = 0
 where id = $1 and epoch = $2 and state <> 'gone';
 
 -- name: holdLiveness
@@ -89,7 +90,7 @@ order by id;
 -- The leader ends the epoch of a worker that seems dead. We check again that its lease was not renewed or its liveness lock is free.
 -- $1 worker, $2 epoch, $3 lock class, $4 term, $5 the last renewal if the lease has expired, or null to require a free liveness lock
 update gaia.worker
-set epoch = epoch + 1, state = 'gone', gone_at = now(), busy = 0
+set epoch = epoch + 1, state = 'gone', gone_at = now(), gone_reason = 'lost', busy = 0
 where id = $1 and epoch = $2 and state <> 'gone' and exists (select from gaia.leader where term = $4)
   and (renewed_at = $5
     or has_lock and not exists (select from gaia.advisory_lock where class = $3::bigint and key = worker.id % 4294967296))

@@ -32,6 +32,8 @@ create table gaia.worker (
     started_at timestamptz not null default now(),
     renewed_at timestamptz not null default now(),
     gone_at timestamptz,
+    -- Why a worker is 'gone'. 'left': it has stopped in order, and ended its epoch itself. 'lost': somebody else had to end it.
+    gone_reason text check (gone_reason in ('left', 'lost')),
     -- When the worker last reported which messages it holds. The leader needs these reports to find lost messages: see gaia.queue.
     reported_at timestamptz,
     -- Set when the broker may have lost messages that this worker had received. If the worker dies before this time, the leader publishes

@@ -99,4 +99,4 @@ from gaia.live_pull_worker_by_id($1) live;
 -- name: pullLeft
 -- After `SQL.releaseWorker`: gives the jobs of a worker that has left to others. No row: it did not leave in this epoch.
 -- $1 worker, $2 epoch
-select gaia.rescue_pulled(id)::text from gaia.worker where id = $1 and epoch - 1 = $2 and lease_until = gone_at;
+select gaia.rescue_pulled(id)::text from gaia.worker where id = $1 and epoch - 1 = $2 and gone_reason = 'left';

@@ -229,7 +229,7 @@ begin
             null;
         elsif stored.subsystems <> '{}' then
             -- End the worker as if its lease had expired. The caller needs a new id: a worker that begins another epoch has not crashed.
-            update gaia.worker set epoch = epoch + 1, state = 'gone', gone_at = now(), lease_until = now() - interval '1 millisecond'
+            update gaia.worker set epoch = epoch + 1, state = 'gone', gone_at = now(), gone_reason = 'lost', lease_until = now()
             where id = stored.id;
             perform gaia.rescue_pulled(stored.id);
             stored := null;
@@ -241,7 +241,8 @@ begin
     if stored.id is null then
         perform gaia.make_room_for_worker(the_principal, workers_max);
         -- A process that was only cut off begins a new epoch in its old row. Then gaia.has_survived does not blame its jobs.
-        update gaia.worker set epoch = epoch + 1, state = case when drained then 'draining' else 'live' end, gone_at = null
+        update gaia.worker
+        set epoch = epoch + 1, state = case when drained then 'draining' else 'live' end, gone_at = null, gone_reason = null
         from gaia.pull_worker
         where id = previous and name = wanted.name and host = wanted.host and pull_worker.worker = worker.id and principal = the_principal
         returning worker.* into stored;

@@ -48,7 +48,7 @@ begin
         return null;
     end if;
     -- A session has left if it has ended its lease itself (`SQL.releaseWorker`), or now serves only other subsystems.
-    if was_session and (new.lease_until = new.gone_at or new.epoch = old.epoch) then
+    if was_session and (new.gone_reason = 'left' or new.epoch = old.epoch) then
         perform gaia.publish_session_event('session.left', old);
     elsif was_session then
         perform gaia.publish_session_event('session.lost', old);
