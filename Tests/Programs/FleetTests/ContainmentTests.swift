@@ -167,9 +167,9 @@ struct ContainmentTests {
             // The last try.
             try await eventually("the leader to give up") {
                 try await fleet.store.pool.script(
-                    "update gaia.unpublished set tries = 13, due_at = now() where due_at < 'infinity' and due_at > now()"
+                    "update gaia.unpublished set tries = 13, due_at = now() where due_at > now()"
                 )
-                return try await value(fleet, "select count(*) from gaia.unpublished where due_at = 'infinity'")
+                return try await value(fleet, "select count(*) from gaia.unpublished where is_given_up")
                     == "395"
             }
             #expect(
@@ -180,14 +180,15 @@ struct ContainmentTests {
 
             var first = try await place.take(5, from: "full")
             // A subscriber that takes some results again gets new tries for all.
-            try await fleet.store.pool.script("update gaia.unpublished set tries = 13, due_at = now()")
+            try await fleet.store.pool.script(
+                "update gaia.unpublished set tries = 13, due_at = now(), is_given_up = false")
             first += try await place.take(10, from: "full")
-            #expect(try await value(fleet, "select count(*) from gaia.unpublished where due_at = 'infinity'") == "0")
+            #expect(try await value(fleet, "select count(*) from gaia.unpublished where is_given_up") == "0")
             try await eventually("the leader to give up again") {
                 try await fleet.store.pool.script(
-                    "update gaia.unpublished set tries = 13, due_at = now() where due_at < 'infinity' and due_at > now()"
+                    "update gaia.unpublished set tries = 13, due_at = now() where due_at > now()"
                 )
-                return try await value(fleet, "select count(*) from gaia.unpublished where due_at = 'infinity'")
+                return try await value(fleet, "select count(*) from gaia.unpublished where is_given_up")
                     == "380"
             }
             first += try await place.take(5, from: "full")

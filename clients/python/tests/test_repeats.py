@@ -273,13 +273,13 @@ class Cases:
     def refused_result(self, verb: str) -> Case:
         def refuse() -> None:
             self.rig.sql(
-                "insert into gaia.unpublished values ('none', 'k', %s, 'k', now(), 12, 'infinity') "
+                "insert into gaia.unpublished values ('none', 'k', %s, 'k', now(), 12, null, true) "
                 "on conflict (key, subsystem, reply_to, correlation_id) do update set due_at = 'infinity' returning 1",
                 self.name,
             )
 
         refuse()
-        state = f"select from gaia.unpublished where reply_to = '{self.name}' and due_at = 'infinity'"
+        state = f"select from gaia.unpublished where reply_to = '{self.name}' and is_given_up"
         return Case(("POST", f"/v1/unpublished/{verb}", {"to": self.name}), state, refuse)
 
     def retryUnpublished(self) -> Case:
@@ -468,7 +468,7 @@ def test_a_repeat_takes_no_further_dead_letter(rig: Rig, verb: str) -> None:
     assert [client.send("POST", f"/v1/dead/{verb}", body, id=rig.subsystem).json["messages"] for _ in range(2)] == [1, 1]
     # The server has died before it stored the answer.
     assert rig.sql(
-        "update gaia.request set answer = null, begun_at = '-infinity' where id = gaia.request_id(%s) returning id",
+        "update gaia.request set answer = null, is_released = true where id = gaia.request_id(%s) returning id",
         f"0 {rig.subsystem}",
     )
     assert "an earlier copy" in client.send("POST", f"/v1/dead/{verb}", body, id=rig.subsystem).json["detail"]

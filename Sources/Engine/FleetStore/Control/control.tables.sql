@@ -56,6 +56,8 @@ create table gaia.request (
     claimed_at timestamptz not null,
     sent_at timestamptz not null,
     begun_at timestamptz not null default now(),
+    -- True if the request has failed without an answer, so that its sender can repeat it at once.
+    is_released boolean not null default false,
     -- We refuse a conflicting request that was sent before this one but arrives after it. If true, that applies to all senders.
     -- If false, it applies only to this request's sender.
     binds_others boolean not null default true,

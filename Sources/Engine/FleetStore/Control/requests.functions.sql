@@ -54,6 +54,7 @@ begin
     -- A change that takes several transactions holds no lock. If it has no answer after 10 s, we assume it died, and let a repeat begin.
     insert into gaia.request as earlier (sender, id, content, effect, scope, parent, claimed_at, sent_at)
     values (the_sender, the_id, the_content, the_effect, the_scope, the_parent, coalesce(claimed, sent), sent)
-    on conflict (sender, id) do update set begun_at = now() where earlier.answer is null and earlier.begun_at < now() - interval '10 s';
+    on conflict (sender, id) do update set begun_at = now(), is_released = false
+    where earlier.answer is null and (earlier.is_released or earlier.begun_at < now() - interval '10 s');
     return case when not found then 'request_in_progress' end;
 end $$;

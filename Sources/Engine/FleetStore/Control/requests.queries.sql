@@ -11,7 +11,7 @@ select gaia.begin_request(
 
 -- name: requestRelease
 -- Marks a failed request as no longer in progress, so that the sender can repeat it at once. $1 principal, $2 id
-update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender($1) and id = gaia.request_id($2);
+update gaia.request set is_released = true where sender = gaia.request_sender($1) and id = gaia.request_id($2);
 
 -- name: requestEnd
 -- Stores a request's answer, and the outcome in its audit row. We delete the audit row if nothing changed and no operator sent the request.

@@ -198,8 +198,11 @@ create table gaia.unpublished (
     refused_at timestamptz not null default now(),
     -- How many of the leader's rounds have failed for it since its destination last took a result.
     tries integer not null default 0,
-    -- 'infinity' after the leader's last try. Then an operator decides.
-    due_at timestamptz not null default now() + interval '5 seconds',
-    primary key (key, subsystem, reply_to, correlation_id)
+    -- When the leader tries again.
+    due_at timestamptz default now() + interval '5 seconds',
+    -- True after the leader's last try. Then an operator decides.
+    is_given_up boolean not null default false,
+    primary key (key, subsystem, reply_to, correlation_id),
+    constraint unpublished_time check (is_given_up = (due_at is null))
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index unpublished_due on gaia.unpublished (due_at);

@@ -38,19 +38,19 @@ with locked as materialized (
 )
 update gaia.unpublished
 set tries = case outcome when 'refused' then tries + 1 when 'slow' then 0 else tries end,
+    is_given_up = outcome = 'refused' and tries + 1 >= $2::int4,
     due_at = case
         when outcome in ('slow', 'skipped') then now() + interval '1 second'
         when outcome = 'running' then now() + interval '1 minute'
-        when tries + 1 >= $2::int4 then 'infinity'
-        else now() + interval '2 seconds' * 2 ^ tries end
+        when tries + 1 < $2::int4 then now() + interval '2 seconds' * 2 ^ tries end
 from locked
 where unpublished.ctid = locked.row_id and outcome <> 'done';
 
 -- name: unpublishedGroups
 -- Counts the rows by reply queue and type. We read only some, so that the time does not grow with their number.
 -- $1 the number of rows at which the count stops
-select nullif(sample.reply_to, '') as reply_to, job.type, count(*) filter (where sample.due_at < 'infinity') as repeating,
-    count(*) filter (where sample.due_at = 'infinity') as given_up, gaia.time_text(min(refused_at)) as since
+select nullif(sample.reply_to, '') as reply_to, job.type, count(*) filter (where not sample.is_given_up) as repeating,
+    count(*) filter (where sample.is_given_up) as given_up, gaia.time_text(min(refused_at)) as since
 from (select * from gaia.unpublished order by due_at desc limit $1) sample, gaia.job_by_key(sample.subsystem, sample.key) job
 group by 1, 2
 order by count(*) desc, 1, 2
@@ -60,7 +60,7 @@ limit 100;
 -- Lets the leader begin again with these rows.
 -- $1 a reply queue, '' for gaia.results, or null for all
 with changed as (
-    update gaia.unpublished set tries = 0, due_at = now() where reply_to = coalesce($1::text, reply_to) returning 1
+    update gaia.unpublished set tries = 0, due_at = now(), is_given_up = false where reply_to = coalesce($1::text, reply_to) returning 1
 )
 select count(*) from changed;
 

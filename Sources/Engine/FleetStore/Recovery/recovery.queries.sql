@@ -137,7 +137,7 @@ update gaia.worker set reported_at = $2 where id = $1;
 update gaia.worker set doubted_until = greatest(doubted_until, now() + gaia.from_ms($2))
 where id = any (array(
     select id from gaia.worker
-    where mode = 'push' and coalesce(subsystems && $1::text[], true) and doubted_until is distinct from '-infinity'
+    where mode = 'push' and coalesce(subsystems && $1::text[], true) and not are_results_resent
       and (state <> 'gone' or gone_at > now() - interval '10 minutes')
     order by id
     for no key update));
@@ -168,7 +168,7 @@ with dead as materialized (
         for no key update skip locked) locked on true
     where recent.position <= $2
 ), done as (
-    update gaia.worker set doubted_until = '-infinity'
+    update gaia.worker set doubted_until = null, are_results_resent = true
     where id = any (array(
         select id from dead where gone_at < now() - interval '10 minutes' or id not in (select worker from tried where is_skipped)))
 )

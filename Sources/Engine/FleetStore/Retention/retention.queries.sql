@@ -97,7 +97,7 @@ with now_leading as (
     delete from gaia.unpublished
     where ctid = any (array(
         select ctid from gaia.unpublished
-        where due_at = 'infinity' and refused_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+        where is_given_up and refused_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
         for update skip locked))
 ), decodings as (
     delete from gaia.decoding

@@ -37,7 +37,7 @@ select epoch from gaia.worker where id = $1;
 -- $1 worker, $2 epoch, $3 lease in ms
 update gaia.worker
 set epoch = epoch + 1, state = 'live', gone_at = null, gone_reason = null, lease_until = now() + gaia.from_ms($3),
-    renewed_at = now(), busy = 0, not_stopping = '{}', doubted_until = nullif(doubted_until, '-infinity')
+    renewed_at = now(), busy = 0, not_stopping = '{}', are_results_resent = false
 where id = $1 and epoch = $2
 returning epoch;
 

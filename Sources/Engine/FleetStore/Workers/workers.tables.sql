@@ -37,8 +37,9 @@ create table gaia.worker (
     -- When the worker last reported which messages it holds. The leader needs these reports to find lost messages: see gaia.queue.
     reported_at timestamptz,
     -- Set when the broker may have lost messages that this worker had received. If the worker dies before this time, the leader publishes
-    -- the worker's last results again. '-infinity' means that the leader has done so. See `SQL.resendResults`.
+    -- the worker's last results again: see `SQL.resendResults`. It then clears the time and sets `are_results_resent`.
     doubted_until timestamptz,
+    are_results_resent boolean not null default false,
     -- 'push': gets its jobs from the broker. 'remote': has only a lease, and no connection to the broker or the database.
     -- 'intake': moves jobs from the broker to gaia.backlog.
     mode text not null default 'push' check (mode in ('push', 'remote', 'intake')),
