@@ -32,7 +32,7 @@ begin
                     select from gaia.worker w
                     where w.id = old.worker and w.epoch = old.epoch and w.state <> 'gone'),
             false),
-        current_setting('application_name'), case when new.errors <> old.errors then new.errors -> -1 ->> 'code' end);
+        current_setting('application_name'), case when new.errors <> old.errors then (gaia.last_error(new.errors)).code end);
     return null;
 end $$;
 

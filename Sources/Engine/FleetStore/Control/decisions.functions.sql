@@ -108,8 +108,7 @@ begin
     -- This cast raises an error unless the output is valid JSON. We need that, because the output becomes part of the job's result.
     perform the_output::json;
     locked := gaia.job_to_decide(the_subsystem, the_key);
-    if locked.state = 'discarded' and locked.errors -> -1 ->> 'code' = 'step.undecodable'
-        and step is not null and the_output is not null then
+    if gaia.why_ended(locked.state, locked.errors) = 'undecodable-step' and step is not null and the_output is not null then
         -- The handler could not decode the step's output. Make the step indeterminate again, so that gaia.resolve_step can replace it.
         update gaia.step set state = 'started', output = null, finished_at = null
         where key = the_key and subsystem = the_subsystem and name = resolve.step and kind = 'step' and state = 'succeeded';

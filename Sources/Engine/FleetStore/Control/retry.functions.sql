@@ -45,7 +45,7 @@ end $$;
 -- Whether a job that must not be repeated was cancelled while its handler ran.
 create or replace function gaia.may_have_run(job gaia.job) returns boolean
 language sql immutable as $$
-    select job.state = 'cancelled' and not job.repeatable and coalesce(job.errors -> -1 ->> 'worker', '') <> ''
+    select job.state = 'cancelled' and not job.repeatable and coalesce((gaia.last_error(job.errors)).worker, '') <> ''
 $$;
 
 -- Whether a job has stopped before it had undone all its steps. A retry then lets it finish undoing them.
@@ -79,7 +79,7 @@ declare
 begin
     reason := case
         when stored.finished_at is null or stored.state = 'succeeded' then stored.state
-        when stored.erased and (stored.payload = '{}' or stored.errors -> -1 ->> 'code' = 'erased') then 'erased'
+        when stored.erased and (stored.payload = '{}' or gaia.why_ended(stored.state, stored.errors) = 'erased') then 'erased'
         when stored.details_removed then 'details-removed'
         when stored.outlived and not gaia.is_run_kept(stored.run) then 'outlived'
         when stored.run is distinct from lifted_run and not goes_on_undoing

@@ -19,6 +19,32 @@ language sql immutable as $$ select (extract(epoch from span) * 1000)::bigint $$
 create or replace function gaia.text_hash(value text) returns bytea
 language sql stable as $$ select sha256(convert_to(value, 'UTF8')) $$;
 
+-- Returns the newest of a job's errors. All its members are null if there is none. To decide by it, use gaia.why_ended.
+create or replace function gaia.last_error(errors jsonb) returns gaia.job_error
+language sql immutable as $$
+    select row(
+        errors -> -1 ->> 'kind', errors -> -1 ->> 'code', errors -> -1 ->> 'message', (errors -> -1 ->> 'attempt')::integer,
+        errors -> -1 ->> 'worker', errors -> -1 ->> 'at')::gaia.job_error
+$$;
+
+-- Returns why a job was discarded or cancelled. It is 'other' if no rule depends on the reason, or if the job is in another state.
+-- A handler can fail with any code. So a reason that only the ledger can find does not count if a worker has reported it.
+create or replace function gaia.why_ended(state text, errors jsonb) returns gaia.end_reason
+language sql immutable as $$
+    select case state
+        when 'discarded' then case (gaia.last_error(errors)).code
+            when 'deadline' then 'deadline'::gaia.end_reason
+            when 'step.undecodable' then 'undecodable-step'
+            when 'expired' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'expired'::gaia.end_reason end
+            when 'cycle' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'cycle'::gaia.end_reason end
+            else 'other' end
+        when 'cancelled' then case (gaia.last_error(errors)).code
+            when 'not-needed' then 'not-needed'::gaia.end_reason
+            when 'erased' then 'erased'
+            else 'other' end
+        else 'other' end
+$$;
+
 -- Returns a job's last error for its published result, without the internal fields 'at', 'claimed_at', 'release' and 'lost'.
 create or replace function gaia.result_error(errors jsonb) returns jsonb
 language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'release', 'lost'] $$;

@@ -131,7 +131,7 @@ declare
 begin
     for alike in
         -- Prefer the full message in gaia.job. gaia.discarded_job has only its start, and a stack trace can have the reason at the end.
-        select coalesce(job.errors -> -1 ->> 'message', unassigned.message) as message, array_agg(unassigned.place) as places
+        select coalesce((gaia.last_error(job.errors)).message, unassigned.message) as message, array_agg(unassigned.place) as places
         from (
             select ctid as place, * from gaia.discarded_job failure
             -- Skip rows that changed after this statement began. An erasure may have changed them, and we would still read the old message.
@@ -169,9 +169,9 @@ $$;
 create or replace function gaia.note_failure(job gaia.job, old_state text) returns void
 language plpgsql as $$
 declare
-    error constant pg_catalog.jsonb := job.errors -> -1;
-    the_code constant pg_catalog.text := coalesce(error ->> 'code', '');
-    the_message constant pg_catalog.text := left(coalesce(error ->> 'message', ''), 1000);
+    error constant gaia.job_error := gaia.last_error(job.errors);
+    the_code constant pg_catalog.text := coalesce(error.code, '');
+    the_message constant pg_catalog.text := left(coalesce(error.message, ''), 1000);
     -- Shorten the type, because a job that was inserted by hand can have one that is too long for an index.
     the_type constant pg_catalog.text := left(job.type, 120);
     the_host pg_catalog.text;
@@ -182,14 +182,14 @@ begin
     if job.state = 'indeterminate' then
         insert into gaia.indeterminate_job (subsystem, key) values (job.subsystem, job.key) on conflict do nothing;
     -- A job that an operator has resolved as discarded needs no more attention.
-    elsif job.state = 'discarded' and error ->> 'kind' is distinct from 'resolved' then
+    elsif job.state = 'discarded' and error.kind is distinct from 'resolved' then
         -- A job that has never run has called no host.
-        the_host := case error ->> 'attempt' when '0' then '' else gaia.failure_host(job.payload, the_message) end;
+        the_host := case error.attempt when 0 then '' else gaia.failure_host(job.payload, the_message) end;
         insert into gaia.discarded_job (subsystem, key, type, fingerprint, kind, code, host, message, attempt, worker, created_at)
         values (
             job.subsystem, job.key, the_type, gaia.cause_name(the_type, the_code, the_host),
-            coalesce(error ->> 'kind', ''), the_code, the_host, the_message,
-            coalesce((error ->> 'attempt')::integer, job.attempt), coalesce(error ->> 'worker', ''), job.created_at)
+            coalesce(error.kind, ''), the_code, the_host, the_message,
+            coalesce(error.attempt, job.attempt), coalesce(error.worker, ''), job.created_at)
         on conflict (subsystem, key) do update
         set type = excluded.type, fingerprint = excluded.fingerprint, kind = excluded.kind, code = excluded.code, host = excluded.host,
             message = excluded.message, attempt = excluded.attempt, worker = excluded.worker, at = now(), created_at = job.created_at;

@@ -126,7 +126,7 @@ with blocked as materialized (
     (select upstream_subsystem, upstream_key from blocked except select subsystem, key from blocked order by 1, 2 limit $1)
 )
 select listed.subsystem, listed.key, job.type, coalesce(job.state, 'dead-lettered') as state, job.token, job.finished_at as since,
-    left(job.errors -> -1 ->> 'message', 500) as message, gaia.blocks_group(job) is true as blocks_group,
+    left((gaia.last_error(job.errors)).message, 500) as message, gaia.blocks_group(job) is true as blocks_group,
     dependent.key is not null as blocks_jobs, case when dependent.run = job.run then job.run end as blocked_run,
     array(select name from gaia.steps_of(job.subsystem, job.key) step where job.steps_started > 0 and step.state = 'started'
         order by number) as started_steps

@@ -166,13 +166,13 @@ select * from gaia.search_jobs($1::text::jsonb, $2, $3, $4, $5::int8::int4, $6, 
 -- name: jobListings
 -- What a list shows of jobs besides their state. After an operator's retry, `started_at` is out of date until the next claim.
 -- $1 subsystems, $2 keys
-select job.subsystem, job.key, error ->> 'code' as code, left(error ->> 'message', 500) as message,
+select job.subsystem, job.key, (error).code, left((error).message, 500) as message,
     case when started_at >= coalesce(retried_at, started_at) then gaia.to_ms(coalesce(finished_at, failed_at, now()) - started_at) end
         as duration_ms,
     case when state in ('scheduled', 'retrying') then nullif(not_before, 'infinity') end as due_at, gaia.can_run_now(job) as can_run_now
 from unnest($1::text[], $2::text[]) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job,
-    lateral (select case when state <> 'succeeded' then errors -> -1 end as error) latest,
-    lateral (select case when state = 'retrying' then greatest(claimed_at, (error ->> 'at')::timestamptz) end as failed_at) attempt;
+    lateral (select case when state <> 'succeeded' then gaia.last_error(errors) end as error) latest,
+    lateral (select case when state = 'retrying' then greatest(claimed_at, (error).at::timestamptz) end as failed_at) attempt;
 
 -- name: counts
 -- The number of jobs in each state. $1 subsystem

@@ -195,7 +195,7 @@ end $$;
 create or replace function gaia.is_free(job gaia.job) returns boolean
 language sql stable as $$
     select job.state = 'discarded' and job.claimed_at is null and not job.is_called and not gaia.is_in_backlog(job.subsystem, job.key)
-        and coalesce(job.errors -> -1 ->> 'code', '') not in ('expired', 'cycle')
+        and gaia.why_ended(job.state, job.errors) not in ('expired', 'cycle')
 $$;
 
 -- Deletes the given jobs if their keys can be reused (gaia.is_free), and returns how many. We also delete their rows in other tables, so

@@ -9,6 +9,10 @@
 create domain gaia.job_state as text check (
     value in ('scheduled', 'queued', 'running', 'retrying', 'succeeded', 'discarded', 'cancelled', 'indeterminate'));
 create domain gaia.wait_reason as text check (value in ('jobs', 'step'));
+-- An entry of gaia.job.errors: see gaia.last_error. `worker` is empty if the ledger wrote the entry itself.
+create type gaia.job_error as (kind text, code text, message text, attempt integer, worker text, at text);
+-- Why a job has ended, as far as a rule depends on it: see gaia.why_ended. This is an enum, so that a misspelt reason is an error.
+create type gaia.end_reason as enum ('expired', 'deadline', 'cycle', 'undecodable-step', 'not-needed', 'erased', 'other');
 -- A text that fits into a property of an AMQP message.
 create domain gaia.short_string as text check (octet_length(value) <= 255);
 

@@ -150,7 +150,7 @@ begin
     end if;
     select subsystem, key, count(*) over () as jobs, is_given_up,
         case when shown = any (failed) then 1 when finished_at is null then 2 when shown = 'cancelled' then 3 else 4 end as rank,
-        case when shown = 'blocked' then shown when shown <> 'succeeded' then errors -> -1 ->> 'code' end as code
+        case when shown = 'blocked' then shown when shown <> 'succeeded' then (gaia.last_error(errors)).code end as code
     into worst
     from (
         select *, case when state = 'succeeded' then state else gaia.state_in_run(job) end as shown,

@@ -69,7 +69,7 @@ language plpgsql as $$
 begin
     perform gaia.wake_later(subsystem, key) from gaia.calls_of(job.subsystem, job.key)
     where job.is_called and (state = 'waiting' or is_stopping);
-    if job.state = 'cancelled' or job.state = 'discarded' and job.errors -> -1 ->> 'code' = 'deadline' then
+    if job.state = 'cancelled' or gaia.why_ended(job.state, job.errors) = 'deadline' then
         update gaia.step set is_stopping = true
         where key = job.key and subsystem = job.subsystem and kind = 'call' and state in ('waiting', 'again');
         perform gaia.wake_later(job.subsystem, job.key) where found;

@@ -46,7 +46,7 @@ select gaia.fan_out($1, $2, $3, $4, $5::text::jsonb, $6::text::jsonb, $7, $8, $9
 -- $1 subsystem, $2 key, $3 subsystem and $4 key of the first upstream job, $5 at most
 select upstream_subsystem, upstream_key,
     coalesce(job.state, (select 'discarded' from gaia.dead_letter_by_key(upstream_subsystem, upstream_key))),
-    job.output, job.errors -> -1 ->> 'code', job.errors -> -1 ->> 'message', job.state is null
+    job.output, (gaia.last_error(job.errors)).code, (gaia.last_error(job.errors)).message, job.state is null
 from (
     select upstream_subsystem, upstream_key from gaia.dependency
     where subsystem = $1 and key = $2 and (upstream_subsystem, upstream_key) >= ($3, $4) and not is_call
@@ -65,8 +65,8 @@ with recursive earlier (subsystem, key) as (
     union
     select upstream_subsystem, upstream_key from earlier, gaia.pending_dependencies_of(earlier.subsystem || '/' || earlier.key)
 )
-select earlier.subsystem, earlier.key, coalesce(job.state, 'discarded'), null::text, job.errors -> -1 ->> 'code',
-    job.errors -> -1 ->> 'message', job.state is null
+select earlier.subsystem, earlier.key, coalesce(job.state, 'discarded'), null::text, (gaia.last_error(job.errors)).code,
+    (gaia.last_error(job.errors)).message, job.state is null
 from earlier left join gaia.job_by_key(earlier.subsystem, earlier.key) job on true
 where job.state in ('discarded', 'indeterminate', 'cancelled') and not gaia.is_not_needed(job.state, job.errors)
    or job.state is null and exists (select from gaia.dead_letter_by_key(earlier.subsystem, earlier.key))

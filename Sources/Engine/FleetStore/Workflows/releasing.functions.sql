@@ -51,7 +51,7 @@ end $$;
 
 -- Whether a job was skipped: it runs only after a failure, and nothing failed. We store that as 'cancelled' with the code 'not-needed'.
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
-language sql immutable as $$ select state = 'cancelled' and errors -> -1 ->> 'code' is not distinct from 'not-needed' $$;
+language sql immutable as $$ select gaia.why_ended(state, errors) = 'not-needed' $$;
 
 -- Whether a job cannot go on without an operator. That is so if it is indeterminate, a dependency blocks it, or it waits only for children
 -- that need an operator. It is also so if another job is first in its group, and that one needs an operator or has failed and blocks it.

@@ -59,14 +59,16 @@ left join lateral (
 select subsystem, key, type, gaia.state_in_run(job) as state, is_cleanup, is_called, producer, steps,
     jsonb_array_length(errors) as errors, date_part('epoch', created_at) as created,
     date_part('epoch', case when gaia.has_begun(job) then started_at end) as started, date_part('epoch', finished_at) as finished,
-    error ->> 'code' as error_code, left(error ->> 'message', 500) as error_message
+    (error).code as error_code, left((error).message, 500) as error_message
 from (
     (select * from gaia.job where run = $1 order by created_at, subsystem, key limit $2::int8)
     union all
     (select * from (select * from gaia.job where run = $1 order by created_at desc, subsystem desc, key desc limit $4::int8) newest
         where not $5::bool or state in ('discarded', 'indeterminate') and gaia.state_in_run(newest) = state
         order by case when $5 then finished_at else created_at end, subsystem, key limit $3::int8)
-) job, lateral (select case when job.state <> 'succeeded' and errors -> -1 ->> 'kind' <> 'retried' then errors -> -1 end as error) latest;
+) job, lateral (
+    select case when job.state <> 'succeeded' and (gaia.last_error(errors)).kind <> 'retried' then gaia.last_error(errors) end as error
+) latest;
 
 -- name: sweepRun
 -- Takes the cancelled run that has waited longest for the leader, and cancels the next page of its jobs. Returns no row if none is due.

@@ -395,7 +395,7 @@ begin
             left join lateral (
                 select state, case
                     when not gaia.names_job(readable, type, subsystem) then '(hidden: it needs the grant read:' || type || ')'
-                    when state <> 'succeeded' then errors -> -1 ->> 'message'
+                    when state <> 'succeeded' then (gaia.last_error(errors)).message
                     when details_removed then '(retention has removed its output)' else gaia.summary_of(output) end as summary
                 from gaia.job where subsystem = upstream_subsystem and key = upstream_key limit 1
             ) upstream on true),
@@ -414,7 +414,7 @@ select task.key, lesson, title, priority, finished_at is not null as has_ended,
         when state = 'running' then 'running'
         else 'waiting' end as stage,
     coalesce(stuck.reason, case state when 'running' then (select name from gaia.worker where id = job.worker)
-        else errors -> -1 ->> 'message' end, '') as detail
+        else (gaia.last_error(errors)).message end, '') as detail
 from gaia.task
 join gaia.job on job.subsystem = 'session' and job.key = task.key
 cross join lateral (

@@ -71,7 +71,7 @@ begin
     -- is counted again only if it was indeterminate and an operator has decided its outcome.
     if (case old.state
         when 'running' then new.state = 'retrying' or has_ended and new.state <> 'succeeded'
-        when 'indeterminate' then has_ended and new.errors -> -1 ->> 'code' is distinct from 'erased'
+        when 'indeterminate' then has_ended and gaia.why_ended(new.state, new.errors) <> 'erased'
         else has_ended and old.finished_at is null end)
     then
         perform gaia.count_outcome(new.type, new.state);

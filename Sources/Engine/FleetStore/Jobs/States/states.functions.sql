@@ -151,7 +151,7 @@ begin
             revisions = case when new_payload is not null or is_repeated then gaia.with_revision(revisions, '{""}') else revisions end,
             -- If the job was discarded because jobs waited for each other in a cycle, it moves to the end of its group to avoid that cycle.
             group_position = case
-                when errors -> -1 ->> 'code' = 'cycle' then gaia.next_number('gaia.backlog_position') else group_position end,
+                when gaia.why_ended(state, errors) = 'cycle' then gaia.next_number('gaia.backlog_position') else group_position end,
             errors = gaia.with_error(errors, jsonb_build_object('attempt', attempt) || note)
         from named where job.ctid = (select ctid from gaia.job where subsystem = named.subsystem and key = named.key)
         returning job.subsystem, job.key, job.finished_at, nullif(wait_end, now()) as delay_end, number
