@@ -167,7 +167,8 @@ extension FleetStore {
     package func claim(_ requests: [ClaimRequest], by owner: WorkerEpoch, replacing unanswered: [ClaimID]) async throws
         -> [ClaimAnswer?]
     {
-        let replaced = PostgresValue.textArray(unanswered.map { "\($0.token)/\($0.identity)" })
+        let lostTokens = Dictionary(unanswered.map { ($0.identity, $0.token) }, uniquingKeysWith: max)
+        let replaced = PostgresValue.int64Array(requests.map { lostTokens[$0.job.identity] })
         let rows = try await lockingJobs(SQL.claim, owner.values + Self.columns(requests) + [replaced])
         return try Self.answers(to: requests, in: rows) { try Self.claimed($0, $1.job) }
     }

@@ -13,7 +13,7 @@ language sql stable as $$
             select count(*)
             from jsonb_array_elements(job.errors) error
             where error ? 'lost' and not gaia.has_survived(
-                split_part(error ->> 'lost', '/', 1)::bigint, split_part(error ->> 'lost', '/', 2)::integer))) end)::smallint
+                (error -> 'lost' -> 'worker')::bigint, (error -> 'lost' -> 'epoch')::integer))) end)::smallint
 $$;
 
 -- Decides what happens to a running job whose worker was lost, and returns the changed row without storing it. Usually the job is 'queued'
@@ -38,7 +38,8 @@ begin
         job.errors := gaia.with_error(job.errors, gaia.error_of(
             job.subsystem, job.key, case when job.steps_started > 0 then 'step' else job.state end, job.attempt, job.worker)
             -- Record which worker and epoch were lost, so that gaia.crashes_of can check later whether that was a crash.
-            || jsonb_build_object('lost', job.worker || '/' || job.epoch) || gaia.claim_note(job.claimed_at, job.release));
+            || jsonb_build_object('lost', jsonb_build_object('worker', job.worker, 'epoch', job.epoch))
+            || gaia.claim_note(job.claimed_at, job.release));
     end if;
     if job.state = 'queued' then
         job.attempt := job.attempt - 1;

@@ -34,16 +34,16 @@ returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as
 -- a second statement, because this one cannot see changes that were committed after it began.
 -- If the answer to a claim was lost, the worker claims the job again, and names the first claim's token in $18. No other job that runs in
 -- this epoch is claimed again. Otherwise a delayed copy of this statement could take a job away from an attempt that has started since.
--- $1 worker, $2 epoch; then one array per column, with one element per job; $18 the claims whose answer was lost, as TOKEN/SUBSYSTEM/KEY
+-- $1 worker, $2 epoch; then one array per column, with one element per job; $18 the token of a claim whose answer was lost, or null
 with arrived as (
     select given.*, exists (select from gaia.cancellation_by_key(given.subsystem, given.key))
         or gaia.run_cancel_reason(given.run, false) is not null as is_cancelled
     from unnest(
         $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[],
-        $12::int4[], $13::bool[], $14::text[], $15::timestamptz[], $16::int8[], $17::text[]
+        $12::int4[], $13::bool[], $14::text[], $15::timestamptz[], $16::int8[], $17::text[], $18::int8[]
     ) as given (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
-        published_at, deadline_ms, run)
+        published_at, deadline_ms, run, lost_token)
 ), taken as (
     insert into gaia.job (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff, run,
@@ -60,7 +60,7 @@ with arrived as (
     from arrived, lateral (select case when not is_cancelled then now() + gaia.from_ms(deadline_ms) end as deadline_at) timing
     where exists (select from gaia.worker where id = $1 and epoch = $2 and state <> 'gone')
       -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ($18) ignores all pauses.
-      and (not (select exists (select from gaia.pause)) or $18::text[] <> '{}'
+      and (not (select exists (select from gaia.pause)) or exists (select from arrived where lost_token is not null)
         or not exists (select from gaia.pause where scope in ('*', arrived.subsystem, arrived.type)))
     order by subsystem, key
     on conflict (subsystem, key) do update
@@ -70,7 +70,7 @@ with arrived as (
         release = excluded.release, alone = false, waits_for = null
     where job.type = excluded.type and job.payload_hash = excluded.payload_hash
       and (job.state = 'running' and job.worker = $1 and job.epoch = $2
-          and job.token || '/' || job.subsystem || '/' || job.key = any ($18::text[])
+          and (job.subsystem, job.key, job.token) in (select subsystem, key, lost_token from arrived)
         or gaia.is_takeable(job)
           -- Skip a job that has changed since this statement began. `job` is its newest version, but we would compare it with old
           -- versions of the workers and cancellations. The next claim gets the job.
