@@ -312,7 +312,7 @@ struct BacklogUpkeepTests {
             #expect(try await leader.store.retainAll(term: leader.term) == 0)
             try await leader.store.sweepBacklog(of: "test", term: leader.term)
             #expect(try await leader.rows == ["failed blocked", "next behind"])
-            try await leader.ledger.pool.script("delete from gaia.discarded_job")
+            #expect(try await leader.store.dropDiscarded([Ledger.identity("failed")]) == 1)
             try await leader.store.sweepBacklog(of: "test", term: leader.term)
             #expect(try await leader.rows == ["next ready"])
             #expect(try await leader.store.retainAll(term: leader.term) == 1)

@@ -36,7 +36,7 @@ language sql stable as $$
     select case
         when bulk.verb = 'cancel' then
             case when job.finished_at is not null then job.state when job.is_cleanup and not bulk.includes_cleanup then 'clean-up' end
-        when bulk.verb = 'drop' then case when job.state <> 'discarded' then job.state when gaia.is_given_up(job) then 'dropped' end
+        when bulk.verb = 'drop' then case when job.state <> 'discarded' then job.state when job.is_dropped then 'dropped' end
         when bulk.verb = 'run' then case when not gaia.can_run_now(job) then 'no-time' end
         else coalesce(
             (gaia.retry_objection(job, false, compensated)).reason,
@@ -244,7 +244,7 @@ begin
                     held := held || (stored.subsystem || '/' || stored.group_name);
                     continue;
                 elsif bulk.verb = 'drop' then
-                    delete from gaia.discarded_job where subsystem = stored.subsystem and key = stored.key;
+                    perform gaia.drop_jobs(array[stored.subsystem], array[stored.key]);
                 elsif bulk.verb = 'run' then
                     perform gaia.run_now(stored.subsystem, stored.key);
                 end if;

@@ -1,4 +1,4 @@
--- Functions that cancel a job, resolve it, or end its delay. Each takes effect when the caller's transaction commits.
+-- Functions that cancel a job, resolve it, drop it, or end its delay. Each takes effect when the caller's transaction commits.
 
 -- Cancels a job in any state. Other services can call it too, in their own transactions.
 --   select gaia.cancel('api', 'order-17', 'the customer left');
@@ -131,7 +131,8 @@ begin
         where subsystem = the_subsystem and key = the_key;
     elsif step is null then
         perform gaia.end_job(
-            the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end);
+            the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end,
+            drops => decision = 'discarded');
     else
         perform gaia.restart_jobs(array[the_subsystem], array[the_key], note);
         -- The operator decided about one step only. If somebody had asked to cancel the job, that request still applies.
@@ -139,6 +140,26 @@ begin
         perform gaia.rejoin_groups(array[the_subsystem], array[the_key]);
     end if;
     return 'resolved';
+end $$;
+
+-- Drops discarded jobs: they leave the list of discarded jobs, but stay in gaia.job until they age out. Returns the jobs that it has
+-- dropped. This function locks the jobs itself.
+create or replace function gaia.drop_jobs(subsystems text[], keys text[]) returns table (subsystem text, key text)
+language plpgsql as $$
+#variable_conflict use_column
+declare
+    places constant tid[] := array(
+        select locked.ctid from (select * from unnest(subsystems, keys) as given (subsystem, key) order by subsystem, key) given, lateral (
+            select ctid from gaia.job
+            where subsystem = given.subsystem and key = given.key and state = 'discarded' and not is_dropped for no key update) locked);
+begin
+    return query
+    with dropped as (
+        update gaia.job set is_dropped = true where ctid = any (places) returning subsystem, key
+    ), unlisted as (
+        delete from gaia.discarded_job using dropped where discarded_job.subsystem = dropped.subsystem and discarded_job.key = dropped.key
+    )
+    select * from dropped;
 end $$;
 
 -- Makes a job due now if it is delayed, waits for its next attempt, or sleeps in a step. Returns false if it does not wait for a time.

@@ -38,7 +38,7 @@ language plpgsql stable as $$
 begin
     return case job.state
         when 'cancelled' then exists (select from gaia.cancellation where subsystem = job.subsystem and key = job.key and is_decision)
-        when 'discarded' then not exists (select from gaia.discarded_job where subsystem = job.subsystem and key = job.key)
+        when 'discarded' then job.is_dropped
         else false end;
 end $$;
 

@@ -181,8 +181,7 @@ begin
     end if;
     if job.state = 'indeterminate' then
         insert into gaia.indeterminate_job (subsystem, key) values (job.subsystem, job.key) on conflict do nothing;
-    -- A job that an operator has resolved as discarded needs no more attention.
-    elsif job.state = 'discarded' and error.kind is distinct from 'resolved' then
+    elsif job.state = 'discarded' and not job.is_dropped then
         -- A job that has never run has called no host.
         the_host := case error.attempt when 0 then '' else gaia.failure_host(job.payload, the_message) end;
         insert into gaia.discarded_job (subsystem, key, type, fingerprint, kind, code, host, message, attempt, worker, created_at)

@@ -192,15 +192,7 @@ limit $4;
 -- name: dropDiscarded
 -- Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.
 -- $1 subsystems, $2 keys
-with named as materialized (
-    select * from unnest($1::text[], $2::text[]) as given (subsystem, key)
-), locked as materialized (
-    select from named join gaia.job using (subsystem, key) order by named.subsystem, named.key for no key update of job
-)
-delete from gaia.discarded_job using named
--- The condition on the count is always true. It makes PostgreSQL lock the jobs before it deletes a row.
-where discarded_job.subsystem = named.subsystem and discarded_job.key = named.key and (select count(*) from locked) >= 0
-returning 1;
+select key from gaia.drop_jobs($1::text[], $2::text[]);
 
 -- name: fingerprints
 -- $1 types, $2 codes, $3 messages

@@ -3,7 +3,7 @@
 -- For example, 500 jobs are discarded because one host answers 401. Each gets a row in gaia.discarded_job, and all have the same cause. So
 -- `gaia dead list` shows them as one line.
 
--- Discarded jobs with their last error, so that operators find them without a scan of all jobs.
+-- The discarded jobs that are not dropped, with their last error, so that operators find them without a scan of all jobs.
 create table gaia.discarded_job (
     subsystem text not null,
     key text not null,

@@ -143,7 +143,7 @@ declare
         else last_time + interval '1 microsecond' end;
     at_hash bigint := case when is_ascending then ~(1::bigint << 63) else 1::bigint << 63 end;
     end_time constant timestamptz := case when is_ascending then last_time else from_time end;
-    fields constant text := 'subsystem, key, type, state, attempt, subject, run, waits_for, worker'
+    fields constant text := 'subsystem, key, type, state, attempt, subject, run, waits_for, worker, is_dropped'
         || case when filter ->> 'error' <> '' then ', errors' else '' end || case when reads_payloads then ', payload' else '' end;
     in_order constant text := format(
         'select created_at, %s as hash, %s from gaia.job where %s and %%s %s limit $4', hash, fields, ahead, ordering);
@@ -273,7 +273,7 @@ begin
             select (select count(*) from seen) as size, (select count(*) from seen where matches) as matches, last.created_at, last.hash,
                 (select jsonb_object_agg(state, count) from (
                     select state, count(*) from seen
-                    where $6 and matches and (state <> ''discarded'' or exists (select from gaia.discarded_by_key(subsystem, key)))
+                    where $6 and matches and not is_dropped
                     group by state) by_state) as states,
                 (select jsonb_agg(shown %s) from (
                     select created_at, gaia.microseconds(created_at) as micros, hash, subsystem, key, type, attempt,

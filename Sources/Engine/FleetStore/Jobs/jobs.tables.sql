@@ -97,6 +97,9 @@ create table gaia.job (
     -- When the job was last restarted after it had ended, as by an operator's retry: see gaia.restart_jobs.
     retried_at timestamptz,
     finished_at timestamptz,
+    -- True if an operator has dropped this discarded job, or has resolved it as discarded. It then needs no more attention, and neither
+    -- its group nor its dependents wait for a retry. A retry clears it.
+    is_dropped boolean not null default false,
     -- When we last knew that the job had a message: the leader published it, or a worker reported holding it. The leader also sets this
     -- when it starts to check whether the message is lost. A claim clears it. See gaia.queue.
     message_seen_at timestamptz,

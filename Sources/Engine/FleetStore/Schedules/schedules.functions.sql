@@ -144,7 +144,7 @@ declare
     worst record;
 begin
     if cause = any (failed) and result.state = 'failed'
-        and (cause <> 'discarded' or exists (select from gaia.discarded_by_key(result.subsystem, result.key))) then
+        and (cause <> 'discarded' or (select not is_dropped from gaia.job_by_key(result.subsystem, result.key))) then
         result.is_given_up := false;
         return result;
     end if;
@@ -154,7 +154,7 @@ begin
     into worst
     from (
         select *, case when state = 'succeeded' then state else gaia.state_in_run(job) end as shown,
-            state = 'discarded' and gaia.is_given_up(job) as is_given_up
+            is_dropped as is_given_up
         from gaia.job where run = result.run order by created_at desc limit jobs_max
     ) latest
     order by rank, is_given_up, created_at limit 1;

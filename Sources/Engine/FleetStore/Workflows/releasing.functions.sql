@@ -131,9 +131,7 @@ language sql stable as $$
             when dependent.is_waiting is not true then 'closed'
             when upstream.state = 'succeeded' or upstream.has_planned then 'met'
             when upstream.state = 'cancelled' then case when upstream.is_not_needed then 'not-needed' else 'cancelled' end
-            -- An operator has dropped the failed job, or has resolved it as discarded.
-            when upstream.state = 'discarded'
-                and not exists (select from gaia.discarded_by_key(dependency.upstream_subsystem, dependency.upstream_key)) then 'dropped'
+            when upstream.is_dropped then 'dropped'
             when upstream.state is null then coalesce(missing.verdict, 'waiting')
             when upstream.state = 'discarded' or gaia.needs_operator(dependency.upstream_subsystem, dependency.upstream_key) then 'blocked'
             else 'waiting' end,
@@ -151,7 +149,7 @@ language sql stable as $$
         from gaia.job_by_key(dependency.subsystem, dependency.key) job
     ) dependent on true
     left join lateral (
-        select state, waits_for = 'jobs' as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed,
+        select state, is_dropped, waits_for = 'jobs' as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed,
             waited_token >= dependency.plan_token as has_planned
         from gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key)
     ) upstream on true

@@ -102,14 +102,16 @@ $$;
 -- Ends a job without an outcome from a worker, as when it is cancelled. The token rises, so a running attempt can no longer write to it.
 -- - error: from gaia.new_error or gaia.error_of. It can be null for a success.
 -- - publishes: whether we ask the leader to publish the result. If false, the caller must arrange that.
+-- - drops: whether an operator discards the job, so that it needs no more attention.
 create or replace function gaia.end_job(
-    the_subsystem text, the_key text, new_state text, error jsonb, the_output text default null, publishes boolean default true)
+    the_subsystem text, the_key text, new_state text, error jsonb, the_output text default null, publishes boolean default true,
+    drops boolean default false)
 returns void
 language plpgsql as $$
 begin
     update gaia.job
     set state = new_state, token = token + 1, finished_at = now(), output = the_output, waits_for = null, not_before = null,
-        expires_at = null,
+        expires_at = null, is_dropped = drops,
         -- If a job is cancelled during its delay, due_at keeps the end of that delay. So after a retry, the job waits for the rest of it.
         due_at = coalesce(case when new_state = 'cancelled' and claimed_at is null then nullif(not_before, 'infinity') end, due_at),
         errors = case when error is null then errors else gaia.with_error(errors, jsonb_build_object('attempt', attempt)
@@ -142,7 +144,7 @@ begin
         update gaia.job
         set state = case when wait_end is null then 'queued' else 'scheduled' end, not_before = wait_end,
             token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null, retried_at = now(),
-            due_at = null, aged_from = null, deadline_at = null, expires_at = null, outlived = false,
+            due_at = null, aged_from = null, deadline_at = null, expires_at = null, outlived = false, is_dropped = false,
             -- If a job failed while it was undoing its steps, it goes on undoing them.
             is_undoing = is_undoing and state <> 'cancelled' and not is_repeated,
             payload = coalesce(new_payload, payload),
@@ -173,6 +175,7 @@ begin
     job.token := job.token + 1;
     job.waits_for := null;
     job.not_before := null;
+    job.is_dropped := false;
     job.finished_at := coalesce(job.finished_at, now());
     job.errors := jsonb_build_array(
         gaia.new_error('cancelled', 'erased', 'the person that it was for is erased') || jsonb_build_object('attempt', job.attempt));
