@@ -209,7 +209,9 @@ struct RetentionTests {
                 select gaia.cancel_run('r'), gaia.record_step('test/parent', \(parent.token), 's');
                 update gaia.step set kind = 'call', child_subsystem = 'test', child_key = 'called', output = '1';
                 update gaia.job set is_called = true, subject = 'mina' where key = 'called';
-                update gaia.job set producer = 'test/parent' where key = 'child'
+                update gaia.job set parent_subsystem = 'test', parent_key = 'parent' where key = 'child';
+                -- A client can give itself any name, and that does not make its job a child.
+                update gaia.job set producer = 'test/parent' where key = 'alone'
                 """)
             let short = "select key || ' ' || details_removed from gaia.job where type = 'test.short.v1' order by 1"
             for _ in 1...2 { try await passTime(ledger, rules: "test.short.v1 succeeded=1h") }

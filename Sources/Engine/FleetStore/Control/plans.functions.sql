@@ -54,7 +54,7 @@ begin
                 when stored.state = 'indeterminate' then stored.state
                 when gaia.may_have_run(stored) then 'may-have-run'
                 when stored.is_child and not gaia.is_wanted(stored, true) then 'caught' end;
-            line.other := case when line.reason = 'caught' then stored.producer end;
+            line.other := case when line.reason = 'caught' then stored.parent_subsystem || '/' || stored.parent_key end;
             if line.reason is null then
                 select 'compensated', other into line.reason, line.other from gaia.compensated(array[line.job], '{}') where job = line.job;
             end if;

@@ -163,7 +163,7 @@ begin
     if reason is null and gaia.is_not_needed(job.state, job.errors) then
         reason := 'not-needed';
     elsif reason is null and job.is_child and not is_named and not gaia.is_wanted(job, true) then
-        select 'caught', job.producer into reason, other;
+        select 'caught', job.parent_subsystem || '/' || job.parent_key into reason, other;
     end if;
 end $$;
 

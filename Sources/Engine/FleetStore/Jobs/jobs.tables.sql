@@ -65,6 +65,9 @@ create table gaia.job (
     traceparent gaia.short_string,
     -- Who sent the job. From SQL this is 'sql', or 'sql ROLE' for an application.
     producer gaia.short_string,
+    -- The job whose handler has enqueued or called this one. `producer` then names it too, but a client can claim any such name.
+    parent_subsystem text,
+    parent_key text,
     -- Whose grants apply while the job runs, if `producer` does not say that: see senders.functions.sql.
     sender gaia.short_string,
     -- The name of the run that the job belongs to. Jobs that this job enqueues or calls join the same run.

@@ -88,12 +88,13 @@ language sql stable as $$
         -- The reasons for `is_key_needed` below also apply to a job that has not succeeded, but only a succeeded job can be kept without
         -- its details. So we keep such a job whole if `is_copied`, or if its parent is unfinished or indeterminate. A failed parent does
         -- not count, or parent and child could keep each other forever.
-        or job.state <> 'succeeded' and (is_copied or strpos(job.producer, '/') > 0
-            and exists (select from gaia.job_named(job.producer) where finished_at is null or state = 'indeterminate')) is true,
+        or job.state <> 'succeeded' and (is_copied or job.parent_key is not null and exists (
+            select from gaia.job_by_key(job.parent_subsystem, job.parent_key) where finished_at is null or state = 'indeterminate')) is true,
         job.state = 'succeeded' and (
             -- The job's parent can run again, and would then enqueue it a second time.
-            strpos(job.producer, '/') > 0
-                and (select state <> 'succeeded' and (state <> 'cancelled' or run is not null) from gaia.job_named(job.producer))
+            job.parent_key is not null and (
+                select state <> 'succeeded' and (state <> 'cancelled' or run is not null)
+                from gaia.job_by_key(job.parent_subsystem, job.parent_key))
             or is_copied)
     from gaia.job_by_key(the_subsystem, the_key) job, lateral (
         -- `is_copied`: a caller's step has a copy of this job's output or error. To erase a person from that copy, we need this job's row.

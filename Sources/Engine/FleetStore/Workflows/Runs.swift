@@ -154,14 +154,13 @@ struct IndexCursor {
 extension RunJob {
     /// A run has thousands of rows, so we read the columns of `SQL.runJobs` by their position, and do not search for their names.
     fileprivate init(_ row: PostgresRow) throws {
-        // Other producers have a space or no slash in their name, such as "cron a/b".
         let parent = try row.get(6, as: String?.self).flatMap { JobIdentity($0) }
         try self.init(
             identity: row.identity(), type: row.get(2), state: row.get(3), isCleanup: row.get(4),
             steps: row.get(7), errors: row.get(8), created: row.get(9),
             started: row.get(10), finished: row.get(11), errorCode: row.get(12),
             errorMessage: row.get(13),
-            parent: parent.flatMap { JobType.isSubsystem($0.subsystem) ? $0 : nil }, isCalled: row.get(5))
+            parent: parent, isCalled: row.get(5))
     }
 }
 

@@ -315,7 +315,9 @@ begin
             coalesce(child ->> 'run', case when not child ? 'debounce_ms' then the_run end),
             coalesce((child ->> 'expires_at')::timestamptz, now() + gaia.from_ms((child ->> 'expires_in_ms')::bigint))
         ) = 'scheduled' then
-            update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, is_child = fan_out.is_call,
+            update gaia.job
+            set parent_subsystem = the_subsystem, parent_key = the_key, producer = the_subsystem || '/' || the_key,
+                traceparent = the_traceparent, is_child = fan_out.is_call,
                 sender = child ->> 'sender', is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
             where subsystem = child_subsystem and key = child ->> 'key';
             if is_held then

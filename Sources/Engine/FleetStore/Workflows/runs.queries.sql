@@ -56,7 +56,7 @@ left join lateral (
 -- name: runJobs
 -- Lists up to $2 of the oldest jobs of a run, and then up to $3 of its newest $4. Times are seconds since 1970.
 -- $1 run; $5 true to take only discarded and indeterminate jobs from the newest, those that ended first
-select subsystem, key, type, gaia.state_in_run(job) as state, is_cleanup, is_called, producer, steps,
+select subsystem, key, type, gaia.state_in_run(job) as state, is_cleanup, is_called, parent_subsystem || '/' || parent_key as parent, steps,
     jsonb_array_length(errors) as errors, date_part('epoch', created_at) as created,
     date_part('epoch', case when gaia.has_begun(job) then started_at end) as started, date_part('epoch', finished_at) as finished,
     (error).code as error_code, left((error).message, 500) as error_message
