@@ -21,12 +21,9 @@ struct BacklogRow: Sendable, Equatable {
 
     var state: State
     var position: Int
-    var priority: Int
+    var mustRunAlone: Bool
     var notBefore: Int64?
     var taker: Taker?
-
-    /// The priority of a job that must run alone.
-    static let priorityAlone = 2000
 }
 
 /// A row to settle. Without a time, it is a row that nobody has taken.
@@ -35,18 +32,16 @@ struct ModelDelivery: Sendable {
     var takenAt: Int64?
 }
 
-/// The backlog of one subsystem whose jobs have no subject, so that jobs start by priority and then in the order of their arrival.
+/// The backlog of one subsystem whose jobs have no subject, so that jobs start in the order of their arrival, after those that run alone.
 extension LedgerModel {
     // MARK: Entering
 
-    /// gaia.backlog_priority
-    private func priority(of job: JobRow) -> Int {
-        job.crashes >= Ownership.crashesBeforeAlone ? BacklogRow.priorityAlone : 0
-    }
+    /// gaia.must_run_alone
+    private func mustRunAlone(_ job: JobRow) -> Bool { job.crashes >= Ownership.crashesBeforeAlone }
 
     private mutating func enter(_ key: Int, _ job: JobRow, as state: BacklogRow.State) {
         lastPosition += 1
-        backlog[key] = BacklogRow(state: state, position: lastPosition, priority: priority(of: job))
+        backlog[key] = BacklogRow(state: state, position: lastPosition, mustRunAlone: mustRunAlone(job))
     }
 
     /// gaia.reserve_places
@@ -87,8 +82,8 @@ extension LedgerModel {
             return false
         }
         backlog[key]?.state = row.state == .new ? first : .ready
-        let rank = priority(of: job)
-        backlog[key]?.priority = rank
+        let isAlone = mustRunAlone(job)
+        backlog[key]?.mustRunAlone = isAlone
         return row.state == .new && first == .behind
     }
 
@@ -150,10 +145,7 @@ extension LedgerModel {
     ///
     /// - Returns: how many jobs it has taken.
     @discardableResult
-    mutating func pick(
-        _ wanted: Int, by owner: WorkerEpoch, request: String, type: Int = 0,
-        priorities: ClosedRange<Int> = 0...BacklogRow.priorityAlone
-    ) -> Int {
+    mutating func pick(_ wanted: Int, by owner: WorkerEpoch, request: String, type: Int = 0) -> Int {
         for key in backlog.indices {
             guard backlog[key]?.state == .away, let time = backlog[key]?.notBefore, time <= now else { continue }
             backlog[key]?.state = .ready
@@ -162,7 +154,7 @@ extension LedgerModel {
         let isRepeat = backlog.contains { $0?.taker?.owner.worker == owner.worker && $0?.taker?.request == request }
         guard isLive(owner), !isRepeat else { return 0 }
         let keys = inOrder { key, row in
-            row.state == .ready && priorities.contains(row.priority) && jobs[key]?.content.type == type
+            row.state == .ready && jobs[key]?.content.type == type
         }.prefix(wanted)
         for key in keys {
             backlog[key]?.state = .taken
@@ -180,7 +172,8 @@ extension LedgerModel {
 
     private func inOrder(_ isWanted: (Int, BacklogRow) -> Bool) -> [Int] {
         backlog.indices.compactMap { key in backlog[key].flatMap { isWanted(key, $0) ? (key: key, row: $0) : nil } }
-            .sorted { (-$0.row.priority, $0.row.position) < (-$1.row.priority, $1.row.position) }.map(\.key)
+            .sorted { ($0.row.mustRunAlone ? 0 : 1, $0.row.position) < ($1.row.mustRunAlone ? 0 : 1, $1.row.position) }
+            .map(\.key)
     }
 
     /// gaia.claim_taken, for one job.
@@ -193,7 +186,7 @@ extension LedgerModel {
         if old.state == .running, old.owner == owner { return old }
         guard isTakeable(old) else { return nil }
         var job = reclaimed(key, old, by: owner, attemptsMax: attemptsMax, isRepeatable: isRepeatable)
-        job.isAlone = row.priority == BacklogRow.priorityAlone
+        job.isAlone = row.mustRunAlone
         jobs[key] = job
         return job.state == .running ? job : nil
     }
@@ -218,7 +211,7 @@ extension LedgerModel {
             }
             if state == row.state, state != .taken || row.taker?.owner == job.owner { continue }
             row.state = state
-            row.priority = priority(of: job)
+            row.mustRunAlone = mustRunAlone(job)
             row.notBefore = state == .away && job.notBefore ?? now <= now ? pause.map { now + $0 } : nil
             // The row follows its job to the epoch that runs it.
             row.taker = nil

@@ -251,7 +251,7 @@ extension LedgerModel {
             }
             if let row = backlog[key] {
                 rows.append(
-                    "backlog \(key) \(row.state.rawValue) priority \(row.priority) of \(owner(row.taker?.owner)) due "
+                    "backlog \(key) \(row.state.rawValue) alone \(row.mustRunAlone) of \(owner(row.taker?.owner)) due "
                         + time(row.notBefore))
             }
             if let row = dependencies[key] {

@@ -329,7 +329,8 @@ struct RealLedger: Sendable {
                 union all
                 select format('scheduled %s %s of %s due %s', \(key), reason, \(owner), \(time("due_at"))) from gaia.scheduled_job
                 union all
-                select format('backlog %s %s priority %s of %s due %s', \(key), state, priority, \(owner), \(time("not_before")))
+                select format('backlog %s %s alone %s of %s due %s', \(key), state, must_run_alone::text,
+                    \(owner), \(time("not_before")))
                 from gaia.backlog
                 union all
                 select format('dependency %s %s %s', \(key), state, progress) from gaia.dependency

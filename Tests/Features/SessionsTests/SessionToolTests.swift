@@ -65,7 +65,9 @@ struct SessionToolTests {
             expect(try await pull.gaia("session", "questions", "session/first"), "Which branch?", "gaia session answer")
             try await ada.send("renew", #", "busy_for_ms": 600000"#)
             expect(try await explain("third"), "all that can take it are busy")
-            try await pull.fleet.place.withPool { try await $0.script("update gaia.ready_task set priority = 2000") }
+            try await pull.fleet.place.withPool {
+                try await $0.script("update gaia.ready_task set must_run_alone = true")
+            }
             expect(try await explain("third"), "a worker that has no other jobs")
         }
     }

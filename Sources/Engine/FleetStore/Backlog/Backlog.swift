@@ -20,17 +20,12 @@ package struct Pick: Sendable, Equatable {
     /// Not empty, and unique among the worker's requests.
     package let id: String
     package let wanted: Int
-    /// As `gaia.backlog_priority` has them.
-    package let priorities: ClosedRange<Int>
     /// The roots that the worker does not have. It gets no job that is known to need one of them.
     package var lacks: [String] = []
 
-    package init(
-        subsystem: String, types: [String]?, owner: WorkerEpoch, id: String, wanted: Int,
-        priorities: ClosedRange<Int> = -100...2000
-    ) {
+    package init(subsystem: String, types: [String]?, owner: WorkerEpoch, id: String, wanted: Int) {
         (self.subsystem, self.types, self.owner, self.id) = (subsystem, types, owner, id)
-        (self.wanted, self.priorities) = (wanted, priorities)
+        self.wanted = wanted
     }
 }
 
@@ -139,7 +134,6 @@ extension FleetStore {
             .text(first.subsystem), first.types.map { .textArray($0) } ?? .null,
             .int64Array(picks.map { $0.owner.worker }), .int32Array(picks.map { $0.owner.epoch }),
             .textArray(picks.map { $0.id }), .int32Array(picks.map { Int32($0.wanted) }),
-            .int32(Int32(first.priorities.lowerBound)), .int32(Int32(first.priorities.upperBound)),
             .textArray(first.lacks),
         ]
         return [(SQL.pickJobs, values)]

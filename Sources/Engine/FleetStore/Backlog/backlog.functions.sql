@@ -59,9 +59,14 @@ language sql stable as $$
     select exists (select from gaia.backlog where key = the_key and subsystem = the_subsystem)
 $$;
 
--- After two crashes, a job must run alone. It then gets the priority 2000, so that it comes first and has a lane of its own.
+-- After two crashes, a job must run alone. If its worker then dies again, we know that this job is the cause.
+create or replace function gaia.must_run_alone(job gaia.job) returns boolean
+language sql immutable as $$ select job.crashes >= 2 $$;
+
+-- The priority by which the backlog sorts a job. A job that must run alone starts before all others, so it gets a priority far above
+-- those that a producer can set. The number only sorts. To find out whether a job must run alone, read `must_run_alone`.
 create or replace function gaia.backlog_priority(j gaia.job) returns smallint
-language sql immutable as $$ select (case when j.crashes >= 2 then 2000 else j.priority end)::smallint $$;
+language sql immutable as $$ select (case when gaia.must_run_alone(j) then 2000 else j.priority end)::smallint $$;
 
 create or replace function gaia.weight_of(the_subsystem text, the_subject text) returns double precision
 language plpgsql stable as $$
@@ -82,10 +87,10 @@ begin
     if current_setting('transaction_isolation') <> 'read committed' then
         perform from gaia.backlog_clock where subsystem = clock.subsystem for share;
     end if;
-    insert into gaia.lane (subsystem, generation, subject, priority, type, roots, head, pass, charged_at)
+    insert into gaia.lane (subsystem, generation, subject, priority, type, roots, must_run_alone, head, pass, charged_at)
     select clock.subsystem, clock.generation, ready.*, coalesce(sibling.pass, clock.pass), coalesce(sibling.charged_at, now())
     from (
-        select subject, priority, type, roots, min(turn) filter (where state = 'ready') as head
+        select subject, priority, type, roots, bool_or(must_run_alone), min(turn) filter (where state = 'ready') as head
         from gaia.backlog where key = any (keys) and subsystem = clock.subsystem
         group by subject, priority, type, roots having bool_or(state = 'ready')
     ) ready
@@ -117,7 +122,7 @@ begin
             as is_cancelled
         from unnest(keys) with ordinality as given (key, number)
         cross join lateral (
-            select key, type, subject, gaia.backlog_priority(job) as priority, group_name, state, is_undoing,
+            select key, type, subject, gaia.backlog_priority(job) as priority, gaia.must_run_alone(job), group_name, state, is_undoing,
                 least(now(), case when state = 'queued' and claimed_at is null and retried_at is null
                     then nullif(queued_at, '-infinity') end) as ready_at,
                 debounce is not null and claimed_at is null and retried_at is null as is_replaceable,
@@ -128,8 +133,8 @@ begin
         ) locked
     ), entered as (
         insert into gaia.backlog (
-            subsystem, key, type, subject, priority, group_name, state, position, turn, is_replaceable, ready_at, since)
-        select the_subsystem, key, type, coalesce(subject, ''), priority, group_name,
+            subsystem, key, type, subject, priority, must_run_alone, group_name, state, position, turn, is_replaceable, ready_at, since)
+        select the_subsystem, key, type, coalesce(subject, ''), priority, must_run_alone, group_name,
             case when group_name is null then 'ready' else 'behind' end, place, place, is_replaceable, ready_at, since
         from (
             select *, gaia.next_number('gaia.backlog_position') as place
@@ -137,7 +142,7 @@ begin
         ) placed
         on conflict on constraint backlog_pkey do update
         set state = case backlog.state when 'new' then excluded.state else 'ready' end, priority = excluded.priority, ready_at = now(),
-            is_replaceable = backlog.state = 'new' and excluded.is_replaceable,
+            must_run_alone = excluded.must_run_alone, is_replaceable = backlog.state = 'new' and excluded.is_replaceable,
             since = case backlog.state when 'new' then excluded.since else backlog.since end,
             -- An operator can retry a job with another payload.
             roots = case backlog.state when 'blocked' then '{}' else backlog.roots end
@@ -185,7 +190,7 @@ declare
 begin
     with seen as materialized (
         select entry.*, job.token, job.worker as owner, job.epoch as owner_epoch, job.new_priority, job.finished_at, job.is_due,
-            job.state is not distinct from 'succeeded' as has_succeeded,
+            job.must_run_alone, job.state is not distinct from 'succeeded' as has_succeeded,
             -- The time between the pick and the claim does not count as slot time that the subject has used.
             case when job.claimed_at >= entry.taken_at then job.claimed_at - entry.taken_at else '0' end as idle,
             case when job.state is null or job.finished_at is not null and (entry.state = 'replaced' or not job.blocks) then 'deleted'
@@ -203,7 +208,7 @@ begin
         ) entry
         left join lateral (
             select state, token, worker, epoch, (not_before > now()) is not true as is_due, claimed_at, finished_at,
-                gaia.backlog_priority(job) as new_priority,
+                gaia.backlog_priority(job) as new_priority, gaia.must_run_alone(job),
                 case when entry.group_name is null or state = 'succeeded' then false else gaia.blocks_group(job) end as blocks
             from gaia.job where subsystem = the_subsystem and key = given.key
             limit 1
@@ -220,7 +225,7 @@ begin
         set state = becomes, priority = new_priority, not_before = case when becomes = 'away' and is_due then now() + pause end,
             worker = case becomes when 'taken' then owner end, epoch = case becomes when 'taken' then owner_epoch end,
             request = case becomes when 'taken' then '' end, taken_at = case becomes when 'taken' then seen.taken_at end,
-            is_replaceable = false, ready_at = now()
+            must_run_alone = seen.must_run_alone, is_replaceable = false, ready_at = now()
         from seen
         where backlog.ctid = row_id and becomes <> 'deleted'
           and (becomes <> seen.state or becomes = 'taken' and (seen.worker, seen.epoch) <> (owner, owner_epoch)

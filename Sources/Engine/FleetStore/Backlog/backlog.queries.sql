@@ -81,10 +81,10 @@ where (select count(*) from noted) + (select count(*) from erased) + (select cou
   and (select set_config('lock_timeout', '1s', true)) is not null;
 
 -- name: pickJobs
--- $1 subsystem, $2 types or null; for each request: $3 workers, $4 epochs, $5 request ids, $6 how many; $7, $8 the range of priorities;
--- $9 the roots that the workers lack
+-- $1 subsystem, $2 types or null; for each request: $3 workers, $4 epochs, $5 request ids, $6 how many;
+-- $7 the roots that the workers lack
 select cardinality(keys) as picked, wait_ms
-from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4, $9::text[]);
+from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::text[]);
 
 -- name: takenJobs
 -- Returns the jobs that were picked for one request of a worker, in starting order.

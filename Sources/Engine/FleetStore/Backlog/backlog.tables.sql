@@ -16,8 +16,10 @@ create table gaia.backlog (
     type text not null,
     -- The job's subject, or empty if it has none. All jobs without a subject share the slots as if they were one subject.
     subject text not null,
-    -- The job's priority, or 2000 if the job has crashed twice and must run alone.
+    -- Higher values start first: see gaia.backlog_priority.
     priority smallint not null,
+    -- True if the job's worker must run no other job: see gaia.must_run_alone.
+    must_run_alone boolean not null default false,
     group_name text,
     -- 'new': the job has a place in its group, but is not due yet. 'behind': it waits for an earlier job of its group. 'ready': a worker
     -- can take it. 'taken': a worker has it. 'away': it waits until `not_before`, or, if that is null, until the leader stages it.
@@ -86,6 +88,8 @@ create table gaia.lane (
     -- Always equal to `generation` in gaia.backlog_clock. We raise both now and then, so that index scans skip old row versions.
     generation bigint not null,
     roots text[] not null default '{}',
+    -- As in gaia.backlog. Jobs that must run alone never share a lane with others, because they start before all others.
+    must_run_alone boolean not null default false,
     primary key (subject, subsystem, generation, priority, type, roots)
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 create index lane_open on gaia.lane (subsystem, type, generation desc, priority desc, pass, head)

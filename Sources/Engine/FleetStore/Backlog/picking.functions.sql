@@ -96,10 +96,21 @@ begin
     select type from known;
 end $$;
 
+-- Whether a job of this type is ready, must run alone, and needs none of the roots in `lacks`. Such jobs come first, so we read one lane.
+create or replace function gaia.is_next_alone(the_subsystem text, the_type text, lacks text[] default '{}') returns boolean
+language plpgsql stable as $$
+begin
+    return (
+        select must_run_alone from gaia.lane
+        where subsystem = the_subsystem and type = the_type and generation = (select generation from gaia.clock_of(the_subsystem))
+          and head is not null and opens_at is null and not roots && lacks
+        order by priority desc, pass, head limit 1) is true;
+end $$;
+
 -- Chooses up to `wanted` jobs in order of arrival, whatever their subjects, for the mode 'fifo'. It moves each lane's `head` past the
 -- chosen jobs. `lowest_pass` is null if there was no lane to choose from.
 create or replace function gaia.choose_oldest_jobs(
-    clock gaia.backlog_clock, types text[], lacks text[], wanted integer, priority_min integer, priority_max integer,
+    clock gaia.backlog_clock, types text[], lacks text[], wanted integer, skips_alone boolean,
     out keys text[], out lowest_pass double precision)
 language plpgsql as $$
 declare
@@ -107,7 +118,7 @@ declare
         select lane from unnest(types) as given (type), lateral (
             select lane from gaia.lane
             where subsystem = clock.subsystem and type = given.type and generation = clock.generation
-              and priority between priority_min and priority_max and head > 0 and opens_at is null and not roots && lacks
+              and not (must_run_alone and skips_alone) and head > 0 and opens_at is null and not roots && lacks
             order by priority desc, head limit wanted + 1) oldest
         order by (lane).priority desc, (lane).head limit wanted + 1);
 begin
@@ -136,7 +147,7 @@ end $$;
 -- - rooms: how many jobs of each type can start.
 -- - lowest_pass: the least slot time that a competing subject has used, divided by its weight. Null if there was no lane to choose from.
 create or replace function gaia.choose_jobs(
-    clock gaia.backlog_clock, types text[], lacks text[], rooms integer[], wanted integer, priority_min integer, priority_max integer,
+    clock gaia.backlog_clock, types text[], lacks text[], rooms integer[], wanted integer, skips_alone boolean,
     has_limits boolean, out keys text[], out lowest_pass double precision)
 language plpgsql as $$
 declare
@@ -152,7 +163,7 @@ begin
         best := array(
             select lane from gaia.lane
             where subsystem = clock.subsystem and type = types[1] and generation = clock.generation
-              and priority between priority_min and priority_max and head is not null and opens_at is null and not roots && lacks
+              and not (must_run_alone and skips_alone) and head is not null and opens_at is null and not roots && lacks
             order by priority desc, pass, head limit 2);
         if best[1].priority is distinct from best[2].priority and best[1].charged_at between moment - interval '1 second' and moment then
             select coalesce((array_agg(key))[:wanted], '{}'), array_agg(turn) into keys, turns
@@ -178,7 +189,7 @@ begin
                 cross join lateral (
                     select subject, priority, type, roots, head, pass, charged_at from gaia.lane
                     where subsystem = clock.subsystem and type = given.type and generation = clock.generation
-                      and priority between priority_min and priority_max and head is not null and opens_at is null and not roots && lacks
+                      and not (must_run_alone and skips_alone) and head is not null and opens_at is null and not roots && lacks
                     order by priority desc, pass, head limit lanes_max
                 ) lane
             ) of_all_types
@@ -321,10 +332,11 @@ end $$;
 -- gaia.backlog by worker and request. If the subsystem has a chooser, pass only one request, because it chooses for one worker.
 -- - types: the job types to pick, or null for all.
 -- - lacks: the roots that the workers do not have.
+-- - alone: true to pick only jobs that must run alone, false to pick only other jobs, or null for both. A chooser decides that itself.
 -- - wait_ms: how long to wait before the next pick, unless a notification on 'gaia_backlog' comes first. Null: just wait for one.
 create or replace function gaia.pick(
     the_subsystem text, types text[], workers bigint[], epochs integer[], requests text[], wanted integer[],
-    priority_min integer default -100, priority_max integer default 2000, lacks text[] default '{}', out keys text[], out wait_ms bigint)
+    lacks text[] default '{}', alone boolean default null, out keys text[], out wait_ms bigint)
 language plpgsql as $$
 declare
     clock gaia.backlog_clock;
@@ -368,16 +380,18 @@ begin
         into open
         from gaia.open_types(the_subsystem) as type
         left join lateral (select * from gaia.limit_room(the_subsystem, type, null) where has_limits) allowed on true
-        where coalesce(type = any (types), true) and not exists (select from gaia.pause where scope in ('*', the_subsystem, type));
+        where coalesce(type = any (types), true) and not exists (select from gaia.pause where scope in ('*', the_subsystem, type))
+          -- A round picks only from the highest priority. So if a type's next job must run alone, the round picks no other kind.
+          and (alone is not true or the_chooser is not null or gaia.is_next_alone(the_subsystem, type, lacks));
         opens_at := open.opens_at;
         exit when open.types is null;
         if the_chooser is not null then
             exit when clock_timestamp() > stop_at;
             chosen := gaia.ask_chooser(clock, the_chooser, workers[1], has_limits);
         elsif is_fair or has_limits then
-            chosen := gaia.choose_jobs(clock, open.types, lacks, open.rooms, room - taken, priority_min, priority_max, has_limits);
+            chosen := gaia.choose_jobs(clock, open.types, lacks, open.rooms, room - taken, alone is false, has_limits);
         else
-            chosen := gaia.choose_oldest_jobs(clock, open.types, lacks, room - taken, priority_min, priority_max);
+            chosen := gaia.choose_oldest_jobs(clock, open.types, lacks, room - taken, alone is false);
         end if;
         exit when chosen.lowest_pass is null;
         -- New subjects start with `clock.pass` as their used slot time. We keep it 0.1 s below the lowest subject's `pass`, because

@@ -77,7 +77,7 @@ from served, lateral (
     union all
     select open.type, not exists (
             select from gaia.lane
-            where subsystem = served.name and type = open.type and priority < 2000 and head is not null and opens_at is null
+            where subsystem = served.name and type = open.type and not must_run_alone and head is not null and opens_at is null
               and generation = (select generation from gaia.clock_of(served.name))),
         gaia.ms_until(limits.opens_at)
     from gaia.open_types(served.name) as open (type), lateral (

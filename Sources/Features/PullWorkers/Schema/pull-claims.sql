@@ -61,12 +61,8 @@ begin
         select reserved.id
         from (
             select subsystem, type
-            from unnest(names) as given (subsystem), gaia.open_types(subsystem) as open (type), lateral (
-                select from gaia.lane
-                where subsystem = given.subsystem and type = open.type and priority = 2000 and head is not null and opens_at is null
-                  and generation = (select generation from gaia.clock_of(given.subsystem))
-                limit 1
-            ) lane
+            from unnest(names) as given (subsystem), gaia.open_types(subsystem) as open (type)
+            where gaia.is_next_alone(subsystem, type)
             offset 0
         ) alone, lateral (
             select id from gaia.live_pull_worker live
@@ -86,17 +82,16 @@ create or replace function gaia.pick_pulled(
 language plpgsql as $$
 begin
     perform gaia.pick(
-        the_subsystem, types, array_agg(worker), array_agg(epoch), array_agg(request), array_agg(room),
-        case when is_alone then 2000 else -100 end, case when is_alone then 2000 else 1999 end)
+        the_subsystem, types, array_agg(worker), array_agg(epoch), array_agg(request), array_agg(room), alone => is_alone)
     from (
         select given.*, live.types,
             case when is_alone then (jobs = 0)::integer else least(jobs_max - picked, live.slots - jobs)::integer end as room
         from unnest(workers, epochs, requests, wanted) as given (worker, epoch, request, jobs_max),
             gaia.live_pull_worker_by_id(given.worker) live, lateral (
-                select count(*) as jobs, count(*) filter (where request = given.request) as picked, max(priority) as priority
+                select count(*) as jobs, count(*) filter (where request = given.request) as picked, bool_or(must_run_alone) as has_alone
                 from gaia.backlog where worker = given.worker and epoch = given.epoch
             ) held
-        where the_subsystem = any (live.subsystems) and held.priority is distinct from 2000
+        where the_subsystem = any (live.subsystems) and held.has_alone is not true
           -- A reserved worker that had no jobs before this request can fill its slots.
           and (jobs = picked or given.worker <> all (reserved))
     ) asking

@@ -32,8 +32,9 @@ where state <> 'gone';
 create or replace view gaia.free_pull_worker as
 select id, subsystems, types, held.jobs
 from gaia.live_pull_worker live,
-    lateral (select count(*) as jobs, max(priority) as priority from gaia.backlog where worker = live.id and epoch = live.epoch) held
-where status = 'ready' and held.jobs < slots and held.priority is distinct from 2000;
+    lateral (
+        select count(*) as jobs, bool_or(must_run_alone) as has_alone from gaia.backlog where worker = live.id and epoch = live.epoch) held
+where status = 'ready' and held.jobs < slots and held.has_alone is not true;
 
 -- The jobs that pull workers run. A statement must name one worker, or read the claims of all.
 create or replace view gaia.pull_claim as

@@ -18,7 +18,7 @@ limit 20;
 -- name: taskExplain
 -- What keeps a task from the sessions. There is no row if the task is not ready.
 -- $1 key, $2 affinity wait in ms
-select priority = 2000 as alone, path_task,
+select must_run_alone as alone, path_task,
     (select name from gaia.worker where id = (select worker from gaia.backlog where key = path_task and subsystem = 'session'))
         as path_session,
     (select key

@@ -219,7 +219,7 @@ language sql stable as $$ select moment > now() - wait and moment <= now() + int
 -- Whether a session can run a task. A session that has given a task back must leave it to others for a while.
 create or replace function gaia.can_run(session gaia.free_session, task gaia.ready_task, affinity_wait interval) returns boolean
 language sql stable as $$
-    select session.capabilities @> task.capabilities and (session.jobs = 0 or task.priority < 2000)
+    select session.capabilities @> task.capabilities and (session.jobs = 0 or not task.must_run_alone)
         and (session.id is distinct from task.last_worker or not gaia.is_recent(task.ready_at, affinity_wait))
 $$;
 

@@ -79,7 +79,9 @@ create table gaia.ready_task (
     -- When the task was first due, its place among tasks with the same time, and when it last became ready.
     since timestamptz not null,
     turn bigint not null,
-    ready_at timestamptz not null default now()
+    ready_at timestamptz not null default now(),
+    -- As in gaia.backlog. Such a task has a priority that other tasks cannot have, so it never shares a bucket with them.
+    must_run_alone boolean not null default false
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index ready_task_bucket on gaia.ready_task (bucket, since, turn);
 

@@ -170,7 +170,7 @@ declare
     running text[];
 begin
     with taken as materialized (
-        select given.number, given.key, entry.worker, entry.epoch, entry.type, entry.priority
+        select given.number, given.key, entry.worker, entry.epoch, entry.type, entry.must_run_alone
         from unnest(keys) with ordinality as given (key, number), gaia.backlog_by_key(the_subsystem, given.key) entry
         where entry.state = 'taken'
     ), owners as materialized (
@@ -193,8 +193,7 @@ begin
             finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
                 select * from gaia.claim_of(
                     job, locked.worker, locked.epoch, lowest_token, locked.attempts_max, locked.repeatable)),
-            -- The backlog gives this priority to a job that must run alone: see gaia.backlog_priority.
-            alone = locked.priority = 2000, waits_for = null, release = (select release from gaia.worker where id = locked.worker)
+            alone = locked.must_run_alone, waits_for = null, release = (select release from gaia.worker where id = locked.worker)
         from locked
         where job.ctid = locked.row_id and not locked.is_own
         returning locked.number, job.key, job.state
