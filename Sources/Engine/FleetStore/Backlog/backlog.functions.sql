@@ -174,6 +174,64 @@ begin
     return admitted;
 end $$;
 
+-- Puts the jobs that `SQL.storeJobs` has just stored in this transaction into the backlog, in order of arrival, and returns how many.
+-- Delayed jobs are scheduled instead. If a message repeats a job but has another reply address, that address gets the result too.
+create or replace function gaia.admit_stored(subsystems text[], keys text[], reply_tos text[], correlation_ids text[]) returns integer
+language plpgsql as $$
+declare
+    -- Each member lists positions in the arguments, or is null if there are none.
+    stored record;
+    batch record;
+    admitted integer := 0;
+begin
+    select array_agg(number::integer) as jobs, array_agg(number::integer) filter (where finished_at is not null) as ended,
+        array_agg(number::integer) filter (where not_before > now() and finished_at is null) as delayed,
+        array_agg(number::integer) filter (where given.reply_to is not null and (given.reply_to, coalesce(given.correlation_id, key))
+            is distinct from (job.reply_to, coalesce(job.correlation_id, key))) as repeats
+    into stored
+    from unnest(subsystems, keys, reply_tos, correlation_ids) with ordinality as given (subsystem, key, reply_to, correlation_id, number)
+    cross join lateral (
+        -- The test of `xmin` keeps only the jobs that this transaction has inserted or updated.
+        select reply_to, correlation_id, finished_at, not_before from gaia.job
+        where subsystem = given.subsystem and key = given.key and xmin = pg_current_xact_id_if_assigned()::xid limit 1
+    ) job;
+
+    if stored.delayed is not null then
+        -- The times are a microsecond apart, so that the leader stages jobs with the same delay in the order of their arrival.
+        insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+        select subsystem, key, not_before + number * interval '1 microsecond', 'scheduled'
+        from unnest(stored.delayed) number, gaia.job_by_key(subsystems[number], keys[number])
+        order by subsystem, key
+        on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason;
+        -- Reserve a delayed job's place in its group now, so that later jobs cannot overtake it.
+        perform gaia.reserve_places(array_agg(subsystems[number] order by number), array_agg(keys[number] order by number))
+        from unnest(stored.jobs) number;
+    end if;
+    if stored.ended is not null then
+        -- A job about an erased person ends as soon as it is stored. No worker will run it, so we tell the leader to publish its result.
+        perform gaia.publish_now(subsystems[number], keys[number]) from unnest(stored.ended) number;
+    end if;
+    if stored.repeats is not null then
+        insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+        select subsystems[number], keys[number], reply_tos[number], coalesce(correlation_ids[number], keys[number])
+        from unnest(stored.repeats) number
+        order by 1, 2
+        on conflict do nothing;
+    end if;
+
+    -- Other workers can hold the lock of a backlog for longer than the usual timeout (`SQL.impatient`).
+    perform set_config('lock_timeout', '1s', true);
+    for batch in
+        select subsystem, array_agg(key order by number) as keys
+        from unnest(subsystems, keys) with ordinality as given (subsystem, key, number)
+        where number = any (stored.jobs)
+        group by subsystem order by subsystem
+    loop
+        admitted := admitted + cardinality(gaia.admit(batch.subsystem, batch.keys));
+    end loop;
+    return admitted;
+end $$;
+
 -- Ends deliveries from the backlog. Each row is deleted, put back or kept, depending on its job's state. A repeated call is harmless.
 -- - taken_ats: identifies each delivery; we skip a row whose `taken_at` differs. Pass null for a row that no worker has taken, to remove
 --   it if its job has ended.

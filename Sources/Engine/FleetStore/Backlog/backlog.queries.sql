@@ -40,45 +40,9 @@ union all
 select subsystem, key, refusal from arrived where refusal is not null;
 
 -- name: admitStored
--- Puts the jobs that `SQL.storeJobs` has just stored in this transaction into the backlog, in order of arrival. Delayed jobs are scheduled
--- instead. If a message repeats a job but has another reply address, we save that address in gaia.waiter and send the result there too.
+-- Run this after `SQL.storeJobs`, in the same transaction.
 -- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
-with stored as materialized (
-    select given.*, job.finished_at, job.not_before, (given.reply_to, coalesce(given.correlation_id, given.key))
-        is distinct from (job.reply_to, coalesce(job.correlation_id, given.key)) as is_repeat
-    from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as given (subsystem, key, reply_to, correlation_id, number)
-    cross join lateral (
-        -- The test of `xmin` keeps only the jobs that `SQL.storeJobs` has inserted or updated in this transaction.
-        select reply_to, correlation_id, finished_at, not_before from gaia.job
-        where subsystem = given.subsystem and key = given.key and xmin = pg_current_xact_id_if_assigned()::xid limit 1
-    ) job
-), delayed as (
-    -- The times are a microsecond apart, so that the leader stages jobs with the same delay in the order of their arrival.
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    select subsystem, key, not_before + number * interval '1 microsecond', 'scheduled' from stored
-    where not_before > now() and finished_at is null
-    order by subsystem, key
-    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason
-), noted as (
-    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
-    select subsystem, key, reply_to, coalesce(correlation_id, key) from stored where is_repeat and reply_to is not null
-    order by subsystem, key
-    on conflict do nothing
-    returning 1
-), placed as (
-    -- Reserve a delayed job's place in its group now, so that later jobs cannot overtake it.
-    select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number)) from stored
-    having bool_or(not_before > now())
-), erased as (
-    -- A job about an erased person ends as soon as it is stored. No worker will run it, so we tell the leader to publish its result.
-    select gaia.publish_now(subsystem, key) from stored where finished_at is not null
-)
-select cardinality(gaia.admit(subsystem, keys)) as admitted
-from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) batch
--- These conditions are always true. The first makes the CTEs above run before gaia.admit locks the backlog. The second raises the lock
--- timeout to 1 s, because other workers can hold that lock for longer than the usual timeout (`SQL.impatient`).
-where (select count(*) from noted) + (select count(*) from erased) + (select count(*) from placed) >= 0
-  and (select set_config('lock_timeout', '1s', true)) is not null;
+select gaia.admit_stored($1::text[], $2::text[], $3::text[], $4::text[]) as admitted;
 
 -- name: pickJobs
 -- $1 subsystem, $2 types or null; for each request: $3 workers, $4 epochs, $5 request ids, $6 how many;

@@ -44,14 +44,13 @@ with arrived as (
         reason = case excluded.reason when 'recheck' then 'recheck' else existing.reason end,
         worker = case excluded.reason when 'recheck' then excluded.worker else existing.worker end,
         epoch = case excluded.reason when 'recheck' then excluded.epoch else existing.epoch end
-    returning 1
+    returning subsystem, key
 ), parked as (
+    -- We sort the rows that `scheduled` returns, so all of them are locked before the first row of gaia.waiter.
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
     select subsystem, key, reply_to, coalesce(correlation_id, key)
-    from seen
-    where verdict in ('running', 'waiting') and reply_to is not null
-      -- Always true. It makes `scheduled` run first, because gaia.scheduled_job must be locked before gaia.waiter.
-      and (select count(*) from scheduled) >= 0
+    from seen join scheduled using (subsystem, key)
+    where reply_to is not null
     order by subsystem, key, reply_to, coalesce(correlation_id, key)
     on conflict do nothing
 )

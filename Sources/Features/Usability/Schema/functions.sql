@@ -497,3 +497,27 @@ $$;
 -- `UsabilityFeature.internalTypes` has this rule for tokens.
 insert into gaia.guarded_job (scope, is_internal) values ('usability.review.v1', true)
 on conflict (scope) do update set is_internal = excluded.is_internal;
+
+-- Adds new members, and before that their classes. For "offset 0", see `SQL.membersLock`.
+create or replace function usability.add_members(classes text[], learners text[], assumes_consent boolean) returns void
+language plpgsql as $$
+declare
+    missing record;
+begin
+    select array_agg(class) as classes, array_agg(learner) as learners into missing
+    from unnest(classes, learners) as given (class, learner)
+    where not exists (select from usability.member where class = given.class and learner = given.learner offset 0);
+    if missing.classes is null then
+        return;
+    end if;
+    insert into usability.class (id)
+    select distinct given.id from unnest(missing.classes) as given (id)
+    where not exists (select from usability.class where id = given.id offset 0)
+    order by 1
+    on conflict do nothing;
+    insert into usability.member (class, learner)
+    select * from unnest(missing.classes, missing.learners) as given (class, learner)
+    where coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(given.learner)), assumes_consent)
+    order by 1, 2
+    on conflict do nothing;
+end $$;
